@@ -5,9 +5,9 @@
 import './cli/compiled.ts'
 import { readFileSync } from 'node:fs'
 import { newCommand, withHelp } from './cli/command.ts'
-import { explain } from './cli/complain.ts'
+import { reportError } from './cli/complain.ts'
 import { exitCodesText, OK, USAGE } from './cli/exit-codes.ts'
-import { lastWords, outliveReaders } from './cli/guard.ts'
+import { flushOutput, ignoreOutputErrors } from './cli/guard.ts'
 import { catchSignals } from './cli/signals.ts'
 
 type Run = (args: string[]) => Promise<number>
@@ -94,7 +94,7 @@ async function completions(args: string[]): Promise<number> {
   const { completionCommand } = await import('./cli/completion.ts')
   const { TABLE } = await import('./tracker/config/table.ts')
   const { CALL_WORDS } = await import('./tracker/ctl.ts')
-  const { AGENT_WORDS } = await import('./agent/commands.ts')
+  const { AGENT_COMMAND_NAMES: AGENT_WORDS } = await import('./agent/commands.ts')
   const { AGENT_FLAGS } = await import('./agent/options.ts')
   const { PUBLISH_WORDS } = await import('./tracker/publish.ts')
   const { startFlags } = await import('./tracker/start/flags.ts')
@@ -148,9 +148,9 @@ const args = withHelp(process.argv.slice(2), GROUPS)
 const [first, second = '-'] = args
 // `skep agent <subcommand>` is a client of a running agent, not a server.
 const serves = SERVERS.includes(first) && (first !== 'agent' || second.startsWith('-'))
-if (serves) outliveReaders()
+if (serves) ignoreOutputErrors()
 if (serves && ['start', 'tracker', 'agent'].includes(first!)) catchSignals()
-const code = await run(args).catch((error) => explain(error, commandNameFor(args, error)))
-await lastWords()
+const code = await run(args).catch((error) => reportError(error, commandNameFor(args, error)))
+await flushOutput()
 // Exit explicitly, because the worker threads of a failed replica may still be running.
 process.exit(code)

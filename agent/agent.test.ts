@@ -1,5 +1,5 @@
-// Two whole agents, commanded as people's programs do it: what is published here arrives there, and what was
-// wished for holds, also after a restart.
+// Integration tests with two complete agents, driven through the control protocol. They check that published
+// torrents transfer and that user settings survive a restart.
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
@@ -11,26 +11,26 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { agent, folder, seeding, until } from './whole.case.ts'
 
-/** Once there is something new about a file of that name. */
-async function seen(path: string, name: string): Promise<void> {
+/** Resolves on the next file system event for `name` in the directory `path`. */
+async function waitForFileEvent(path: string, name: string): Promise<void> {
   for await (const { filename } of watchFiles(path)) if (filename === name) return
 }
 
-test('a .torrent file that is put into the watched folder is added once, when it is whole', async (t) => {
+test('adds a .torrent file from the watch directory once, after it is completely written', async (t) => {
   const home = await folder(t)
   const watchDir = join(home, 'watched')
   const { link } = await agent(home, { watchDir })
   const torrent = new URL('../wire/testdata/metainfo/v1.torrent', import.meta.url)
   const bytes = await readFile(torrent)
   const path = join(watchDir, 'some.torrent')
-  const renamed = seen(watchDir, 'some.torrent.added')
+  const renamed = waitForFileEvent(watchDir, 'some.torrent.added')
   await writeFile(path, bytes.subarray(0, 100))
   await writeFile(path, bytes)
   await renamed
   assert.deepEqual((await link.ask({ command: 'list' })).torrents.length, 1)
 })
 
-test('what one agent publishes another gets, file by file as it was wished for, and keeps over a restart', async (t) => {
+test('downloads a published torrent according to file priorities and keeps its settings across a restart', async (t) => {
   const [here, there] = [await folder(t), await folder(t)]
   const seeder = await agent(here)
   const data = [randomBytes(300_000), randomBytes(200_000)]
@@ -38,7 +38,7 @@ test('what one agent publishes another gets, file by file as it was wished for, 
   await writeFile(join(here, 'files/album/one.mp3'), data[0]!)
   await writeFile(join(here, 'files/album/two.txt'), data[1]!)
   const path = join(here, 'files/album')
-  // A hybrid: padding lies between its files, and has no number.
+  // A hybrid torrent has pad files between its files. They do not count in file indexes.
   const { infoHash: torrent } = await seeder.link.ask({ command: 'publish', path, version: 'hybrid' })
   const exported = await seeder.link.ask({ command: 'export', torrent })
 
@@ -56,7 +56,7 @@ test('what one agent publishes another gets, file by file as it was wished for, 
   assert.deepEqual([partly.sizeBytes, partly.progress], [data[0]!.length, 1])
   assert.ok((await readFile(join(there, 'files/album/one.mp3'))).equals(data[0]!))
 
-  // Whoever plays what has not come yet gets it first.
+  // Streaming a file prioritizes the pieces that are still missing.
   await link.ask({ command: 'prioritize', torrent, files: [{ file: 1, priority: 'low' }] })
   const media = await link.ask({ command: 'media', torrent, file: 1 })
   const played = await fetch(`http://${leecher.control}${media.path}`, {
@@ -91,7 +91,7 @@ test('what one agent publishes another gets, file by file as it was wished for, 
   assert.deepEqual((await again.link.ask({ command: 'list' })).torrents, [])
 })
 
-test('a magnet link: what it holds is learnt from a peer, its files are chosen, and the rest follows', async (t) => {
+test('fetches the metadata of a magnet link from a peer, then downloads the selected files', async (t) => {
   const [here, there] = [await folder(t), await folder(t)]
   const seeder = await agent(here)
   const data = randomBytes(150_000)
@@ -116,7 +116,7 @@ test('a magnet link: what it holds is learnt from a peer, its files are chosen, 
   await link.ask({ command: 'resume', torrents: [torrent] })
   assert.equal((await until(link, seeding)).sizeBytes, data.length)
   assert.ok((await readFile(join(there, 'files/album/b'))).equals(data))
-  // While it rests, what is here and what is missing is still told.
+  // A paused torrent still reports its progress and pieces.
   await link.ask({ command: 'pause', torrents: [torrent] })
   const peer = (priority: 'ban' | 'normal') => ({ peers: [{ peer: seeder.peer, priority }] })
   const wanted = [{ file: 0, priority: 'normal' as const }]
@@ -125,7 +125,7 @@ test('a magnet link: what it holds is learnt from a peer, its files are chosen, 
   assert.ok(progress > 0.4 && progress < 0.6, `${progress} of it are here`)
   const { pieces } = await link.ask({ command: 'show', torrent, parts: ['pieces'] })
   assert.match(pieces!.have, /[^A=]/)
-  // Who was banned is asked again as soon as he is not.
+  // The agent reconnects to a peer as soon as its ban is lifted.
   await link.ask({ command: 'resume', torrents: [torrent] })
   await until(link, ({ state }) => state === 'downloading')
   await link.ask({ command: 'prioritize', torrent, ...peer('normal') })
@@ -134,14 +134,14 @@ test('a magnet link: what it holds is learnt from a peer, its files are chosen, 
   await link.ask({ command: 'verify', torrents: [torrent] })
   const { torrents } = await link.ask({ command: 'list' })
   assert.equal(torrents[0]!.downloadedBytes, whole.downloadedBytes, 'what was counted never shrinks')
-  // A .torrent file says at once what there is to choose from.
+  // A .torrent file already contains the metadata, so the torrent pauses immediately.
   const { torrent: bytes } = await link.ask({ command: 'export', torrent })
   await link.ask({ command: 'remove', torrents: [torrent], data: true })
   await link.ask({ command: 'add', source: { kind: 'torrent', torrent: bytes }, start: 'metadata' })
   assert.equal((await until(link, ({ state }) => state !== 'checking')).state, 'paused')
 })
 
-test('two torrents of one name, and of other files, lie beside each other', async (t) => {
+test('stores two torrents with the same name and different content in separate directories', async (t) => {
   const [here, there] = [await folder(t), await folder(t)]
   const [seeder, leecher] = [await agent(here), await agent(there)]
   const data = [randomBytes(90_000), randomBytes(40_000)]
@@ -159,7 +159,7 @@ test('two torrents of one name, and of other files, lie beside each other', asyn
   assert.ok((await readFile(join(there, 'files/album (2)/song'))).equals(data[1]!))
 })
 
-test('the control port is asked under the names that its user allows, and no others', async (t) => {
+test('accepts only allowed host names on the control port', async (t) => {
   const { control } = await agent(await folder(t), { controlNames: ['Agent.home'] })
   const [host, port] = control.split(':')
   const ask = async (name: string): Promise<number> => {

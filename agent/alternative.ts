@@ -1,5 +1,5 @@
-// Which limits of rate hold now: the usual ones, or the alternative ones by hand or by their schedule.
-// Refuses: clocks.
+// Selects the active rate limits: the normal ones, or the alternative ones if they are switched on or
+// scheduled.
 
 import type { Settings } from '@skep/wire/control.ts'
 
@@ -8,18 +8,20 @@ type Schedule = NonNullable<Settings['alternative']['schedule']>
 const DAY_MINUTES = 24 * 60
 const WEEK_DAYS = 7
 
-/** `day`: 0 is Sunday; `minute`: of the day. Both of local time. */
+/**
+ * True if the schedule covers the given local time. `day` is 0 for Sunday, and `minute` counts from midnight.
+ */
 export function isScheduled({ fromMinute, toMinute, days }: Schedule, day: number, minute: number): boolean {
-  // Up to an earlier minute, or to the same: it ends on the next day.
-  const lasts = toMinute > fromMinute ? toMinute - fromMinute : toMinute - fromMinute + DAY_MINUTES
+  // If the end is not after the start, the period ends on the next day.
+  const durationMinutes = toMinute > fromMinute ? toMinute - fromMinute : toMinute - fromMinute + DAY_MINUTES
   const yesterday = (day + WEEK_DAYS - 1) % WEEK_DAYS
   return (
-    (days.includes(day) && minute >= fromMinute && minute < fromMinute + lasts) ||
-    (days.includes(yesterday) && minute + DAY_MINUTES < fromMinute + lasts)
+    (days.includes(day) && minute >= fromMinute && minute < fromMinute + durationMinutes) ||
+    (days.includes(yesterday) && minute + DAY_MINUTES < fromMinute + durationMinutes)
   )
 }
 
-export type InForce = {
+export type ActiveLimits = {
   readonly down: number | null
   readonly up: number | null
   readonly alternative: boolean
@@ -30,7 +32,7 @@ const lowerLimit = (a: number | null, b: number | null): number | null =>
   a === null || b === null ? (a ?? b) : Math.min(a, b)
 
 /** Returns the active rate limits. The alternative limits can only lower the normal ones. */
-export function limitsNow({ down, up, alternative }: Settings, now: Date): InForce {
+export function limitsNow({ down, up, alternative }: Settings, now: Date): ActiveLimits {
   const { schedule, on } = alternative
   const minute = now.getHours() * 60 + now.getMinutes()
   if (on || (schedule !== null && isScheduled(schedule, now.getDay(), minute)))

@@ -1,5 +1,5 @@
-// Commands that come at once, as from several pages and programs: each is answered, and what was answered
-// holds after a restart.
+// Tests concurrent commands, as sent by several clients. Every command must get a response, and acknowledged
+// changes must survive a restart.
 
 import assert from 'node:assert/strict'
 import { mkdir, rename, rm, stat, writeFile } from 'node:fs/promises'
@@ -7,14 +7,14 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { agent, folder, seeding, until } from './whole.case.ts'
 
-test('limits that are set at once: the last holds, and all are answered', async (t) => {
+test('responds to all concurrent limit changes and applies the last one', async (t) => {
   const { link } = await agent(await folder(t))
   const downs = [10_000, 20_000, 30_000, 40_000]
   await Promise.all(downs.map((down) => link.ask({ command: 'settings', down })))
   assert.equal((await link.ask({ command: 'settings' })).down, 40_000)
 })
 
-test('a torrent that is added while it is being removed is there after a restart', async (t) => {
+test('keeps a torrent across a restart if it was added again during its removal', async (t) => {
   const home = await folder(t)
   const { link, stop } = await agent(home)
   const path = join(home, 'files/film')
@@ -31,7 +31,7 @@ test('a torrent that is added while it is being removed is there after a restart
   assert.equal((await until((await agent(home)).link, seeding)).infoHash, torrent)
 })
 
-test('folders of downloads are as open as the umask says; the data folder is not', async (t) => {
+test('creates download directories according to the umask and the data directory with mode 0700', async (t) => {
   const home = await folder(t)
   const { link } = await agent(home, { watchDir: join(home, 'watched') })
   const mode = async (name: string): Promise<string> =>
@@ -47,7 +47,7 @@ test('folders of downloads are as open as the umask says; the data folder is not
   assert.equal(await mode('files/films'), plain)
 })
 
-test('a data folder that is gone for a while: commands say so, and the agent goes on', async (t) => {
+test('reports errors and keeps running while the data directory is unavailable', async (t) => {
   const home = await folder(t)
   const { link } = await agent(home)
   const path = join(home, 'files/film')
@@ -67,10 +67,10 @@ test('a data folder that is gone for a while: commands say so, and the agent goe
   await until(link, ({ state }) => state === 'paused')
 })
 
-test('one agent has a data folder, by whatever path others come to it', async (t) => {
+test('locks the data directory against a second agent, even under a different path', async (t) => {
   const home = await folder(t)
   const { stop } = await agent(home)
-  // As a volume that two containers have under different names.
+  // Simulates a volume that two containers mount at different paths.
   await rename(join(home, 'data'), join(home, 'volume'))
   const second = { dataDir: join(home, 'volume') }
   await assert.rejects(agent(home, second), /in use by another agent/)

@@ -1,17 +1,19 @@
-// The client key that the agent was given for private trackers. Refuses: to begin without it where one was
-// named.
+// Loads the client key that signs announces to private trackers (`--client-key-file`).
 
 import { readFile } from 'node:fs/promises'
 import { UsageError } from '@skep/cli/command.ts'
-import { fileFault } from '@skep/cli/complain.ts'
+import { describeFileError } from '@skep/cli/complain.ts'
 import { readClientKey } from '@skep/wire/signing.ts'
 import { Signer } from './finding/trackers/signer.ts'
 
-/** `forPrivate`: see Signer. Rejects: UsageError. */
+/**
+ * Returns a signer for the key at `path`, or null if `path` is null. See `Signer` for `forPrivate`. Rejects
+ * with a `UsageError` if the file is unreadable or contains no key.
+ */
 export async function openSigner(path: string | null, forPrivate: boolean): Promise<Signer | null> {
   if (path === null) return null
   const text = await readFile(path, 'utf8').catch((error: unknown) => {
-    throw new UsageError(`--client-key-file ${path}: ${fileFault(error)}`)
+    throw new UsageError(`--client-key-file ${path}: ${describeFileError(error)}`)
   })
   const key = readClientKey(text)
   if (key !== null) return new Signer(key, forPrivate)

@@ -1,5 +1,6 @@
-// `skep agent`: runs one, or asks one that runs where a word stands first. Refuses: to load an agent to ask
-// one, which would take longer than its answer.
+// Entry point of `skep agent`. If the first argument is a subcommand, it is sent to a running agent;
+// otherwise an agent starts. Imports are lazy because loading the agent takes longer than running a
+// subcommand.
 
 export const agentCommand = async (args: string[]): Promise<number> =>
   args[0]?.startsWith('-') === false

@@ -1,35 +1,35 @@
-// What each command does, in the agent's own words. Refuses: paths outside of the folders that the agent may
-// use, before anything else is looked at.
+// Executes control protocol commands against the session. Paths are checked against the allowed directories
+// before they are used.
 
 import { existsSync } from 'node:fs'
-import { publicUrl, shareableUrl, ticketOf, withTickets } from '@skep/wire/announce-url.ts'
+import { publicUrl, shareableUrl, skepPasskeyOf, withPersonalUrls } from '@skep/wire/announce-url.ts'
 import type { AgentRow, Command, Details, DetailsPart, Results, TorrentRow } from '@skep/wire/control.ts'
-import type { Controlled, MediaFile, OwnCommand } from './control/agent.ts'
-import { Refusal } from './control/refusal.ts'
+import type { ControlledAgent, MediaFile, OwnCommand } from './control/agent.ts'
+import { CommandError } from './control/refusal.ts'
 import type { Reach } from './finding/reach.ts'
 import type { Origin } from './kept.ts'
 import { makeTorrent } from './making/make.ts'
-import type { Places } from './places.ts'
-import type { Room } from './room.ts'
+import type { AllowedPaths } from './places.ts'
+import type { FreeSpaceMonitor } from './room.ts'
 import { keptFiles } from './rows.ts'
-import { servicesOf, tellPublication } from './services.ts'
-import { AS_IT_IS, type Session } from './session.ts'
+import { reportPublication, servicesOf } from './services.ts'
+import { DEFAULT_ADD_OPTIONS, type Session } from './session.ts'
 import type { Shared } from './shared.ts'
 import { share } from './sharing.ts'
 import { findSource, readTorrent } from './sources.ts'
 import { candidateOf } from './wishes.ts'
 
-type Given = Exclude<Command, { command: OwnCommand }>
-type Of<C extends Given['command']> = Extract<Given, { command: C }>
+type HandledCommand = Exclude<Command, { command: OwnCommand }>
+type CommandOf<C extends HandledCommand['command']> = Extract<HandledCommand, { command: C }>
 type Result = Results[keyof Results] | null
 
-export type CommandedOptions = {
+export type CommandHandlerOptions = {
   readonly session: Session
-  readonly places: Places
+  readonly places: AllowedPaths
   readonly downloadDir: string
-  /** Of that folder's disk. */
-  readonly room: Room
-  /** For a URL that the user gave. */
+  /** Free space monitor for the disk of `downloadDir`. */
+  readonly room: FreeSpaceMonitor
+  /** Returns the network access policy for a user-supplied URL. */
   readonly reach: (url: string) => Reach
   readonly shared: Pick<
     Shared,
@@ -37,20 +37,20 @@ export type CommandedOptions = {
   >
   readonly name: string
   readonly version: string
-  /** Of the trackers in `extraTrackers`. */
+  /** API URLs of the trackers in `extraTrackers`. */
   readonly services: readonly string[]
-  /** A cluster runs beside it, for pages to see. */
+  /** True if a tracker cluster runs alongside the agent and is available to the web UI. */
   readonly hasCluster: boolean
-  /** The agent stops: what takes its time ends with the signal's reason. */
+  /** Aborted at shutdown. Long-running commands then reject with the signal's reason. */
   readonly signal: AbortSignal
 }
 
-export class Commanded implements Controlled {
-  private readonly o: CommandedOptions
-  /** One array for ever: pages are told of it once. */
+export class CommandHandler implements ControlledAgent {
+  private readonly o: CommandHandlerOptions
+  /** Masked tracker URLs. The array is never replaced, so state patches do not resend it. */
   private readonly trackers: readonly string[]
 
-  constructor(options: CommandedOptions) {
+  constructor(options: CommandHandlerOptions) {
     this.o = options
     this.trackers = options.shared.extraTrackers.map(maskedUrl)
   }
@@ -79,17 +79,20 @@ export class Commanded implements Controlled {
     return this.o.session.entries.get(infoHash)?.mediaFile(file) ?? null
   }
 
-  /** What the system refuses (no room, no right, no folder) is the user's to know, and no bug. */
-  async run(command: Given, progress: (share: number) => void): Promise<Result> {
+  /**
+   * Runs a command. System call errors, such as a full disk or a missing permission, are reported to the user
+   * as `impossible` rather than treated as bugs.
+   */
+  async run(command: HandledCommand, progress: (share: number) => void): Promise<Result> {
     try {
-      return await this.carryOut(command, progress)
+      return await this.dispatch(command, progress)
     } catch (error) {
       const { syscall, message } = error as NodeJS.ErrnoException
-      throw syscall === undefined ? error : new Refusal('impossible', message)
+      throw syscall === undefined ? error : new CommandError('impossible', message)
     }
   }
 
-  private async carryOut(command: Given, progress: (share: number) => void): Promise<Result> {
+  private async dispatch(command: HandledCommand, progress: (share: number) => void): Promise<Result> {
     const { session, places } = this.o
     switch (command.command) {
       case 'add':
@@ -101,7 +104,8 @@ export class Commanded implements Controlled {
         await session.resume(session.find(command.torrents))
         return null
       case 'remove':
-        if (command.adopted && !command.data) throw new Refusal('malformed', '`adopted` also needs `data`')
+        if (command.adopted && !command.data)
+          throw new CommandError('malformed', '`adopted` also needs `data`')
         return await session.remove(session.find(command.torrents), command.data, command.adopted)
       case 'label':
         await session.label(session.find(command.torrents), command.add, command.remove)
@@ -146,7 +150,7 @@ export class Commanded implements Controlled {
     sequential,
     labels,
     overwrite,
-  }: Of<'add'>): Promise<Result> {
+  }: CommandOf<'add'>): Promise<Result> {
     const { session, places, downloadDir, reach } = this.o
     const into = await places.inside(folder ?? downloadDir)
     const found = await findSource(source, reach, this.o.shared.userAgent)
@@ -172,7 +176,7 @@ export class Commanded implements Controlled {
   }
 
   private async publish(
-    command: Omit<Of<'publish'>, 'command' | 'id'>,
+    command: Omit<CommandOf<'publish'>, 'command' | 'id'>,
     progress: (share: number) => void,
     origin: Origin | null = null,
   ): Promise<Results['publish']> {
@@ -185,18 +189,18 @@ export class Commanded implements Controlled {
     const named = trackers.length > 0 ? trackers : shared.extraTrackers
     const path = await places.inside(command.path)
     if (await places.boundary.containsReserved(path))
-      throw new Refusal(
+      throw new CommandError(
         'forbidden',
         `cannot publish ${command.path}: it contains Skep's data directory, with its secret keys`,
       )
-    if (!existsSync(path)) throw new Refusal('unknown', `${command.path}: no such file or directory`)
+    if (!existsSync(path)) throw new CommandError('unknown', `${command.path}: no such file or directory`)
     const made = await makeTorrent({
       ...{ path, version: command.version, private: command.private },
       ...{ name, comment, pieceLengthBytes, progress, signal, hashing: shared.peers.disk.hashing },
       createdBy: `Skep ${version}`,
       createdAt: Math.floor(shared.now() / 1000),
     })
-    if (!made.ok) throw new Refusal('impossible', made.reason)
+    if (!made.ok) throw new CommandError('impossible', made.reason)
     const original = {
       bytes: made.bytes,
       contents: made.metainfo,
@@ -204,30 +208,36 @@ export class Commanded implements Controlled {
       isOwn: true,
     }
     const { bytes, ...sharing } = share(original, command.tickets)
-    // Announces restore the tickets from the current options (`withTickets`), so a renewed one takes effect.
-    const tiers = named.map((url) => [ticketOf(url) === null ? url : publicUrl(url)])
+    // Announces restore the passkeys from the current options, so a renewed passkey takes effect.
+    const tiers = named.map((url) => [skepPasskeyOf(url) === null ? url : publicUrl(url)])
     const found = { ...readTorrent(bytes), tiers }
     const { infoHash, known } = await session.add(found, {
-      ...{ ...AS_IT_IS, folder: made.folder, whole: true, names: Object.fromEntries(made.names), trackers },
+      ...{
+        ...DEFAULT_ADD_OPTIONS,
+        folder: made.folder,
+        whole: true,
+        names: Object.fromEntries(made.names),
+        trackers,
+      },
       origin,
     })
     // The result names the stored file, and an earlier one may contain passkeys.
     if (known) await shared.keeping.saveTorrent(infoHash, bytes)
-    // Who is told of it finds it seeded.
+    // Wait until the torrent is seeding before its link is handed out.
     const entry = session.find([infoHash])[0]!
     await entry.settle()
     const { state, problem } = entry.toRow()
     if (state === 'failed')
-      throw new Refusal('impossible', `cannot seed ${command.path} as ${infoHash}: ${problem}`)
-    const beside = trackers.length > 0 ? [] : this.o.services
-    tellPublication(shared, servicesOf(beside, named), made.metainfo)
+      throw new CommandError('impossible', `cannot seed ${command.path} as ${infoHash}: ${problem}`)
+    const localServices = trackers.length > 0 ? [] : this.o.services
+    reportPublication(shared, servicesOf(localServices, named), made.metainfo)
     return { ...sharing, infoHash, torrent: shared.keeping.torrentPath(infoHash) }
   }
 
-  private async limit({ torrents, peer, down, up }: Of<'limit'>): Promise<Result> {
+  private async limit({ torrents, peer, down, up }: CommandOf<'limit'>): Promise<Result> {
     const { session } = this.o
     if (torrents === undefined && peer !== undefined)
-      throw new Refusal('malformed', 'a peer limit needs at least one torrent')
+      throw new CommandError('malformed', 'a peer limit needs at least one torrent')
     if (torrents === undefined) await session.set({ down, up })
     else if (peer !== undefined)
       for (const entry of session.find(torrents)) await entry.limitPeer(candidateOf(peer), { down, up })
@@ -235,11 +245,11 @@ export class Commanded implements Controlled {
     return null
   }
 
-  private async export({ torrent, tickets }: Of<'export'>): Promise<Result> {
+  private async export({ torrent, tickets }: CommandOf<'export'>): Promise<Result> {
     const [entry] = this.o.session.find([torrent])
     const { contents, bytes } = await entry!.torrentFile()
     const { name, tiers, trackers, whole } = entry!.kept
-    const personal = whole ? withTickets(tiers, [...trackers, ...this.o.shared.extraTrackers]) : tiers
+    const personal = whole ? withPersonalUrls(tiers, [...trackers, ...this.o.shared.extraTrackers]) : tiers
     const { bytes: file, ...sharing } = share(
       { bytes, contents, tiers: personal, isOwn: whole && !contents.private },
       tickets,

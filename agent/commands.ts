@@ -1,5 +1,5 @@
-// skep agent add, list, ...: what people tell a running agent from the command line. Tables for people,
-// --json for programs. Refuses: to touch the agent's files; it is asked, by its control socket.
+// Parses and runs the `skep agent` subcommands (`add`, `list` and so on). They act on a running agent through
+// its control socket and print tables, or JSON with `--json`.
 
 import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/aliases.ts'
 import { type Command, newCommand } from '@skep/cli/command.ts'
@@ -9,7 +9,7 @@ import { catchSignals } from '@skep/cli/signals.ts'
 import { ADDING_CALLS } from './client/adding.ts'
 import type { Call } from './client/call.ts'
 import { CHANGING_CALLS } from './client/changing.ts'
-import { addGiven, linkTo } from './client/given.ts'
+import { addConnectionOptions, linkTo } from './client/given.ts'
 import { LIMITING_CALLS } from './client/limiting.ts'
 import { AgentError, type Link } from './client/link.ts'
 import { PAIRING_CALLS } from './client/pairing.ts'
@@ -23,8 +23,8 @@ export const CALLS: readonly Call[] = [
   ...PAIRING_CALLS,
 ]
 
-/** What may follow `skep agent` beside its own options: for completion, and to tell the two apart. */
-export const AGENT_WORDS: readonly string[] = CALLS.map(({ name }) => name)
+/** Names of the `skep agent` subcommands. Used for shell completion and to distinguish them from options. */
+export const AGENT_COMMAND_NAMES: readonly string[] = CALLS.map(({ name }) => name)
 
 export async function agentCommands(args: string[]): Promise<number> {
   let code = OK
@@ -33,12 +33,13 @@ export async function agentCommands(args: string[]): Promise<number> {
   for (const call of CALLS) {
     const command = commandOf(program, call)
     command.action(async (...given: unknown[]) => {
-      // Before the last two, which are commander's: words, and lists of words.
-      const words = given.slice(0, -2).flat() as (string | undefined)[]
+      // Commander appends the options and the command. The rest are positional arguments, some of them
+      // arrays.
+      const positionals = given.slice(0, -2).flat() as (string | undefined)[]
       code = await run(
         call,
         command,
-        words.filter((word) => word !== undefined),
+        positionals.filter((word) => word !== undefined),
       )
     })
   }
@@ -49,13 +50,14 @@ export async function agentCommands(args: string[]): Promise<number> {
 function commandOf(program: Command, call: Call): Command {
   const command = program.command(call.name).description(call.summary)
   for (const [syntax, text] of call.words ?? []) command.argument(syntax, text)
-  // Several are named one by one: commander's own way takes the torrents behind them for more of them.
+  // Make list options repeatable instead of variadic. A variadic option would consume the torrent arguments
+  // after it.
   for (const [flags, text] of call.options ?? [])
     if (flags.endsWith('...>')) command.option(flags.replace('...', ''), `${text} Can be repeated.`, collect)
     else command.option(flags, text)
   if (call.help !== undefined) command.addHelpText('after', `\n${call.help}`)
   addFlagAliases(command, ALIASES.agent)
-  return addGiven(command)
+  return addConnectionOptions(command)
     .option('--json', 'Print JSON.')
     .exitOverride()
     .configureOutput({ outputError: () => {} })
@@ -65,7 +67,7 @@ function commandOf(program: Command, call: Call): Command {
 
 const collect = (value: string, before: readonly string[] = []): readonly string[] => [...before, value]
 
-async function run(call: Call, command: Command, words: readonly string[]): Promise<number> {
+async function run(call: Call, command: Command, positionals: readonly string[]): Promise<number> {
   for (const warning of flagWarnings(command)) complain(warning)
   const options = command.opts()
   const json = options.json === true
@@ -75,7 +77,7 @@ async function run(call: Call, command: Command, words: readonly string[]): Prom
   try {
     link = await linkTo(command, process.env)
     const signal = watches ? catchSignals().opening : new AbortController().signal
-    return await call.run({ link, json, options, print, note: complain, signal }, ...words)
+    return await call.run({ link, json, options, print, note: complain, signal }, ...positionals)
   } catch (error) {
     if (!(error instanceof AgentError)) throw error
     complain(error.message)

@@ -1,5 +1,5 @@
-// Agents that know no tracker find each other by the DHT, also after a restart without a way in; of a private
-// torrent the DHT never hears.
+// Tests that agents without a tracker find each other through the DHT, even after a restart without a
+// reachable bootstrap node, and that private torrents never use the DHT.
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
@@ -8,20 +8,20 @@ import { on, once } from 'node:events'
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { decodeDht, encodeDhtAnswer } from '@skep/wire/dht.ts'
+import { decodeDht, encodeDhtResponse } from '@skep/wire/dht.ts'
 import { openDht } from './finding/dht/dht.ts'
 import { agent, folder, seeding, until } from './whole.case.ts'
 
 const HOST = '127.0.0.1'
 
-test('a magnet link without a tracker is enough, also after a restart where no way in answers', async (t) => {
-  const way = await openDht({
+test('downloads a trackerless magnet link, also after a restart with an unreachable bootstrap node', async (t) => {
+  const bootstrapNode = await openDht({
     ...{ host: HOST, port: 0, bootstrap: [], mode: 'on', saved: null, readOnly: false, warn: () => {} },
   })
-  t.after(() => way.close())
+  t.after(() => bootstrapNode.close())
   const [here, there] = [await folder(t), await folder(t)]
-  const seeder = await agent(here, { dht: 'fallback', dhtBootstrap: [`${HOST}:${way.port}`] })
-  let leecher = await agent(there, { dht: 'fallback', dhtBootstrap: [`${HOST}:${way.port}`] })
+  const seeder = await agent(here, { dht: 'fallback', dhtBootstrap: [`${HOST}:${bootstrapNode.port}`] })
+  let leecher = await agent(there, { dht: 'fallback', dhtBootstrap: [`${HOST}:${bootstrapNode.port}`] })
   for (const name of ['one', 'two']) {
     const data = randomBytes(100_000)
     await writeFile(join(here, 'files', name), data)
@@ -36,12 +36,12 @@ test('a magnet link without a tracker is enough, also after a restart where no w
   }
 })
 
-test('the DHT is asked for an open torrent, never for a private one', async (t) => {
-  const way = createSocket('udp4').bind(0, HOST)
-  t.after(() => way.close())
-  await once(way, 'listening')
+test('queries the DHT for a public torrent but not for a private one', async (t) => {
+  const bootstrapNode = createSocket('udp4').bind(0, HOST)
+  t.after(() => bootstrapNode.close())
+  await once(bootstrapNode, 'listening')
   const home = await folder(t)
-  const { link } = await agent(home, { dht: 'on', dhtBootstrap: [`${HOST}:${way.address().port}`] })
+  const { link } = await agent(home, { dht: 'on', dhtBootstrap: [`${HOST}:${bootstrapNode.address().port}`] })
   const publish = async (name: string, isPrivate: boolean): Promise<string> => {
     const path = join(home, 'files', name)
     await writeFile(path, name)
@@ -50,13 +50,13 @@ test('the DHT is asked for an open torrent, never for a private one', async (t) 
   }
   await publish('private', true)
   const open = await publish('open', false)
-  // The private one was there first, and would have been asked for first.
+  // The private torrent was added first, so a query for it would arrive first.
   const id = randomBytes(20)
-  for await (const [bytes, { address, port }] of on(way, 'message')) {
+  for await (const [bytes, { address, port }] of on(bootstrapNode, 'message')) {
     const message = decodeDht(bytes)
     if (message?.kind !== 'query') continue
     const { transaction, question } = message
-    way.send(encodeDhtAnswer(transaction, { id }, { address, port }), port, address)
+    bootstrapNode.send(encodeDhtResponse(transaction, { id }, { address, port }), port, address)
     if (question.method !== 'get_peers') continue
     assert.equal(Buffer.from(question.target).toString('hex'), open)
     break

@@ -1,17 +1,17 @@
-// What happened to one torrent since the agent started, for who wonders why it does not go on: its newest
-// lines, and one of each tracker. Refuses: to grow, and to say the same twice in a row.
+// A torrent's in-memory event log, which helps users diagnose a stalled torrent. It keeps the newest entries,
+// at most one per tracker, and drops consecutive duplicates.
 
 import type { LogRow } from '@skep/wire/control.ts'
 import type { TrackerView } from './finding/trackers/trackers.ts'
 
-const LINES_MOST = 100
+const MAX_ENTRIES = 100
 
-export class Diary {
-  /** Oldest first. */
+export class EventLog {
+  /** Log entries, oldest first. */
   lines: readonly LogRow[] = []
   private readonly now: () => number
 
-  /** `now`: milliseconds since 1970. */
+  /** `now` returns Unix time in milliseconds. */
   constructor(now: () => number) {
     this.now = now
   }
@@ -19,10 +19,10 @@ export class Diary {
   readonly note = (what: LogRow['what'], about = ''): void => {
     const last = this.lines.at(-1)
     if (last?.what === what && last.about === about) return
-    this.lines = [...this.lines.slice(1 - LINES_MOST), { at: this.now(), what, about }]
+    this.lines = [...this.lines.slice(1 - MAX_ENTRIES), { at: this.now(), what, about }]
   }
 
-  /** Those that answer, or fail, otherwise than before: what they did until then is left out. */
+  /** Logs each tracker whose status or error has changed, and removes that tracker's previous entry. */
   hear(trackers: readonly TrackerView[]): void {
     for (const { tracker, state, message } of trackers) {
       const [what, about] =

@@ -1,4 +1,5 @@
-// An agent whose disk is not there: its torrents say so and wait, the others run, and nothing begins anew.
+// Tests a missing disk. Its torrents report an error and wait without restarting their downloads, and other
+// torrents keep running.
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
@@ -8,7 +9,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { agent, folder, seeding, until } from './whole.case.ts'
 
-test('a torrent whose folder is gone waits for it; one in another folder runs meanwhile', async (t) => {
+test('a torrent waits for its missing directory while a torrent in another directory keeps seeding', async (t) => {
   const home = await folder(t)
   const first = await agent(home)
   for (const name of ['gone', 'there']) {

@@ -1,5 +1,6 @@
-// A torrent of the session: what is kept of it, its loop while it runs, and its ways to peers. Refuses: to
-// announce a private torrent anywhere but at its trackers (BEP 27), and a timer of its own.
+// One torrent in the session. It owns the torrent's persisted state, its event loop while it runs, and its
+// peer discovery. Private torrents are announced only to their own trackers (BEP 27). It has no timers; the
+// session drives periodic work.
 
 import type { Contents } from '@skep/wire/contents.ts'
 import type {
@@ -13,55 +14,70 @@ import type {
 } from '@skep/wire/control.ts'
 import { type Metainfo, swarmHashes } from '@skep/wire/metainfo.ts'
 import type { MediaFile } from './control/agent.ts'
-import { Refusal } from './control/refusal.ts'
-import { Diary } from './diary.ts'
+import { CommandError } from './control/refusal.ts'
+import { EventLog } from './diary.ts'
 import { DataUnavailable } from './disk/ownership/errors.ts'
 import type { Deletion } from './disk/ownership/remove.ts'
-import { hashesOf, type Kept, withFileUrls } from './kept.ts'
+import { hashesOf, type TorrentRecord, withFileUrls } from './kept.ts'
 import type { MagnetRun } from './magnet.ts'
 import { mediaOf } from './reading.ts'
-import { NOT_KNOWN, RESTS, STOPS } from './refusals.ts'
-import { countsOf, fileRows, peerRows, pieceMap, torrentRow, trackerRows, unlessSame } from './rows.ts'
+import { agentStoppingError, metadataUnknownError, notRunningError } from './refusals.ts'
+import {
+  countsOf,
+  fileRows,
+  peerRows,
+  pieceMap,
+  reuseUnchangedRows,
+  torrentRow,
+  trackerRows,
+} from './rows.ts'
 import type { RunEvents, TorrentRun } from './run.ts'
-import { addDhtNodes, factsOf, metBy, type Seeking, seekPeers, watchSwarm } from './seeking.ts'
+import {
+  addDhtNodes,
+  announceStatsOf,
+  type PeerDiscovery,
+  peersToRemember,
+  startPeerDiscovery,
+  watchSwarm,
+} from './seeking.ts'
 import type { Shared } from './shared.ts'
-import { type Found, fetchExactSource, filesOf, peersOf, torrentOf } from './sources.ts'
+import { fetchExactSource, filesOf, peersOf, type TorrentSource, torrentOf } from './sources.ts'
 import type { Candidate, Source } from './torrent/events.ts'
 import { fingerprintOf, type Operation, TorrentFiles } from './torrent-files.ts'
 import {
+  applyPeerSettings,
+  applySavedSettings,
   candidateOf,
   type LimitsSet,
-  type PeerWish,
+  type PeerSettings,
   shownFiles,
-  tellAll,
-  tellPeer,
   wantedFiles,
   withFiles,
-  withWish,
+  withPeerSettings,
 } from './wishes.ts'
 
 type Priorities = Pick<Extract<Command, { command: 'prioritize' }>, 'files' | 'peers' | 'sequential'>
 
-/** Of a magnet link there are no piece layers at first. */
-type Known = Contents & Partial<Pick<Metainfo, 'pieceLayers' | 'nodes'>>
+/** Torrent metadata. A torrent from a magnet link initially has no piece layers. */
+type KnownMetadata = Contents & Partial<Pick<Metainfo, 'pieceLayers' | 'nodes'>>
 
 export class Entry {
-  kept: Kept
-  /** Null: only its hash is known. */
-  contents: Known | null
+  kept: TorrentRecord
+  /** The metadata, or null while only the info-hash is known. */
+  contents: KnownMetadata | null
   /** Null until the metadata is known. */
   files: TorrentFiles | null
   /** The torrent was just made from its files, so the first start does not hash them again. */
   justHashed = false
   private readonly shared: Shared
-  private readonly diary: Diary
+  private readonly eventLog: EventLog
   private run: TorrentRun | null = null
-  /** While only its hash is known. */
+  /** The metadata download, which runs while only the info-hash is known. */
   private magnet: MagnetRun | null = null
-  private seeking: Seeking | null = null
-  /** While its files are looked at. */
+  private discovery: PeerDiscovery | null = null
+  /** Set while the files are being checked or moved. Aborting it cancels the operation. */
   private opening: AbortController | null = null
-  /** Of what is hashed then, 0 to 1. */
+  /** Progress of that operation, from 0 to 1. */
   private checked = 0
   /**
    * The missing or changed paths that caused `failure`. `failed` and `last` are their fingerprints at the
@@ -70,91 +86,98 @@ export class Entry {
   private awaited: { readonly paths: readonly string[]; readonly failed: string; last?: string } | null = null
   /** Another program has changed a file of the running torrent. The next `scan` restarts the torrent. */
   private stale = false
-  /** Why it cannot go on without its user; null: it can. */
+  /** The error that stops the torrent, or null if there is none. */
   private failure: string | null = null
-  /** Beside its own limit, bytes a second; null: it has not given enough yet. */
+  /** Additional upload limit for slow seeding, in bytes per second. Null if slow seeding does not apply. */
   private slowUp: number | null = null
   private row: TorrentRow | null = null
-  /** Pieces that were there when it was made. */
+  /** Number of verified pieces when `row` was built. */
   private rowPieces = -1
-  /** Pieces that were here when it last ran, while it rests; null: not known. */
-  private rested: Uint8Array | null = null
+  /** Bitfield of the verified pieces while the torrent is stopped, or null if it is not known. */
+  private stoppedHave: Uint8Array | null = null
   private ended = false
-  /** Nothing of it is written down any more. */
+  /** Set once the torrent is removed. Its state is no longer saved. */
   private removed = false
   /** Set by `verify`: the next start hashes all files. */
   private recheck: { readonly overwrite: boolean } | null = null
-  /** To be opened even where it runs, or rests: its files are looked at, or moved. */
-  private again: boolean
-  /** Moved by this run when `keepCounts` last looked. */
+  /** True if the torrent must be reopened to check or move its files, whether it is running or paused. */
+  private needsReopen: boolean
+  /** Bytes transferred in this run as of the last `keepCounts` call. */
   private countedBytes = 0
-  /** What was asked of it is done one by one. */
-  private turn: Promise<void> = Promise.resolve()
+  /** Tail of the queue that serializes lifecycle operations. */
+  private queue: Promise<void> = Promise.resolve()
 
-  constructor(kept: Kept, contents: Known | null, shared: Shared) {
+  constructor(kept: TorrentRecord, contents: KnownMetadata | null, shared: Shared) {
     this.kept = kept
     this.contents = contents
     this.shared = shared
-    this.diary = new Diary(shared.now)
-    this.again = contents !== null && kept.from.length > 0
+    this.eventLog = new EventLog(shared.now)
+    this.needsReopen = contents !== null && kept.from.length > 0
     this.files = contents === null ? null : new TorrentFiles(this, shared.peers.disk, shared.keeping)
   }
 
-  /** 20 bytes each, as in handshakes: a hybrid torrent has two. */
+  /** The 20-byte info-hashes used in handshakes. A hybrid torrent has two. */
   get infoHashes(): Uint8Array[] {
     return this.contents === null ? hashesOf(this.kept) : swarmHashes(this.contents)
   }
 
-  /** Resolves once it is on disk. Rejects with `Refusal`; it holds until the agent ends, even so. */
-  async change(changed: Partial<Kept>): Promise<void> {
+  /**
+   * Updates the persisted state and resolves once it is on disk. If saving fails, it rejects, but the change
+   * still applies until the agent exits.
+   */
+  async change(changed: Partial<TorrentRecord>): Promise<void> {
     this.kept = { ...this.kept, ...changed }
     this.row = null
-    if (changed.trackers !== undefined) this.seeking?.tell(this.kept)
+    if (changed.trackers !== undefined) this.discovery?.tell(this.kept)
     if (changed.webSeeds !== undefined) this.run?.webSeeds?.add(changed.webSeeds)
     if (!this.removed) await this.shared.keeping.save(this.kept)
   }
 
-  /** What nobody waits for. Never rejects: a full disk ends no agent, and the next change is of all. */
-  private async note(changed: Partial<Kept>): Promise<void> {
+  /**
+   * Like `change`, but logs a failure instead of rejecting. A full disk must not crash the agent, and the
+   * next save writes the whole state.
+   */
+  private async saveInBackground(changed: Partial<TorrentRecord>): Promise<void> {
     await this.change(changed).catch(({ message }: Error) =>
       this.shared.log.warn({ torrent: this.kept.name }, message),
     )
   }
 
   /**
-   * Runs or rests, as what is kept of it says by then. Never rejects: what goes wrong is its state. Once a
-   * torrent rests, nothing of it moves any more; its trackers may still hear of it.
+   * Starts or stops the torrent to match its persisted state. Never rejects; errors become the torrent's
+   * state. After a stop, no more data is transferred, but trackers may still be contacted.
    */
   settle(): Promise<void> {
     if (this.ended) this.opening?.abort()
-    this.turn = this.turn.then(async () => {
-      if (this.again && this.run !== null) await this.close(this.run)
-      if (this.contents === null && this.runs) this.ask()
-      else if ((this.runs || (this.again && !this.ended)) && this.run === null)
+    this.queue = this.queue.then(async () => {
+      if (this.needsReopen && this.run !== null) await this.close(this.run)
+      if (this.contents === null && this.shouldRun) this.fetchMetadata()
+      else if ((this.shouldRun || (this.needsReopen && !this.ended)) && this.run === null)
         await this.open(this.contents!)
-      if (!this.runs) await this.rest()
+      if (!this.shouldRun) await this.deactivate()
       this.row = null
     })
-    return this.turn
+    return this.queue
   }
 
   /** Resolves once the torrent has stopped and that is stored. It interrupts a check or a move. */
   async pause(): Promise<void> {
     const saved = this.change({ paused: true })
-    if (!this.again) this.opening?.abort()
+    if (!this.needsReopen) this.opening?.abort()
     if (this.awaited !== null) this.failure = null
     this.awaited = null
     await Promise.all([saved, this.settle()])
   }
 
   /**
-   * Starts to hash all files. Missing files are downloaded again. With `overwrite`, files that differ are
-   * repaired in place. Throws `Refusal`.
+   * Starts a recheck of all files. Missing files are downloaded again. With `overwrite`, files that differ
+   * are repaired in place. Throws if the metadata is unknown, or if `overwrite` is set for a published
+   * torrent.
    */
   verify(overwrite: boolean): void {
-    if (this.contents === null) throw NOT_KNOWN()
+    if (this.contents === null) throw metadataUnknownError()
     if (overwrite && this.kept.whole)
-      throw new Refusal(
+      throw new CommandError(
         'impossible',
         `cannot overwrite the files of ${this.kept.name}: published files are read-only`,
       )
@@ -183,12 +206,15 @@ export class Entry {
   }
 
   private restart(): void {
-    this.again = true
+    this.needsReopen = true
     this.row = null
     void this.settle()
   }
 
-  /** Moves the files to `folder`, and returns those that also stay behind. Rejects with `Refusal`. */
+  /**
+   * Moves the files to `folder`, and returns those that also stay behind. Rejects if the move is not allowed
+   * or fails.
+   */
   async move(folder: string): Promise<KeptFile[]> {
     this.requireOutsidePublishDir('move')
     if (this.files === null) {
@@ -199,22 +225,25 @@ export class Entry {
     return await this.whileClosed((files, operation) => this.moveFiles(files, folder, operation))
   }
 
-  /** Renames one file, and returns it if it also stays under its old name. Rejects with `Refusal`. */
+  /**
+   * Renames one file, and returns it if it also stays under its old name. Rejects if the rename is not
+   * allowed or fails.
+   */
   async rename(file: number, name: string): Promise<KeptFile[]> {
     this.requireOutsidePublishDir('rename a file of')
-    if (this.contents === null) throw NOT_KNOWN()
+    if (this.contents === null) throw metadataUnknownError()
     const at = shownFiles(this.contents)[file]
-    if (at === undefined) throw new Refusal('unknown', `file ${file} not found in the torrent`)
+    if (at === undefined) throw new CommandError('unknown', `file ${file} not found in the torrent`)
     const onPlanned = (path: string): Promise<void> =>
       this.change({ names: { ...this.kept.names, [at]: path } })
     return await this.whileClosed((files, operation) => files.rename(at, name, operation, onPlanned))
   }
 
-  /** Throws `Refusal` for a torrent from --publish-dir, whose files the agent never changes. */
+  /** Throws a `forbidden` error for a torrent from --publish-dir, whose files the agent never changes. */
   requireOutsidePublishDir(operation: string): void {
     const { origin, name } = this.kept
     if (origin === null) return
-    throw new Refusal(
+    throw new CommandError(
       'forbidden',
       `cannot ${operation} ${name}: the agent never changes files in --publish-dir. Move or delete ${origin.path} yourself, and the torrent follows`,
     )
@@ -225,14 +254,14 @@ export class Entry {
     const from = [...new Set([...this.kept.from, this.kept.folder])]
     const kept = await files.move(folder, operation, () => this.change({ folder, from }))
     await this.change({ from: [] })
-    this.diary.note('moved', folder)
+    this.eventLog.note('moved', folder)
     return kept
   }
 
   /** Closes the torrent, runs `work` on its files, and starts the torrent again unless it is paused. */
   private async whileClosed<T>(work: (files: TorrentFiles, operation: Operation) => Promise<T>): Promise<T> {
-    const done = this.turn.then(async () => {
-      if (this.ended) throw STOPS()
+    const done = this.queue.then(async () => {
+      if (this.ended) throw agentStoppingError()
       const operation = this.beginOperation()
       try {
         if (this.run !== null) await this.close(this.run)
@@ -242,12 +271,12 @@ export class Entry {
         const reason = aborted
           ? 'the operation was interrupted; run it again to finish'
           : (error as Error).message
-        throw error instanceof Refusal ? error : new Refusal('impossible', reason)
+        throw error instanceof CommandError ? error : new CommandError('impossible', reason)
       } finally {
         this.opening = null
       }
     })
-    this.turn = done.then(() => {}).catch(() => {})
+    this.queue = done.then(() => {}).catch(() => {})
     try {
       return await done
     } finally {
@@ -270,12 +299,12 @@ export class Entry {
     }
   }
 
-  private get runs(): boolean {
+  private get shouldRun(): boolean {
     return !this.ended && !this.kept.paused
   }
 
-  /** What it holds is asked of peers (BEP 9). */
-  private ask(): void {
+  /** Starts to fetch the metadata from peers (BEP 9) and from the link's `xs` URL. */
+  private fetchMetadata(): void {
     if (this.magnet !== null) return
     const { infoHash, infoHashV2, link } = this.kept
     const isV2 = infoHashV2?.startsWith(infoHash) === true
@@ -284,21 +313,21 @@ export class Entry {
       infoHashV1: isV2 ? null : Uint8Array.fromHex(infoHash),
       infoHashV2: infoHashV2 === null ? null : Uint8Array.fromHex(infoHashV2),
       on: {
-        learnt: (contents) => void this.learnt(contents),
+        learnt: (contents) => void this.onMetadata(contents),
         failed: (reason) => this.fail(new Error(reason)),
       },
     })
-    this.seek(false)
+    this.startDiscovery(false)
     this.magnet.found('manual', peersOf(link))
     const { reach, userAgent } = this.shared
     const options = { reach, userAgent, signal: this.magnet.signal }
-    void fetchExactSource(link, options, (reason) => this.diary.note('source', reason)).then(
-      (found) => found && this.learnt(found),
+    void fetchExactSource(link, options, (reason) => this.eventLog.note('source', reason)).then(
+      (found) => found && this.onMetadata(found),
     )
   }
 
   /** Peers have sent the metadata, or the link's `xs` URL has delivered the .torrent file. */
-  private async learnt(source: Contents | Found): Promise<void> {
+  private async onMetadata(source: Contents | TorrentSource): Promise<void> {
     try {
       if ('file' in source) await this.supply(source, false)
       else await this.setMetadata(source, torrentOf(source, this.kept.tiers), () => ({}))
@@ -310,14 +339,18 @@ export class Entry {
 
   /**
    * Takes the metadata, trackers and web seeds of a magnet link from its .torrent file. Resolves with false
-   * if the metadata is already known. Rejects with `Refusal`.
+   * if the metadata is already known. Rejects if they cannot be saved.
    */
-  supply(found: Found, replaceTrackers: boolean, changed: Partial<Kept> = {}): Promise<boolean> {
+  supply(
+    found: TorrentSource,
+    replaceTrackers: boolean,
+    changed: Partial<TorrentRecord> = {},
+  ): Promise<boolean> {
     const { contents, bytes } = found.file!
     return this.setMetadata(contents, bytes, () => {
       // Discovery restarts with the file's trackers. A private torrent drops the peers found so far (BEP 27).
-      this.seeking?.stop()
-      this.seeking = null
+      this.discovery?.stop()
+      this.discovery = null
       if (contents.private && this.magnet !== null) {
         this.shared.peers.closeMagnet(this.magnet)
         this.magnet = null
@@ -326,10 +359,17 @@ export class Entry {
     })
   }
 
-  /** Runs in turn with `settle`, so the first of several sources wins. `accepted` is called only for it. */
-  private setMetadata(contents: Known, torrent: Uint8Array, accepted: () => Partial<Kept>): Promise<boolean> {
+  /**
+   * Shares a queue with `settle`, so the first of several sources wins. `accepted` is called only for that
+   * source.
+   */
+  private setMetadata(
+    contents: KnownMetadata,
+    torrent: Uint8Array,
+    accepted: () => Partial<TorrentRecord>,
+  ): Promise<boolean> {
     if (this.contents !== null) return Promise.resolve(false)
-    const done = this.turn.then(async () => {
+    const done = this.queue.then(async () => {
       if (this.contents !== null || this.ended) return false
       await this.shared.keeping.saveTorrent(this.kept.infoHash, torrent)
       const { link, paused, untilMetadata } = this.kept
@@ -337,7 +377,7 @@ export class Entry {
       this.files = new TorrentFiles(this, this.shared.peers.disk, this.shared.keeping)
       this.failure = null
       this.shared.log.info({ torrent: contents.name }, 'metadata received')
-      this.diary.note('learnt')
+      this.eventLog.note('learnt')
       const saved = this.change({
         hasLedger: true,
         name: contents.name,
@@ -346,35 +386,35 @@ export class Entry {
         infoHashV2: contents.infoHashV2?.toHex() ?? null,
         ...accepted(),
       })
-      // Queued behind this turn.
+      // Not awaited, because it is queued behind this operation.
       void this.settle()
       await saved
       return true
     })
-    this.turn = done.then(() => {}).catch(() => {})
+    this.queue = done.then(() => {}).catch(() => {})
     return done
   }
 
-  /** Of version 2: with them the .torrent file is whole, for us after a restart, and for whoever gets it. */
-  private async learntLayers(contents: Known): Promise<void> {
+  /** Saves the piece layers of a v2 torrent. They complete the .torrent file for restarts and exports. */
+  private async onPieceLayers(contents: KnownMetadata): Promise<void> {
     this.contents = contents
     // The existing files can be checked now.
     if (!this.files!.ledger.placed) this.restart()
     const { infoHash, tiers } = this.kept
-    // Else they are asked for again.
+    // If this fails, the layers are requested from peers again after a restart.
     await this.shared.keeping.saveTorrent(infoHash, torrentOf(contents, tiers)).catch(() => {})
   }
 
-  private async rest(): Promise<void> {
-    this.seeking?.stop()
-    this.seeking = null
+  private async deactivate(): Promise<void> {
+    this.discovery?.stop()
+    this.discovery = null
     if (this.magnet !== null) this.shared.peers.closeMagnet(this.magnet)
     this.magnet = null
     if (this.run !== null) await this.close(this.run)
     if (this.ended) return
-    this.diary.note('paused')
-    this.rested ??= (await this.files?.savedPieces()) ?? null
-    this.seeking = watchSwarm(this.shared, {
+    this.eventLog.note('paused')
+    this.stoppedHave ??= (await this.files?.savedPieces()) ?? null
+    this.discovery = watchSwarm(this.shared, {
       ...{ infoHashes: this.infoHashes, isPrivate: this.contents?.private ?? false, kept: this.kept },
       changed: () => {
         this.row = null
@@ -382,16 +422,16 @@ export class Entry {
     })
   }
 
-  private async open(contents: Known): Promise<void> {
+  private async open(contents: KnownMetadata): Promise<void> {
     const { magnet, recheck } = this
     const files = this.files!
     const operation = this.beginOperation()
     this.recheck = null
-    this.again = false
+    this.needsReopen = false
     this.stale = false
     try {
       if (this.kept.from.length > 0) await this.moveFiles(files, this.kept.folder, operation)
-      if (this.runs || recheck !== null) await this.start(contents, operation, recheck)
+      if (this.shouldRun || recheck !== null) await this.start(contents, operation, recheck)
     } catch (error) {
       if (!files.ledger.placed) files.ledger.files = []
       if (operation.signal.aborted) this.recheck ??= recheck
@@ -404,27 +444,31 @@ export class Entry {
     this.opening = null
   }
 
-  private runEvents(contents: Known): RunEvents {
+  private runEvents(contents: KnownMetadata): RunEvents {
     return {
       complete: () => void this.completed(),
       downloaded: () => {
-        if (this.kept.completedEvent === 'waiting') void this.note({ completedEvent: 'due' })
+        if (this.kept.completedEvent === 'waiting') void this.saveInBackground({ completedEvent: 'due' })
       },
-      note: this.diary.note,
+      note: this.eventLog.note,
       changed: () => {
         this.stale = true
       },
-      layers: (pieceLayers) => void this.learntLayers({ ...contents, pieceLayers }),
+      layers: (pieceLayers) => void this.onPieceLayers({ ...contents, pieceLayers }),
     }
   }
 
   private onConflict(from: string, to: string): void {
     const message = `${from} is taken by other data and was left as it is; the torrent uses ${to}`
-    this.diary.note('conflict', message)
+    this.eventLog.note('conflict', message)
     this.shared.log.warn({ torrent: this.kept.name }, message)
   }
 
-  private async start(contents: Known, operation: Operation, recheck: Entry['recheck']): Promise<void> {
+  private async start(
+    contents: KnownMetadata,
+    operation: Operation,
+    recheck: Entry['recheck'],
+  ): Promise<void> {
     const { infoHashes, magnet, justHashed, shared } = this
     this.justHashed = false
     this.run = await shared.peers.open({
@@ -444,48 +488,51 @@ export class Entry {
       onConflict: (from, to) => this.onConflict(from, to),
     })
     // The permission covers the files that were there at the first start, and no later ones.
-    if (this.kept.overwrite && this.files!.ledger.placed) await this.note({ overwrite: false })
-    if (this.runs) this.diary.note('started')
+    if (this.kept.overwrite && this.files!.ledger.placed) await this.saveInBackground({ overwrite: false })
+    if (this.shouldRun) this.eventLog.note('started')
     this.limitRun()
-    tellAll(this.run, this.kept)
+    applySavedSettings(this.run, this.kept)
     const found = this.run.complete && this.run.torrent.seeding && this.kept.completedAt === null
-    if (this.runs) this.seek(contents.private)
-    if (this.runs) addDhtNodes(this.shared, contents)
+    if (this.shouldRun) this.startDiscovery(contents.private)
+    if (this.shouldRun) addDhtNodes(this.shared, contents)
     this.run.found('manual', peersOf(this.kept.link))
     this.run.found('resume', this.kept.met)
-    // Trackers hear `completed` only of what was downloaded here, not of files that were there.
+    // Announce `completed` only for data that was downloaded, not for files that already existed.
     if (this.run.torrent.seeding && this.kept.completedEvent === 'waiting')
-      await this.note({ completedEvent: 'done', ...(found && { completedAt: this.shared.now() }) })
-    else if (found) await this.note({ completedAt: this.shared.now() })
+      await this.saveInBackground({
+        completedEvent: 'done',
+        ...(found && { completedAt: this.shared.now() }),
+      })
+    else if (found) await this.saveInBackground({ completedAt: this.shared.now() })
   }
 
   private fail({ message }: Error): void {
     this.failure = message
-    this.diary.note('failed', message)
+    this.eventLog.note('failed', message)
     this.shared.log.warn({ torrent: this.kept.name, why: this.failure }, 'torrent failed')
   }
 
   private async close(run: TorrentRun): Promise<void> {
-    this.seeking?.stop()
-    this.seeking = null
+    this.discovery?.stop()
+    this.discovery = null
     this.run = null
-    // At once, so that whoever looks meanwhile sees no less than before.
-    this.rested = run.torrent.have
-    const noted = this.note({ ...countsOf(this.kept, run), met: metBy(run) })
+    // Update progress and counters before closing, so that they never appear to decrease.
+    this.stoppedHave = run.torrent.have
+    const noted = this.saveInBackground({ ...countsOf(this.kept, run), met: peersToRemember(run) })
     await this.shared.peers.close(run)
     await noted
   }
 
-  /** So that a sudden end costs little of what it counts. */
+  /** Saves the transfer counters, so that a crash loses little of them. */
   async keepCounts(): Promise<void> {
     const { run } = this
     if (run === null || run.torrent.downBytes + run.torrent.upBytes === this.countedBytes) return
     this.countedBytes = run.torrent.downBytes + run.torrent.upBytes
-    const counted = { ...countsOf(this.kept, run), met: metBy(run) }
+    const counted = { ...countsOf(this.kept, run), met: peersToRemember(run) }
     await this.shared.keeping.save({ ...this.kept, ...counted }).catch(() => {})
   }
 
-  /** It rests, and never runs again. */
+  /** Stops the torrent permanently. */
   async end(): Promise<void> {
     this.ended = true
     await this.settle()
@@ -510,7 +557,7 @@ export class Entry {
     await kept
   }
 
-  /** For having given enough; null: as fast as its own limit lets it. */
+  /** Sets the slow seeding limit in bytes per second. With null, only the torrent's own limit applies. */
   slowTo(up: number | null): void {
     if (up === this.slowUp) return
     this.slowUp = up
@@ -525,79 +572,89 @@ export class Entry {
   }
 
   async limitPeer(peer: Candidate, { down, up }: LimitsSet): Promise<void> {
-    await this.wishPeer(peer, { ...(down !== undefined && { down }), ...(up !== undefined && { up }) })
+    await this.updatePeerSettings(peer, {
+      ...(down !== undefined && { down }),
+      ...(up !== undefined && { up }),
+    })
   }
 
-  /** What is not named stays. Rejects with `Refusal` where there is no such file. */
+  /** Applies the given priorities and leaves the others unchanged. Rejects if a file does not exist. */
   async prioritize({ files = [], peers = [], sequential }: Priorities): Promise<void> {
     const { contents, run } = this
     if (files.length > 0) {
-      if (contents === null) throw NOT_KNOWN()
-      const said = withFiles(contents, this.kept.files, files)
-      await this.change({ files: said })
+      if (contents === null) throw metadataUnknownError()
+      const updated = withFiles(contents, this.kept.files, files)
+      await this.change({ files: updated })
       // The missing files may be skipped now.
       if (this.awaited !== null) this.restart()
-      await run?.want(wantedFiles(contents, said)).catch((error: Error) => {
-        throw new Refusal('impossible', error.message)
+      await run?.want(wantedFiles(contents, updated)).catch((error: Error) => {
+        throw new CommandError('impossible', error.message)
       })
     }
     if (sequential !== undefined) {
       run?.hear({ kind: 'sequential', on: sequential })
       await this.change({ sequential })
     }
-    for (const { peer, priority } of peers) await this.wishPeer(candidateOf(peer), { priority })
+    for (const { peer, priority } of peers) await this.updatePeerSettings(candidateOf(peer), { priority })
   }
 
-  private async wishPeer(peer: Candidate, said: Partial<PeerWish>): Promise<void> {
+  private async updatePeerSettings(peer: Candidate, updated: Partial<PeerSettings>): Promise<void> {
     const { peers: before } = this.kept
-    const peers = withWish(before, peer, said)
-    if (this.run !== null) tellPeer(this.run, peer.address, peers[peer.address], before[peer.address])
+    const peers = withPeerSettings(before, peer, updated)
+    if (this.run !== null)
+      applyPeerSettings(this.run, peer.address, peers[peer.address], before[peer.address])
     await this.change({ peers })
   }
 
-  /** Peers that the user knows of. */
+  /** Connects to peers that the user specified. Throws if the torrent is paused. */
   connect(peers: readonly Candidate[]): void {
-    if (!this.runs) throw RESTS()
-    void this.turn.then(() => this.found('manual', peers))
+    if (!this.shouldRun) throw notRunningError()
+    void this.queue.then(() => this.found('manual', peers))
   }
 
-  /** Null: there is no such file. Throws `Refusal` where it would never come. */
+  /**
+   * Returns a file for streaming, or null if there is no such file. Throws if its data cannot arrive, for
+   * example because the torrent is paused.
+   */
   mediaFile(file: number): MediaFile | null {
     const { run, contents, kept } = this
     const at = contents === null ? undefined : shownFiles(contents)[file]
     if (contents === null || at === undefined) return null
-    if (run === null) throw RESTS()
+    if (run === null) throw notRunningError()
     return mediaOf(run, contents, kept, at)
   }
 
-  /** Rejects with `Refusal` while only its hash is known. */
+  /** Returns the .torrent file and its metadata. Rejects while only the info-hash is known. */
   async torrentFile(): Promise<{ readonly contents: Contents; readonly bytes: Uint8Array }> {
     const bytes = await this.shared.keeping.torrent(this.kept.infoHash)
-    if (bytes === null || this.contents === null) throw NOT_KNOWN()
+    if (bytes === null || this.contents === null) throw metadataUnknownError()
     return { contents: this.contents, bytes }
   }
 
-  /** By every way that it may go; one that a magnet link began goes on where it can. */
-  private seek(isPrivate: boolean): void {
-    const { infoHashes, seeking } = this
+  /**
+   * Starts peer discovery with all permitted sources. Discovery that was started for the magnet link
+   * continues if it still applies.
+   */
+  private startDiscovery(isPrivate: boolean): void {
+    const { infoHashes, discovery: seeking } = this
     if (seeking?.isPrivate === isPrivate && seeking.infoHashes.length === infoHashes.length) return
     seeking?.stop()
-    this.seeking = seekPeers(this.shared, {
+    this.discovery = startPeerDiscovery(this.shared, {
       ...{ infoHashes, isPrivate, kept: this.kept },
       completed: this.owesCompleted,
-      onCompletedAcknowledged: () => this.note({ completedEvent: 'done' }),
-      facts: () => factsOf(this.run, this.magnet?.connections.size ?? 0),
+      onCompletedAcknowledged: () => this.saveInBackground({ completedEvent: 'done' }),
+      facts: () => announceStatsOf(this.run, this.magnet?.connections.size ?? 0),
       found: (source, peers) => this.found(source, peers),
       changed: () => {
         this.row = null
-        this.diary.hear(this.seeking?.trackers() ?? [])
+        this.eventLog.hear(this.discovery?.trackers() ?? [])
       },
     })
   }
 
   private found(source: Source, peers: readonly Candidate[]): void {
-    const asks = this.run ?? this.magnet
-    asks?.found(source, peers)
+    const target = this.run ?? this.magnet
+    target?.found(source, peers)
   }
 
   private get owesCompleted(): boolean {
@@ -605,44 +662,44 @@ export class Entry {
   }
 
   private async completed(): Promise<void> {
-    if (this.owesCompleted) this.seeking?.completed()
+    if (this.owesCompleted) this.discovery?.completed()
     if (this.kept.completedAt !== null) return
     this.shared.log.info({ torrent: this.kept.name }, 'complete')
-    this.diary.note('complete')
-    await this.note({ completedAt: this.shared.now() })
+    this.eventLog.note('complete')
+    await this.saveInBackground({ completedAt: this.shared.now() })
   }
 
   private get state(): TorrentState {
-    if (this.opening !== null || this.again) return 'checking'
+    if (this.opening !== null || this.needsReopen) return 'checking'
     if (this.failure !== null) return 'failed'
     if (this.kept.paused) return 'paused'
     if (this.contents === null) return 'metadata'
-    if (this.run === null) return this.runs ? 'checking' : 'paused'
+    if (this.run === null) return this.shouldRun ? 'checking' : 'paused'
     if (this.run.checking !== null) return 'checking'
     return this.run.torrent.complete ? 'seeding' : 'downloading'
   }
 
-  /** Nothing of it can have changed of which its row would not have been told. */
-  private rests({ state, problem, uploadedBytes }: TorrentRow): boolean {
+  /** True if the torrent is idle, so that the cached row is still accurate. */
+  private isIdle({ state, problem, uploadedBytes }: TorrentRow): boolean {
     if (this.opening !== null || this.magnet !== null) return false
     const torrent = this.run?.torrent
     if (torrent === undefined) return true
-    // A peer can come and go between two rows.
+    // A peer can connect, download and disconnect between two calls.
     if (this.kept.uploadedBytes + torrent.upBytes !== uploadedBytes) return false
     return (
       torrent.peers.size === 0 && torrent.complete === (state === 'seeding') && torrent.diskFault === problem
     )
   }
 
-  /** The same object while nothing changed. */
+  /** Returns the torrent's status row. Returns the same object as long as nothing changes. */
   toRow(): TorrentRow {
     const { run, row } = this
     const pieces = run?.torrent.havePieces ?? -1
-    if (row !== null && row.peers === 0 && this.rests(row) && pieces === this.rowPieces) return row
+    if (row !== null && row.peers === 0 && this.isIdle(row) && pieces === this.rowPieces) return row
     this.rowPieces = pieces
-    const { kept, contents, rested, state, failure } = this
+    const { kept, contents, stoppedHave: rested, state, failure } = this
     const checked = run?.checking ?? this.checked
-    const swarm = this.seeking?.trackers() ?? []
+    const swarm = this.discovery?.trackers() ?? []
     const peers = run?.torrent.peers.size ?? this.magnet?.connections.size ?? 0
     const next = torrentRow({
       ...{ kept, contents, run, rested, state, checked, failure, swarm, peers, ...countsOf(kept, run) },
@@ -660,20 +717,22 @@ export class Entry {
       infoHash: kept.infoHash,
       ...(wants('files') && { files: contents === null ? [] : this.fileRows(contents) }),
       ...(wants('peers') && { peers: run === null ? [] : peerRows(run, kept) }),
-      ...(wants('trackers') && { trackers: trackerRows(this.seeking?.trackers() ?? [], this.shared.now()) }),
+      ...(wants('trackers') && {
+        trackers: trackerRows(this.discovery?.trackers() ?? [], this.shared.now()),
+      }),
       ...(wants('trackers') && { webSeeds: run?.webSeeds?.view ?? [] }),
-      ...(wants('log') && { log: this.diary.lines }),
-      ...(wants('pieces') && contents !== null && pieceMap(contents, run, this.rested)),
+      ...(wants('log') && { log: this.eventLog.lines }),
+      ...(wants('pieces') && contents !== null && pieceMap(contents, run, this.stoppedHave)),
     }
   }
 
   private lastFileRows: readonly FileRow[] = []
 
-  /** Those that changed are other objects. */
+  /** Returns the file rows. Unchanged rows keep their object identity. */
   private fileRows(contents: Contents): readonly FileRow[] {
-    const have = this.run?.torrent.have ?? this.rested
+    const have = this.run?.torrent.have ?? this.stoppedHave
     const rows = fileRows(contents, have, this.kept, (file) => this.files?.savedPath(file))
-    this.lastFileRows = unlessSame(this.lastFileRows, rows)
+    this.lastFileRows = reuseUnchangedRows(this.lastFileRows, rows)
     return this.lastFileRows
   }
 }

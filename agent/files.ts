@@ -1,26 +1,26 @@
-// Small files that must be whole or not there, whatever ends the process. Refuses: large ones.
+// Helpers for the agent's small state files, which are written atomically, and for creating directories.
 
 import { mkdir, readFile, rm } from 'node:fs/promises'
 import { replaceFile } from './disk/whole-file.ts'
 
-/** Of what is the agent's own. */
+/** Owner-only access, for the agent's private directories. */
 const FOLDER_MODE = 0o700
 
-/** For what people share with each other: as open as their umask says. */
+/** Creates a directory for user data, with the permissions that the umask allows. */
 export const makeFolder = async (path: string): Promise<void> => {
   await mkdir(path, { recursive: true })
 }
 
-/** For the agent's user alone, whatever the umask. */
+/** Creates a directory that only the agent's user can access, regardless of the umask. */
 export const makePrivateFolder = async (path: string): Promise<void> => {
   await mkdir(path, { recursive: true, mode: FOLDER_MODE })
 }
 
-/** The last write of each path that is under way. */
+/** The last pending write for each path. */
 const writing = new Map<string, Promise<void>>()
 
-/** Resolves once it is on disk under its name. Several writes of a path are done in their order. */
-export function writeWhole(path: string, bytes: string | Uint8Array): Promise<void> {
+/** Replaces a file atomically and resolves once it is durable. Writes to the same path run in call order. */
+export function writeFileAtomic(path: string, bytes: string | Uint8Array): Promise<void> {
   const before = writing.get(path) ?? Promise.resolve()
   const mine = before.catch(() => {}).then(() => replaceFile(path, bytes))
   writing.set(path, mine)
@@ -31,8 +31,8 @@ export function writeWhole(path: string, bytes: string | Uint8Array): Promise<vo
   return mine
 }
 
-/** Null: it is not there. */
-export async function readWhole(path: string): Promise<Buffer | null> {
+/** Returns a file's contents, or null if it does not exist. */
+export async function readFileIfExists(path: string): Promise<Buffer | null> {
   try {
     return await readFile(path)
   } catch (error) {

@@ -1,37 +1,39 @@
-// What was found of trackers, kept over restarts: where the names lead that the user gave, and trackers on
-// the local network. So an agent that starts before its name server does finds its trackers all the same.
-// Refuses: to end anything when the file is not there, or holds something else.
+// Persists the resolved addresses of user-configured trackers, and the trackers discovered on the local
+// network. An agent can then reach its trackers even if it starts before DNS is available. A missing or
+// invalid file is ignored.
 
 import { join } from 'node:path'
 import type { Logger } from '@skep/cli/log.ts'
-import { readWhole, writeWhole } from './files.ts'
+import { readFileIfExists, writeFileAtomic } from './files.ts'
 import type { AnnounceTiers } from './finding/local/clusters.ts'
-import { placeOf } from './finding/reach.ts'
+import { hostPortOf } from './finding/reach.ts'
 
 type Saved = {
   readonly names: Record<string, readonly string[]>
   tiers: AnnounceTiers
 }
 
-export type FoundTrackers = Saved & {
-  /** Names that torrents brought are forgotten. */
+export type TrackerCache = Saved & {
+  /**
+   * Records the addresses of a host. Only user-configured tracker hosts are saved, not those from torrents.
+   */
   onName(host: string, addresses: readonly string[]): void
   onTiers(tiers: AnnounceTiers): void
 }
 
-/** `named`: announce URLs that the user gave. */
-export async function openFound(
+/** Loads the cache. `named` lists the announce URLs that the user configured. */
+export async function openTrackerCache(
   dataDir: string,
   named: readonly string[],
   log: Logger,
-): Promise<FoundTrackers> {
+): Promise<TrackerCache> {
   const path = join(dataDir, 'found-trackers.json')
-  const hosts = new Set(named.map((url) => placeOf(url)?.host))
+  const hosts = new Set(named.map((url) => hostPortOf(url)?.host))
   const saved = await read(path).catch((): Saved => ({ names: {}, tiers: [] }))
   let writing = Promise.resolve()
   const save = (): void => {
     writing = writing
-      .then(() => writeWhole(path, JSON.stringify({ names: saved.names, tiers: saved.tiers })))
+      .then(() => writeFileAtomic(path, JSON.stringify({ names: saved.names, tiers: saved.tiers })))
       .catch((error: Error) => log.warn({ why: error.message }, 'cannot save the discovered trackers'))
   }
   return {
@@ -50,8 +52,8 @@ export async function openFound(
 }
 
 async function read(path: string): Promise<Saved> {
-  const { names, tiers } = JSON.parse(String(await readWhole(path))) as Saved
-  // Somebody may have written into it: what follows relies on the shape.
+  const { names, tiers } = JSON.parse(String(await readFileIfExists(path))) as Saved
+  // The file may have been edited, so validate its shape.
   if (![...Object.values(names), ...tiers].flat().every((one) => typeof one === 'string'))
     throw new Error('no such file')
   return { names, tiers }

@@ -1,5 +1,4 @@
-// What people say of their torrents, and what torrents give: labels stay, and who has given enough goes on
-// slowly, but never the only one that others have.
+// Tests labels, slow seeding after a ratio is reached, and notifications.
 
 import assert from 'node:assert/strict'
 import { writeFile } from 'node:fs/promises'
@@ -8,7 +7,7 @@ import { test } from 'node:test'
 import type { TorrentRow } from '@skep/wire/control.ts'
 import { noticeOf } from '@skep/wire/notice.ts'
 import { isOnlySeed, slowLimit } from '@skep/wire/seeding.ts'
-import { News } from './push/news.ts'
+import { NotificationDetector } from './push/news.ts'
 import { agent, folder, seeding, until } from './whole.case.ts'
 
 const ROW: TorrentRow = {
@@ -32,7 +31,7 @@ const ROW: TorrentRow = {
   },
 }
 
-test('labels are kept over a restart; a torrent that has given enough is slowed down, and says so', async (t) => {
+test('keeps labels across a restart, and slows and marks a torrent that has reached the ratio', async (t) => {
   const [here, there] = [await folder(t), await folder(t)]
   const seeder = await agent(here)
   await writeFile(join(here, 'files/song'), Buffer.alloc(100_000, 7))
@@ -57,7 +56,7 @@ test('labels are kept over a restart; a torrent that has given enough is slowed 
   assert.deepEqual((await until((await agent(there)).link, seeding)).labels, ['music', '1987'])
 })
 
-test('the only seed is never slowed down: nobody else could finish', () => {
+test('never slows the only seed of a swarm', () => {
   const rule = { ratio: 2, up: 5000 }
   assert.equal(slowLimit(rule, ROW), 5000)
   assert.equal(slowLimit(null, ROW), null)
@@ -68,10 +67,10 @@ test('the only seed is never slowed down: nobody else could finish', () => {
   assert.equal(isOnlySeed({ ...only, leechers: 0 }), false)
 })
 
-test('news are told once: what is done or fails, not what was found on the disk or flickers', () => {
+test('notifies once of completion or failure, but not of existing data or a flapping error', () => {
   const arriving: TorrentRow = { ...ROW, state: 'downloading', completedAt: null }
   const full = { ...arriving, problem: 'the disk is full' }
-  const news = new News()
+  const news = new NotificationDetector()
   const kinds = (row: TorrentRow, nowMs: number): string[] => news.look([row], nowMs).map(({ kind }) => kind)
   assert.deepEqual(kinds(arriving, 0), [])
   assert.deepEqual(kinds(full, 1), ['failed'])

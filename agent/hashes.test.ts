@@ -1,5 +1,5 @@
-// Of two peers that send the blocks of one piece, its tree names the one that lies, before the piece is
-// right. A connection for a hybrid torrent is upgraded where both can.
+// Tests that Merkle leaf hashes identify the peer that sent a bad block before the piece is complete. Also
+// tests the upgrade of hybrid torrent connections to v2.
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
@@ -28,7 +28,7 @@ async function agent(t: TestContext): Promise<Peers> {
 }
 
 for (const version of ['v2', 'hybrid'] as const)
-  test(`a wrong block names its sender: ${version}`, async (t) => {
+  test(`bans the sender of a corrupt block (${version})`, async (t) => {
     const home = mkdtempSync(join(tmpdir(), 'skep-hashes-'))
     const place = (name: string): string => join(home, name)
     for (const name of ['honest', 'liar', 'leecher']) mkdirSync(place(name))
@@ -63,7 +63,7 @@ for (const version of ['v2', 'hybrid'] as const)
       folder: place('leecher'),
       on: { complete: complete.resolve },
     })
-    // So slow that the piece is not fetched again before its hashes are there.
+    // Limit the rate, so that the leaf hashes arrive before the piece is downloaded again.
     run.limit({ down: 4 * PIECE_BYTES, up: null })
     const heard: string[] = []
     const hear = run.hear.bind(run)
@@ -75,12 +75,12 @@ for (const version of ['v2', 'hybrid'] as const)
     run.found('manual', seeders)
     await complete.promise
     assert(readFileSync(place('leecher/file')).equals(data))
-    // Whoever was asked first: the liar's own hashes prove nothing.
+    // Either peer can be asked first. Hashes from the malicious peer fail their proof.
     assert(heard.includes('right-sums') || heard.includes('bad-hashes'), 'hashes of blocks were asked for')
     assert.equal(run.torrent.counts.banned, 1)
   })
 
-test('who dials for version 1 of a hybrid torrent and offers version 2 is answered with that', async (t) => {
+test('responds with the v2 info-hash to a v1 handshake for a hybrid torrent that offers v2', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-hashes-'))
   const peers = await agent(t)
   t.after(() => rmSync(folder, { recursive: true, force: true }))

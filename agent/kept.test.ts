@@ -2,13 +2,19 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { type Kept, KeptTorrents, NOTHING_SAID } from './kept.ts'
+import { RECORD_DEFAULTS, type TorrentRecord, TorrentRecordStore } from './kept.ts'
 import { folder } from './whole.case.ts'
 
 test('concurrent saves of one torrent all reject if the record cannot be written', async (t) => {
   // The directory for the records does not exist.
-  const store = new KeptTorrents(await folder(t))
-  const record: Kept = { ...NOTHING_SAID, infoHash: 'a'.repeat(40), name: 'a', folder: '/', addedAt: 0 }
+  const store = new TorrentRecordStore(await folder(t))
+  const record: TorrentRecord = {
+    ...RECORD_DEFAULTS,
+    infoHash: 'a'.repeat(40),
+    name: 'a',
+    folder: '/',
+    addedAt: 0,
+  }
   const results = await Promise.allSettled([store.save(record), store.save(record), store.save(record)])
   assert.deepEqual(
     results.map(({ status }) => status),

@@ -1,45 +1,48 @@
-// What the agent remembers of its torrents: a small file each, and the .torrent file beside it as it came.
-// What was answered to a command is here, whatever ends the process. Refuses: pieces and their state; the
-// disk's room keeps those.
+// Persists the agent's torrents: one small JSON file per torrent, next to the original .torrent file. Changes
+// are saved before a command is acknowledged, so they survive a crash. Piece state is stored separately as
+// resume data (disk/resume.ts).
 
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { FilePriority } from '@skep/wire/control.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/info-hash.ts'
-import { Refusal } from './control/refusal.ts'
-import { makePrivateFolder, readWhole, removeFile, writeWhole } from './files.ts'
+import { CommandError } from './control/refusal.ts'
+import { makePrivateFolder, readFileIfExists, removeFile, writeFileAtomic } from './files.ts'
 import type { Candidate } from './torrent/events.ts'
-import type { PeerWish } from './wishes.ts'
+import type { PeerSettings } from './wishes.ts'
 
-/** In --publish-dir: a file or folder, and a sum of how it looked when its torrent was made. */
+/**
+ * The source of a torrent in --publish-dir: its path, and in `look` a fingerprint of the files at creation
+ * time.
+ */
 export type Origin = { readonly path: string; readonly look: string }
 
-export type Kept = {
-  /** 40 hexadecimal digits, as in `TorrentRow`. */
+export type TorrentRecord = {
+  /** The info-hash as 40 hex digits, as in `TorrentRow`. */
   readonly infoHash: string
-  /** 64 of them; null: of version 1 only, or not known yet. */
+  /** The v2 info-hash as 64 hex digits. Null for a v1 torrent, or if it is not known yet. */
   readonly infoHashV2: string | null
   readonly name: string
-  /** The magnet link that it came by; null: a file. */
+  /** The magnet link that the torrent was added with, or null if it came from a file. */
   readonly link: string | null
-  /** Announce URLs of its own, by tier. */
+  /** The torrent's own announce URLs, by tier. */
   readonly tiers: readonly (readonly string[])[]
-  /** Those that the user gave it, beside them. */
+  /** Additional announce URLs from the user. */
   readonly trackers: readonly string[]
-  /** URLs of web servers that have it, too (BEP 19). */
+  /** Web seed URLs (BEP 19). */
   readonly webSeeds: readonly string[]
   readonly folder: string
   /** The previous folders while a move is not finished; otherwise empty. */
   readonly from: readonly string[]
   readonly paused: boolean
-  /** Wait once the list of files is there. */
+  /** Pause as soon as the metadata has been received. */
   readonly untilMetadata: boolean
   readonly sequential: boolean
-  /** Bytes a second; null: no limit of its own. */
+  /** Rate limits in bytes per second. Null means that the torrent has no limit of its own. */
   readonly downLimit: number | null
   readonly upLimit: number | null
   readonly labels: readonly string[]
-  /** Milliseconds since 1970. */
+  /** Unix time in milliseconds. */
   readonly addedAt: number
   readonly completedAt: number | null
   /**
@@ -47,29 +50,29 @@ export type Kept = {
    * `due`: this agent downloaded the last one. `done`: a tracker acknowledged it, or the data was on disk.
    */
   readonly completedEvent: 'waiting' | 'due' | 'done'
-  /** Ever, in earlier lives of the agent, too. */
+  /** Lifetime totals, across restarts. */
   readonly downloadedBytes: number
   readonly uploadedBytes: number
-  /** By place in the torrent; those that are not named are `normal`. */
+  /** File priorities by index in the torrent. Files without an entry are `normal`. */
   readonly files: Readonly<Record<number, FilePriority>>
-  /** Where peers were found that were connected last, to begin with them. */
+  /** The most recently connected peers, which are tried first at the next start. */
   readonly met: readonly Candidate[]
-  /** By address. */
-  readonly peers: Readonly<Record<string, PeerWish>>
-  /** All of it was there when it was made (`publish`). */
+  /** Per-peer settings by address. */
+  readonly peers: Readonly<Record<string, PeerSettings>>
+  /** True if the torrent was created from local files with `publish`. */
   readonly whole: boolean
   /** The user allows the first start to overwrite existing files. */
   readonly overwrite: boolean
   /** False for a torrent that a version without file ledgers added. */
   readonly hasLedger: boolean
-  /** Not null: its files are somebody else's to write. */
+  /** Set for a torrent from --publish-dir, whose files the agent never changes. Otherwise null. */
   readonly origin: Origin | null
   /** Paths below `folder` that files get at the first start instead of their own. The ledger has the rest. */
   readonly names: Readonly<Record<number, string>>
 }
 
-/** Of a torrent of which nothing else was said, also by files that an earlier version wrote. */
-export const NOTHING_SAID = {
+/** Default field values, for new torrents and for files written by earlier versions. */
+export const RECORD_DEFAULTS = {
   ...{ infoHashV2: null, link: null, tiers: [], trackers: [], webSeeds: [], from: [], names: {} },
   ...{ paused: false, untilMetadata: false, sequential: false, whole: false, origin: null },
   ...{ downLimit: null, upLimit: null, completedAt: null, downloadedBytes: 0, uploadedBytes: 0 },
@@ -77,30 +80,32 @@ export const NOTHING_SAID = {
   completedEvent: 'waiting',
   overwrite: false,
   hasLedger: false,
-} satisfies Partial<Kept>
+} satisfies Partial<TorrentRecord>
 
-/** Of a torrent of which no more is known, 20 bytes each, as in handshakes. */
-export function hashesOf({ infoHash, infoHashV2 }: Kept): Uint8Array[] {
+/** Returns the 20-byte handshake info-hashes of a torrent whose metadata is not known yet. */
+export function hashesOf({ infoHash, infoHashV2 }: TorrentRecord): Uint8Array[] {
   const names = new Set([infoHash, infoHashV2?.slice(0, 2 * INFO_HASH_BYTES) ?? infoHash])
   return [...names].map((name) => Uint8Array.fromHex(name))
 }
 
-/** URLs of one torrent, those that the user gave and its own alike. */
-const URLS_MOST = 100
+/**
+ * Maximum number of URLs per torrent, applied separately to its own trackers, user trackers and web seeds.
+ */
+const MAX_URLS = 100
 
-/** With those of who adds it again; null: none is new. */
+/** Merges the trackers of a duplicate `add` into the existing ones. Returns null if none is new. */
 export function withTrackers(
-  { trackers, tiers }: Kept,
-  named: Kept['trackers'],
-  others: Kept['tiers'],
-): Pick<Kept, 'trackers' | 'tiers'> | null {
+  { trackers, tiers }: TorrentRecord,
+  named: TorrentRecord['trackers'],
+  others: TorrentRecord['tiers'],
+): Pick<TorrentRecord, 'trackers' | 'tiers'> | null {
   const own = new Set(tiers.flat())
   const newNamed = named
     .filter((url) => !trackers.includes(url))
-    .slice(0, Math.max(0, URLS_MOST - trackers.length))
+    .slice(0, Math.max(0, MAX_URLS - trackers.length))
   const newOthers = others.flat().filter((url) => !own.has(url))
   if (newNamed.length === 0 && newOthers.length === 0) return null
-  const further = newOthers.slice(0, Math.max(0, URLS_MOST - own.size)).map((url) => [url])
+  const further = newOthers.slice(0, Math.max(0, MAX_URLS - own.size)).map((url) => [url])
   return { trackers: [...trackers, ...newNamed], tiers: [...tiers, ...further] }
 }
 
@@ -109,44 +114,50 @@ export function withTrackers(
  * first. With `replace`, the link's trackers are dropped if the file has any.
  */
 export function withFileUrls(
-  kept: Kept,
-  { tiers, webSeeds }: Pick<Kept, 'tiers' | 'webSeeds'>,
+  kept: TorrentRecord,
+  { tiers, webSeeds }: Pick<TorrentRecord, 'tiers' | 'webSeeds'>,
   replace: boolean,
-): Pick<Kept, 'tiers' | 'webSeeds'> {
+): Pick<TorrentRecord, 'tiers' | 'webSeeds'> {
   const more = replace && tiers.length > 0 ? null : withTrackers({ ...kept, tiers }, [], kept.tiers)
   return { tiers: more?.tiers ?? tiers, webSeeds: [...new Set([...webSeeds, ...kept.webSeeds])] }
 }
 
 /** `kept.webSeeds` followed by the new ones of `urls`, or null if none is added. */
-export function withWebSeeds({ webSeeds }: Kept, urls: readonly string[]): string[] | null {
-  const all = [...new Set([...webSeeds, ...urls])].slice(0, URLS_MOST)
+export function withWebSeeds({ webSeeds }: TorrentRecord, urls: readonly string[]): string[] | null {
+  const all = [...new Set([...webSeeds, ...urls])].slice(0, MAX_URLS)
   return all.length > webSeeds.length ? all : null
 }
 
-/** Torrents whose files are read at once. */
-const READS_AT_ONCE = 16
+/** Number of state files that are read concurrently. */
+const CONCURRENT_READS = 16
 const NAME = /^([0-9a-f]{40})\.json$/
 
-export class KeptTorrents {
+export class TorrentRecordStore {
   private readonly folder: string
-  /** The write that is under way for a torrent, and what comes after it. */
+  /** The pending write for each torrent, and the state to write after it. */
   private readonly writing = new Map<string, Promise<void>>()
-  private readonly next = new Map<string, Kept>()
+  private readonly next = new Map<string, TorrentRecord>()
 
   constructor(dataDir: string) {
     this.folder = join(dataDir, 'torrents')
   }
 
-  /** In the order in which they were added. `broken` is told of files that cannot be read; they stay. */
-  async all(broken: (path: string, why: string) => void): Promise<Kept[]> {
+  /**
+   * Loads all torrents in the order they were added. `broken` is called for each unreadable file, which is
+   * left in place.
+   */
+  async all(broken: (path: string, why: string) => void): Promise<TorrentRecord[]> {
     await makePrivateFolder(this.folder)
     const names = (await readdir(this.folder)).filter((name) => NAME.test(name))
-    const found: Kept[] = []
+    const found: TorrentRecord[] = []
     const read = async (): Promise<void> => {
       for (let name = names.pop(); name !== undefined; name = names.pop()) {
         const path = join(this.folder, name)
         try {
-          const kept: Kept = { ...NOTHING_SAID, ...JSON.parse(String(await readWhole(path))) }
+          const kept: TorrentRecord = {
+            ...RECORD_DEFAULTS,
+            ...JSON.parse(String(await readFileIfExists(path))),
+          }
           if (`${kept.infoHash}.json` !== name) throw new Error('the file name does not match the info-hash')
           found.push(kept)
         } catch (error) {
@@ -154,15 +165,15 @@ export class KeptTorrents {
         }
       }
     }
-    await Promise.all(Array.from({ length: READS_AT_ONCE }, read))
+    await Promise.all(Array.from({ length: CONCURRENT_READS }, read))
     return found.sort((a, b) => a.addedAt - b.addedAt || (a.infoHash < b.infoHash ? -1 : 1))
   }
 
   /**
-   * Resolves once it is on disk; rejects with `Refusal`. Of several that come while one is written only the
-   * last is.
+   * Saves a torrent's state and resolves once it is on disk. Saves that arrive during a write are coalesced
+   * into one. Rejects with an `impossible` error if the write fails.
    */
-  save(kept: Kept): Promise<void> {
+  save(kept: TorrentRecord): Promise<void> {
     const { infoHash } = kept
     this.next.set(infoHash, kept)
     const writing = this.writing.get(infoHash) ?? Promise.resolve()
@@ -172,7 +183,7 @@ export class KeptTorrents {
         const last = this.next.get(infoHash)
         if (last === undefined) return
         this.next.delete(infoHash)
-        await written(join(this.folder, `${infoHash}.json`), JSON.stringify(last)).catch((error) => {
+        await writeState(join(this.folder, `${infoHash}.json`), JSON.stringify(last)).catch((error) => {
           // The callers whose changes this write has merged must try again, and not report success.
           if (this.writing.get(infoHash) !== mine && !this.next.has(infoHash)) this.next.set(infoHash, last)
           throw error
@@ -186,21 +197,21 @@ export class KeptTorrents {
     return mine
   }
 
-  /** Rejects with `Refusal`. */
+  /** Saves a .torrent file. Rejects with an `impossible` error if the write fails. */
   saveTorrent(infoHash: string, bytes: Uint8Array): Promise<void> {
-    return written(this.torrentPath(infoHash), bytes)
+    return writeState(this.torrentPath(infoHash), bytes)
   }
 
-  /** Null: it is not known yet. */
+  /** Returns the stored .torrent file, or null if the metadata is not known yet. */
   torrent(infoHash: string): Promise<Buffer | null> {
-    return readWhole(this.torrentPath(infoHash))
+    return readFileIfExists(this.torrentPath(infoHash))
   }
 
   torrentPath(infoHash: string): string {
     return join(this.folder, `${infoHash}.torrent`)
   }
 
-  /** What the disk's room knows of it. */
+  /** Path of the torrent's resume data. */
   statePath(infoHash: string): string {
     return join(this.folder, `${infoHash}.resume`)
   }
@@ -213,15 +224,15 @@ export class KeptTorrents {
   async forget(infoHash: string): Promise<void> {
     this.next.delete(infoHash)
     await this.writing.get(infoHash)?.catch(() => {})
-    // The list first: a .torrent file alone is no torrent.
+    // Delete the JSON file first. Without it, the other files are ignored at startup.
     await removeFile(join(this.folder, `${infoHash}.json`))
     await removeFile(this.torrentPath(infoHash))
     await removeFile(this.statePath(infoHash))
   }
 }
 
-/** A full disk is no bug of ours. */
-const written = (path: string, bytes: string | Uint8Array): Promise<void> =>
-  writeWhole(path, bytes).catch(({ message }: Error) => {
-    throw new Refusal('impossible', `cannot save the state: ${message}`)
+/** Writes a file, and reports a failure such as a full disk as a command error rather than a bug. */
+const writeState = (path: string, bytes: string | Uint8Array): Promise<void> =>
+  writeFileAtomic(path, bytes).catch(({ message }: Error) => {
+    throw new CommandError('impossible', `cannot save the state: ${message}`)
   })

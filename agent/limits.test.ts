@@ -1,4 +1,5 @@
-// A whole agent with input at its limits, past them, and in irregular forms: it responds and keeps running.
+// Tests that a complete agent responds and keeps running when input is at its limits, exceeds them, or is
+// irregular.
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
@@ -9,7 +10,7 @@ import { test } from 'node:test'
 import { type Encodable, encode } from '@skep/wire/bencode.ts'
 import { METAINFO_LIMITS } from '@skep/wire/contents.ts'
 import { readMagnet } from '@skep/wire/magnet.ts'
-import type { Ask, Link } from './client/link.ts'
+import type { AgentRequest, Link } from './client/link.ts'
 import { namesOf, POSIX_RULES } from './disk/names.ts'
 import { hash, readTorrent } from './sources.ts'
 import { agent, folder, seeding, until } from './whole.case.ts'
@@ -58,7 +59,7 @@ test('lists and texts in commands are accepted at their limits, and rejected by 
   const paused = { command: 'add', source, start: 'paused' } as const
   const many = <T>(length: number, item: (n: number) => T): T[] => Array.from({ length }, (_, n) => item(n))
   const peer = (n: number): string => `127.0.0.1:${n + 1}`
-  const limits: readonly (readonly [field: string, max: number, (n: number) => Ask])[] = [
+  const limits: readonly (readonly [field: string, max: number, (n: number) => AgentRequest])[] = [
     ['peers.0', 65_535, (n) => ({ command: 'add-peers', torrent, peers: [`127.0.0.1:${n}`] })],
     ['peers.0', 255, (n) => ({ command: 'add-peers', torrent, peers: [`127.0.0.${n}:1`] })],
     ['peers', 100, (n) => ({ command: 'add-peers', torrent, peers: many(n, peer) })],

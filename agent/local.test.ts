@@ -1,5 +1,5 @@
-// Agents that know no tracker and no DHT find each other on their own network (BEP 14); of a private torrent
-// nobody there hears, nor does a peer learn of others by it (BEP 11, 27).
+// Tests that agents without a tracker or DHT find each other through local service discovery (BEP 14), and
+// that private torrents use neither LSD nor PEX (BEP 11, BEP 27).
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
@@ -12,13 +12,13 @@ import { test } from 'node:test'
 import { decodeExtendedHandshake } from '@skep/wire/extensions.ts'
 import { decodeLocalAnnounce, LSD_GROUP_4, LSD_PORT } from '@skep/wire/lsd.ts'
 import { encodeHandshake, HANDSHAKE_BYTES, MESSAGE } from '@skep/wire/peer-wire.ts'
-import { linksNow } from './finding/local/speakers.ts'
+import { currentLinks } from './finding/local/speakers.ts'
 import { agent, folder, seeding, until } from './whole.case.ts'
 
-/** Reached by what the others of this machine send from any of its addresses. */
+/** Listen on all interfaces, because LSD announces can come from any of this machine's addresses. */
 const EVERYWHERE = { lsd: true, listenHost: '0.0.0.0' }
 
-test('what has no tracker is found on the same network', async (t) => {
+test('finds peers for a trackerless torrent on the local network', async (t) => {
   const [here, there] = [await folder(t), await folder(t)]
   const [seeder, leecher] = [await agent(here, EVERYWHERE), await agent(there, EVERYWHERE)]
   const data = randomBytes(100_000)
@@ -31,11 +31,12 @@ test('what has no tracker is found on the same network', async (t) => {
   assert.ok((await readFile(join(there, 'files', 'one'))).equals(data))
 })
 
-test('the network hears of an open torrent, never of a private one', async (t) => {
+test('uses LSD and PEX for a public torrent but not for a private one', async (t) => {
   const group = createSocket({ type: 'udp4', reuseAddr: true }).bind(LSD_PORT)
   t.after(() => group.close())
   await once(group, 'listening')
-  for (const { family, address } of linksNow()) if (family === 4) group.addMembership(LSD_GROUP_4, address)
+  for (const { family, address } of currentLinks())
+    if (family === 4) group.addMembership(LSD_GROUP_4, address)
   const home = await folder(t)
   const { link, listenPort } = await agent(home, EVERYWHERE)
   const publish = async (name: string, isPrivate: boolean): Promise<string> => {
@@ -43,31 +44,31 @@ test('the network hears of an open torrent, never of a private one', async (t) =
     await writeFile(path, randomBytes(100))
     return (await link.ask({ command: 'publish', path, private: isPrivate, version: 'v1' })).infoHash
   }
-  // The private one is there first, and would be told first.
+  // The private torrent is added first, so an announce for it would arrive first.
   const [secret, open] = [await publish('private', true), await publish('open', false)]
   for await (const [bytes] of on(group, 'message')) {
     const heard = (decodeLocalAnnounce(bytes)?.infoHashes ?? []).map((infoHash) => infoHash.toHex())
     assert.ok(!heard.includes(secret))
     if (heard.includes(open)) break
   }
-  assert.equal(await takesPeers(listenPort, secret), false)
-  assert.equal(await takesPeers(listenPort, open), true)
+  assert.equal(await advertisesPex(listenPort, secret), false)
+  assert.equal(await advertisesPex(listenPort, open), true)
 })
 
-/** Whether peers of that torrent are asked to tell of others. */
-async function takesPeers(port: number, infoHash: string): Promise<boolean> {
+/** True if the agent advertises PEX in its extended handshake for the torrent. */
+async function advertisesPex(port: number, infoHash: string): Promise<boolean> {
   const socket = connect(port, '127.0.0.1')
   const flags = { dht: false, fast: true, extended: true, v2: false }
   socket.write(encodeHandshake({ infoHash: Uint8Array.fromHex(infoHash), peerId: randomBytes(20), ...flags }))
-  let come = Buffer.alloc(0)
+  let received = Buffer.alloc(0)
   for await (const bytes of socket) {
-    come = Buffer.concat([come, bytes])
-    for (let at = HANDSHAKE_BYTES; at + 4 <= come.length; ) {
-      const end = at + 4 + come.readUInt32BE(at)
-      if (end > come.length) break
-      // The kind, then the number of the extended message: 0 is its handshake.
-      if (come[at + 4] === MESSAGE.extended && come[at + 5] === 0)
-        return decodeExtendedHandshake(come.subarray(at + 6, end))!.pex > 0
+    received = Buffer.concat([received, bytes])
+    for (let at = HANDSHAKE_BYTES; at + 4 <= received.length; ) {
+      const end = at + 4 + received.readUInt32BE(at)
+      if (end > received.length) break
+      // The message ID is followed by the extended message ID, where 0 is the handshake.
+      if (received[at + 4] === MESSAGE.extended && received[at + 5] === 0)
+        return decodeExtendedHandshake(received.subarray(at + 6, end))!.pex > 0
       at = end
     }
   }

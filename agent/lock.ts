@@ -1,6 +1,6 @@
-// One agent a data folder: a lock on a file in it, which ends with its process, however that ends. It is
-// held by whoever reaches the folder, by whatever path, from another container, too. Refuses: files whose
-// mere presence is the lock; they outlive whoever made them.
+// Ensures that only one agent uses a data directory. It takes an OS file lock, which is released however the
+// process exits and also works across mount paths and containers. A plain lock file would go stale after a
+// crash.
 
 import { accessSync, constants } from 'node:fs'
 import { join } from 'node:path'
@@ -10,8 +10,8 @@ import { DatabaseSync } from 'node:sqlite'
 const BUSY = 5
 
 /**
- * Returns what lets it go; null: another agent has the folder. Throws as the system does where nothing can be
- * written there. Node itself locks no files, its SQLite does.
+ * Locks the data directory and returns a function that unlocks it, or null if another agent holds the lock.
+ * Throws if the directory is not writable. It uses SQLite because Node has no file locking API.
  */
 export function lockFolder(dataDir: string): (() => void) | null {
   accessSync(dataDir, constants.W_OK)

@@ -1,45 +1,45 @@
-// A torrent of which only the hash is known (a magnet link), over sockets: what its peers say goes to
-// `stepMetadata`, until that knows the info dictionary; then its connections go over to the torrent's own
-// loop (run.ts). Refuses: pieces.
+// Downloads the metadata of a magnet link (BEP 9). It passes peer messages to `stepMetadata` until the info
+// dictionary is complete. The connections are then transferred to the torrent's main loop (run.ts). It never
+// transfers pieces.
 
 import { type Contents, readContents } from '@skep/wire/contents.ts'
 import { decodeMetadata, EXTENDED, encodeMetadata } from '@skep/wire/extensions.ts'
 import { swarmHashes } from '@skep/wire/metainfo.ts'
 import { MESSAGE } from '@skep/wire/peer-wire.ts'
-import { introduce } from './net/extensions.ts'
-import type { Allowances, Home, PeerConnection } from './net/peer-connection.ts'
+import { sendExtendedHandshake } from './net/extensions.ts'
+import type { Allowances, PeerConnection, PeerOwner } from './net/peer-connection.ts'
 import { Allowance } from './net/rate.ts'
 import { hash } from './sources.ts'
-import { type Common, Swarm } from './swarm.ts'
+import { Swarm, type SwarmResources } from './swarm.ts'
 import type { PeerNumber } from './torrent/events.ts'
 import { Metadata, type MetadataEffects, type MetadataEvent, stepMetadata } from './torrent/metadata.ts'
 
 export type MagnetOptions = {
-  /** 20 bytes; null: of version 2 only. */
+  /** The 20-byte v1 info-hash, or null for a v2-only torrent. */
   readonly infoHashV1: Uint8Array | null
-  /** 32 bytes; null: not known. */
+  /** The 32-byte v2 info-hash, or null if it is not known. */
   readonly infoHashV2: Uint8Array | null
   readonly on: {
-    /** What the torrent holds. It is to be opened with this run as `magnet`. */
+    /** Delivers the metadata. The caller should open the torrent with this run as `magnet`. */
     learnt(contents: Contents): void
-    /** The info dictionary is the right one, and of no use: no client could go on. */
+    /** The info dictionary matches the info-hash but is invalid, so the download cannot continue. */
     failed(reason: string): void
   }
 }
 
-export class MagnetRun extends Swarm<MetadataEvent> implements Home {
+export class MagnetRun extends Swarm<MetadataEvent> implements PeerOwner {
   readonly metadata: Metadata
   protected readonly home = this
   protected readonly piecesCount = null
-  // No piece has a place here.
+  // No piece data is received here.
   readonly memory = Buffer.alloc(0)
   private readonly options: MagnetOptions
   private readonly effects: MetadataEffects
-  private readonly left = new AbortController()
+  private readonly ended = new AbortController()
   /** Aborts when this run ends. */
-  readonly signal = this.left.signal
+  readonly signal = this.ended.signal
 
-  constructor(options: MagnetOptions, common: Common) {
+  constructor(options: MagnetOptions, common: SwarmResources) {
     const { infoHashV1, infoHashV2 } = options
     super(swarmHashes(options), false, infoHashV2 !== null, common)
     this.options = options
@@ -47,7 +47,7 @@ export class MagnetRun extends Swarm<MetadataEvent> implements Home {
       (infoHashV1 === null || Buffer.compare(hash('sha1', info), infoHashV1) === 0) &&
       (infoHashV2 === null || Buffer.compare(hash('sha256', info), infoHashV2) === 0)
     this.metadata = new Metadata({ peerId: common.self.peerId, isRight })
-    this.effects = this.doing()
+    this.effects = this.createEffects()
     common.switchboard.join(this)
   }
 
@@ -63,10 +63,10 @@ export class MagnetRun extends Swarm<MetadataEvent> implements Home {
     return { down: new Allowance(this.common.down), up: new Allowance(this.common.up) }
   }
 
-  /** Its peers are somebody else's from now on, to be kept or closed. */
+  /** Ends the run and returns its open connections. The caller must adopt or close them. */
   override leave(): PeerConnection[] {
     super.leave()
-    this.left.abort()
+    this.ended.abort()
     const connections = [...this.connections.values()]
     this.connections.clear()
     return connections
@@ -76,7 +76,7 @@ export class MagnetRun extends Swarm<MetadataEvent> implements Home {
     for (const connection of this.leave()) connection.close('the torrent stopped')
   }
 
-  // What its connections use.
+  // Callbacks for peer connections.
 
   override extended(connection: PeerConnection, number: number, body: Uint8Array): void {
     if (number !== EXTENDED.metadata) {
@@ -95,16 +95,16 @@ export class MagnetRun extends Swarm<MetadataEvent> implements Home {
   load(): void {}
   release(): void {}
 
-  // Effects out.
+  // Carries out the effects of the metadata state machine.
 
-  private doing(): MetadataEffects {
+  private createEffects(): MetadataEffects {
     const { common } = this
     const peer = (number: PeerNumber): PeerConnection | undefined => this.connections.get(number)
     return {
       greet: (to) => {
         const connection = peer(to)!
         if (connection.handshake.fast) connection.tell(MESSAGE.haveNone)
-        introduce(connection, common.self, null, false)
+        sendExtendedHandshake(connection, common.self, null, false)
         if (common.dht !== null && connection.handshake.dht) connection.tell(MESSAGE.port, common.dht.port)
       },
       connect: (candidate) => common.switchboard.dial(this, candidate),

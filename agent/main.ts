@@ -1,5 +1,5 @@
-// `skep agent`: a BitTorrent client without a window. What it is told, it is told over its control port.
-// Refuses: half an agent; what cannot be opened ends it with a sentence and an exit code.
+// Runs `skep agent`, a headless BitTorrent client that is controlled through its control port. Any startup
+// failure ends the process with a message and a specific exit code.
 
 import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
@@ -12,31 +12,35 @@ import { addFlags, configOf } from '@skep/cli/flags.ts'
 import { usersUmask } from '@skep/cli/guard.ts'
 import { type Logger, openLogger } from '@skep/cli/log.ts'
 import { shellWords, skepCommand } from '@skep/cli/paste.ts'
-import { catchSignals, Forced } from '@skep/cli/signals.ts'
+import { catchSignals, ForcedExitError } from '@skep/cli/signals.ts'
 import { invitation } from './client/pairing.ts'
 import { CALLS } from './commands.ts'
-import { InUse, openAgent } from './open.ts'
-import { clusterBeside, servicesBeside, TABLE, trackersBeside } from './options.ts'
+import { DataDirInUseError, openAgent } from './open.ts'
+import { colocatedCluster, colocatedServices, colocatedTrackers, TABLE } from './options.ts'
 import { PortTaken } from './ports.ts'
 
-/** Goodbyes to trackers take some seconds at most, and so does a disk that works. Milliseconds. */
+/** Shutdown timeout in milliseconds. Final announces and disk flushes normally take a few seconds at most. */
 const STOP_MS = 12_000
 const NAME_COLUMNS = 12
 
 export async function runAgent(args: string[]): Promise<number> {
-  const command = addFlags(newCommand('skep agent', `Run a headless BitTorrent client.\n${listed()}`), TABLE)
+  const command = addFlags(
+    newCommand('skep agent', `Run a headless BitTorrent client.\n${commandList()}`),
+    TABLE,
+  )
   command.usage('[options]\n       skep agent <command> [options]')
   await command.parseAsync(args, { from: 'user' })
-  const { config: said, sources, print } = configOf(command, TABLE, process.env)
+  const { config: parsed, sources, print } = configOf(command, TABLE, process.env)
   if (print !== null) {
     process.stdout.write(print)
     return OK
   }
-  const config = { ...said, trackers: [...said.trackers, ...trackersBeside(process.env)] }
+  const config = { ...parsed, trackers: [...parsed.trackers, ...colocatedTrackers(process.env)] }
   process.title = 'skep agent'
-  // After a busy moment V8 would keep 60 MB of garbage while it rests; blocks are not in its heap.
+  // Limit heap growth. Otherwise V8 keeps 60 MB of garbage while idle after a burst. Blocks are stored
+  // off-heap.
   setFlagsFromString('--semi-space-growth-factor=1 --heap-growing-percent=20')
-  // Downloads are for whoever the user lets read them; what is the agent's own is private by its modes.
+  // Downloads follow the user's umask. The agent's private files have explicit modes.
   process.umask(usersUmask)
   const log = openLogger({ level: config.logLevel, format: config.logFormat, name: config.name ?? 'agent' })
   // A bug in the background work for one torrent must not stop all the others at every start.
@@ -46,40 +50,40 @@ export async function runAgent(args: string[]): Promise<number> {
   const signals = catchSignals()
   const isDefault = (key: keyof typeof config): boolean => sources.get(key) === 'default'
   try {
-    const { stop, offer, ...places } = await openAgent({
+    const { stop, offer, ...endpoints } = await openAgent({
       ...{ config, isDefault, version: version(), log },
-      services: servicesBeside(process.env),
-      cluster: clusterBeside(process.env),
+      services: colocatedServices(process.env),
+      cluster: colocatedCluster(process.env),
     })
-    log.info({ ...places, pid: process.pid }, 'ready')
-    // skep start waits for it.
+    log.info({ ...endpoints, pid: process.pid }, 'ready')
+    // `skep start` waits for the IPC message sent below.
     const isUsual = resolve(config.dataDir) === resolve(TABLE.options.dataDir.default)
     const where = isUsual ? [] : ['--data-dir', config.dataDir]
     const again = `${skepCommand()} ${shellWords(['agent', 'pair', ...where])}`
     const shown = { drawn: true, hostFlag: '--agent-control-host', again }
-    process.send?.({ ...places, invitation: invitation(offer(), shown) })
+    process.send?.({ ...endpoints, invitation: invitation(offer(), shown) })
     log.info({ why: await signals.first }, 'shutting down; notifying trackers')
-    const late = setTimeout(STOP_MS, true, { ref: false })
-    if (await Promise.race([stop().then(() => false), signals.second, late]))
+    const timeout = setTimeout(STOP_MS, true, { ref: false })
+    if (await Promise.race([stop().then(() => false), signals.second, timeout]))
       log.warn(`shutdown timed out after ${STOP_MS / 1000} s; files will be rechecked at the next start`)
     log.info('stopped')
     return OK
   } catch (error) {
-    return explain(error, log)
+    return reportFatal(error, log)
   }
 }
 
-/** The commands as commander would list them, but in front of the options, where people look for them. */
-const listed = (): string =>
+/** Formats the subcommand list like commander does, for display above the options in the help text. */
+const commandList = (): string =>
   [
     '\nCommands for a running agent (each has its own --help):',
     ...CALLS.map(({ name, summary }) => `  ${name.padEnd(NAME_COLUMNS)}${summary}`),
   ].join('\n')
 
-/** Logs why it ends, and returns the exit code that tells causes apart. */
-function explain(error: unknown, log: Logger): number {
+/** Logs a fatal error and returns the exit code for its cause. */
+function reportFatal(error: unknown, log: Logger): number {
   const { code, syscall, message } = error as NodeJS.ErrnoException
-  if (error instanceof Forced) {
+  if (error instanceof ForcedExitError) {
     log.fatal(message)
     return OK + 130
   }
@@ -91,7 +95,7 @@ function explain(error: unknown, log: Logger): number {
     log.fatal(message)
     return error.exitCode
   }
-  if (error instanceof InUse || syscall !== undefined) {
+  if (error instanceof DataDirInUseError || syscall !== undefined) {
     log.fatal(message)
     return code === 'ENOSPC' ? TEMPORARY : code === 'EACCES' || code === 'EROFS' ? NO_PERMISSION : IO
   }

@@ -1,5 +1,4 @@
-// docs/agent-options.md, from the table of options: `npm run docs` writes it.
-// Refuses: any fact about an option that is not in the table.
+// Generates docs/agent-options.md from the option table and the metrics. Run it with `npm run docs`.
 
 import { writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
@@ -7,7 +6,7 @@ import { manualTables } from '@skep/cli/manual.ts'
 import { agentMetrics } from './metrics.ts'
 import { TABLE } from './options.ts'
 
-const NO_AGENT = {
+const EMPTY_SOURCES = {
   agent: {
     torrentRows: () => [],
     agentRow: () => ({
@@ -26,9 +25,9 @@ const NO_AGENT = {
   dht: () => null,
 }
 
-/** docs/agent-options.md, whole. */
+/** Returns the full text of docs/agent-options.md. */
 export async function optionsDocument(): Promise<string> {
-  const metrics = await agentMetrics(NO_AGENT).getMetricsAsJSON()
+  const metrics = await agentMetrics(EMPTY_SOURCES).getMetricsAsJSON()
   const lines = [
     '# Agent options and metrics',
     '',
@@ -47,11 +46,11 @@ export async function optionsDocument(): Promise<string> {
     'variables and the file. `skep start` has five flags for it: `--agent on|off`,',
     '`--agent-control-host`, `--agent-control-port`, `--agent-listen-port` and `--agent-download-dir`.',
   ]
-  const told = [
+  const metricLines = [
     ...['', '## Metrics', '', '| metric | kind | meaning |', '| --- | --- | --- |'],
     ...metrics.map(({ name, type, help }) => `| \`${name}\` | ${type} | ${help} |`),
   ]
-  return `${[...lines, ...manualTables(TABLE), ...told].join('\n')}\n`
+  return `${[...lines, ...manualTables(TABLE), ...metricLines].join('\n')}\n`
 }
 
 if (process.argv[1] === fileURLToPath(import.meta.url))

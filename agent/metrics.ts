@@ -1,10 +1,10 @@
-// What Prometheus sees of an agent; docs/agent-options.md lists the same. Refuses: labels whose values come
+// The agent's Prometheus metrics, which are also listed in docs/agent-options.md. Label values never come
 // from torrents or peers.
 
 import { addProcessMetrics } from '@skep/cli/process-metrics.ts'
 import type { TorrentState } from '@skep/wire/control.ts'
 import { Counter, Gauge, Registry } from 'prom-client'
-import type { Controlled } from './control/agent.ts'
+import type { ControlledAgent } from './control/agent.ts'
 import type { DhtView } from './finding/dht/dht.ts'
 import type { Totals } from './peers.ts'
 
@@ -13,14 +13,14 @@ const STATES: readonly TorrentState[] = [
 ]
 
 export type MetricSources = {
-  readonly agent: Pick<Controlled, 'torrentRows' | 'agentRow'>
+  readonly agent: Pick<ControlledAgent, 'torrentRows' | 'agentRow'>
   readonly totals: () => Totals
-  /** Null: off. */
+  /** Returns the DHT's status, or null if the DHT is disabled. */
   readonly dht: () => DhtView | null
 }
 
-/** What a node of the DHT does not take, by its counters. */
-const DHT_REFUSED = ['malformed', 'unasked', 'limited', 'badTokens', 'foreign', 'dropped'] as const
+/** Names of the DHT's counters for rejected input. */
+const DHT_REJECT_REASONS = ['malformed', 'unasked', 'limited', 'badTokens', 'foreign', 'dropped'] as const
 
 const TOTALS: readonly (readonly [name: string, help: string, total: keyof Totals])[] = [
   ['skep_agent_down_bytes_total', 'Payload bytes downloaded', 'down'],
@@ -30,7 +30,7 @@ const TOTALS: readonly (readonly [name: string, help: string, total: keyof Total
   ['skep_agent_banned_peers_total', 'Peers banned for corrupt data or protocol violations', 'bannedPeers'],
 ]
 
-/** They are asked when somebody reads. */
+/** Returns the metrics registry. Values are collected at scrape time. */
 export function agentMetrics({ agent, totals, dht }: MetricSources): Registry {
   const registry = new Registry()
   const registers = [registry]
@@ -93,7 +93,7 @@ function dhtRefused(dht: MetricSources['dht']): Counter {
     collect() {
       const view = dht()
       this.reset()
-      for (const reason of DHT_REFUSED)
+      for (const reason of DHT_REJECT_REASONS)
         this.inc({ reason }, (view?.[4]?.counters[reason] ?? 0) + (view?.[6]?.counters[reason] ?? 0))
     },
   })

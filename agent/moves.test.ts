@@ -1,5 +1,5 @@
-// Moves to another disk that something comes in between of: nothing is said to be there that is not, and
-// nothing stays behind.
+// Tests interrupted moves to another file system. A move reports success only when it is complete, and no
+// file is left behind.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -21,7 +21,7 @@ import { agent, folder, seeding, until } from './whole.case.ts'
 const SHM = '/dev/shm'
 const twoDisks = existsSync(SHM) && statSync(SHM).dev !== statSync(tmpdir()).dev
 const options = { skip: !twoDisks && 'there is one disk only' }
-/** So many that a command comes before the last is copied. */
+/** Enough files that another command arrives before the last one is copied. */
 const FILES = 200
 
 async function published(t: TestContext) {
@@ -40,20 +40,20 @@ async function published(t: TestContext) {
 
 const count = (path: string): number => (existsSync(path) ? readdirSync(join(path, 'film')).length : 0)
 
-/** Resolves once the first file is on its way there. */
-async function begun(path: string): Promise<void> {
+/** Resolves when the copy into `path` has started. */
+async function copyStarted(path: string): Promise<void> {
   const watcher = watch(path)
   await once(watcher, 'change')
   watcher.close()
 }
 
 test(
-  'paused midway: it is refused, and goes on when it is asked for again, or at the next start',
+  'a move interrupted by a pause fails, and resumes when repeated or at the next start',
   options,
   async (t) => {
     const { link, stop, open, torrent, files, other } = await published(t)
     const pauseMidway = async (): Promise<void> => {
-      const copying = begun(other)
+      const copying = copyStarted(other)
       const moved = link.ask({ command: 'move', torrent, folder: other }).then(
         () => assert.equal(count(other), FILES),
         (error: Error) => assert.match(error.message, /interrupted; run it again to finish/),
@@ -75,11 +75,11 @@ test(
   },
 )
 
-test('moved elsewhere midway: all of it comes to the last folder', options, async (t) => {
+test('a second move during the first leaves all files in the second directory', options, async (t) => {
   const { link, torrent, other } = await published(t)
   const [first, second] = [join(other, 'first'), join(other, 'second')]
   mkdirSync(first)
-  const copying = begun(first)
+  const copying = copyStarted(first)
   const moved = link.ask({ command: 'move', torrent, folder: first })
   await copying
   await link.ask({ command: 'move', torrent, folder: second })

@@ -1,24 +1,24 @@
-// Opens the control port, and the one for probes alone. Refuses: to be found by who cannot read the data
-// folder.
+// Opens the control port and the optional health port for probes and metrics. The control address and token
+// are stored in the data directory.
 
 import { readFile } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { openCertificate, type WatchedCertificate } from '@skep/cli/certificates.ts'
 import type { Logger } from '@skep/cli/log.ts'
-import { takeTls } from '@skep/cli/securing.ts'
-import { type Answers, serve } from '@skep/cli/serve.ts'
+import { enableTls } from '@skep/cli/securing.ts'
+import { type ProbeHandlers, serve } from '@skep/cli/serve.ts'
 import { endpointText } from '@skep/cli/values.ts'
 import type { PairingOffer } from '@skep/wire/control.ts'
-import { Access, USER } from './control/access.ts'
-import type { Controlled } from './control/agent.ts'
+import { Access, LOCAL_USER } from './control/access.ts'
+import type { ControlledAgent } from './control/agent.ts'
 import { ClusterRelay } from './control/cluster.ts'
-import type { Calls } from './control/relayed-page.ts'
-import { type Answer, ControlServer } from './control/server.ts'
+import type { RelaySessionOptions } from './control/relayed-page.ts'
+import { type ControlResponse, ControlServer } from './control/server.ts'
 import { openDevices } from './devices.ts'
-import { writeWhole } from './files.ts'
+import { writeFileAtomic } from './files.ts'
 import { agentMetrics, type MetricSources } from './metrics.ts'
-import type { Opening } from './open.ts'
+import type { StartupContext } from './open.ts'
 import { type OpenRelay, openRelay } from './open-relay.ts'
 import type { AgentConfig } from './options.ts'
 import { pageOrigins } from './page-origins.ts'
@@ -26,27 +26,27 @@ import { openPort } from './ports.ts'
 import { openPushes } from './push/open.ts'
 import { openToken } from './token.ts'
 
-/** Between two looks at how the certificate is, milliseconds. */
-const LOOK_MS = 60_000
+/** Interval between checks for certificate warnings, in milliseconds. */
+const CERTIFICATE_CHECK_MS = 60_000
 
 export type OpenControl = {
-  /** `HOST:PORT`. */
+  /** The control address, as `HOST:PORT`. */
   readonly place: string
-  /** A code for a device, asked for at this machine. */
+  /** Creates a pairing code on behalf of the local user. */
   offer(): PairingOffer
 }
 
-/** Rejects with `PortTaken`. */
+/** Opens the ports. Rejects if a port cannot be bound. */
 export async function openControl(
-  { config, isDefault, log, ends, cluster = null }: Opening,
-  sources: MetricSources & { readonly agent: Controlled },
+  { config, isDefault, log, ends, cluster = null }: StartupContext,
+  sources: MetricSources & { readonly agent: ControlledAgent },
 ): Promise<OpenControl> {
   const { agent } = sources
   const { controlHost: host, healthHost, healthPort, dataDir } = config
   const certificate = await openTls(config, log)
   ends.push(() => certificate?.stop())
   const metrics = agentMetrics(sources)
-  const answers: Answers = {
+  const handlers: ProbeHandlers = {
     ...{ live: () => '', ready: () => '', metricsType: metrics.contentType },
     metrics: () => metrics.metrics(),
   }
@@ -58,7 +58,7 @@ export async function openControl(
   const names = [host, ...config.controlNames].map((name) => name.toLowerCase())
   const control = new ControlServer({
     ...{ agent, devices, push, now: Date.now },
-    cluster: cluster === null ? null : new ClusterRelay(cluster.origins, await tokenIn(cluster.tokenFile)),
+    cluster: cluster === null ? null : new ClusterRelay(cluster.origins, await readToken(cluster.tokenFile)),
     access: new Access(await openToken(dataDir), names, devices),
     reached: () => ({
       ...pageOrigins({
@@ -67,11 +67,11 @@ export async function openControl(
       relay: relay?.place ?? null,
     }),
     offered: (code) => relay?.line.offer(code),
-    get: (path) => answer(path, answers),
-    secure: certificate === null ? null : (server) => takeTls(server, certificate),
+    get: (path) => handleProbe(path, handlers),
+    secure: certificate === null ? null : (server) => enableTls(server, certificate),
     bug: (error, command) => log.error({ err: error, command }, 'internal error in a command'),
   })
-  const calls: Omit<Calls, 'secret'> = {
+  const calls: Omit<RelaySessionOptions, 'secret'> = {
     name: config.name ?? hostname(),
     ...{ devices, now: Date.now, enter: (holder, socket) => control.enter(holder, socket, true) },
   }
@@ -85,34 +85,40 @@ export async function openControl(
   ends.push(() => control.stop())
   if (healthPort !== null) {
     const wanted = { flag: '--health-port', port: healthPort, isDefault: false }
-    const health = await openPort(wanted, log, (port) => serve(healthHost, port, answers))
+    const health = await openPort(wanted, log, (port) => serve(healthHost, port, handlers))
     ends.push(() => health.close())
   }
   const place = endpointText({ host, port })
-  // Programs of this user find it by the data folder alone.
-  await writeWhole(join(dataDir, 'control-place'), `${place}\n`)
-  return { place, offer: () => control.offer(USER) }
+  // Lets the CLI find the control port from the data directory alone.
+  await writeFileAtomic(join(dataDir, 'control-place'), `${place}\n`)
+  return { place, offer: () => control.offer(LOCAL_USER) }
 }
 
-/** A token that somebody made for this agent. */
-const tokenIn = async (path: string): Promise<string> => (await readFile(path, 'utf8')).trim()
+/** Reads the cluster token that was issued for this agent. */
+const readToken = async (path: string): Promise<string> => (await readFile(path, 'utf8')).trim()
 
-/** Null: no certificate was given. Rejects: UsageError, CertificateError. */
+/**
+ * Loads the TLS certificate and logs its warnings periodically. Returns null if none is configured. Rejects
+ * with a `UsageError` or a `CertificateError`.
+ */
 async function openTls({ tlsCert, tlsKey }: AgentConfig, log: Logger): Promise<WatchedCertificate | null> {
   if (tlsCert === null || tlsKey === null) return null
   const certificate = await openCertificate({ cert: tlsCert, key: tlsKey })
-  let said = ''
-  const look = (): void => {
+  let lastWarnings = ''
+  const logWarnings = (): void => {
     const warnings = certificate.warnings().join('; ')
-    if (warnings !== '' && warnings !== said) log.warn(warnings)
-    said = warnings
+    if (warnings !== '' && warnings !== lastWarnings) log.warn(warnings)
+    lastWarnings = warnings
   }
-  look()
-  setInterval(look, LOOK_MS).unref()
+  logWarnings()
+  setInterval(logWarnings, CERTIFICATE_CHECK_MS).unref()
   return certificate
 }
 
-async function answer(path: string, { metrics, metricsType }: Answers): Promise<Answer | null> {
+async function handleProbe(
+  path: string,
+  { metrics, metricsType }: ProbeHandlers,
+): Promise<ControlResponse | null> {
   if (path === '/metrics') return { code: 200, text: await metrics(), type: metricsType }
   return path === '/livez' || path === '/readyz' ? { code: 200, text: 'ok\n' } : null
 }

@@ -1,48 +1,51 @@
-// The way to this agent through a tracker cluster, as its options have it: the agent's key, which is made at
-// the first start, and where to dial. Refuses: to show a ticket that stands in a URL.
+// Connects the agent to a tracker cluster's relay, so that paired devices can reach it from anywhere. The
+// agent's relay key is generated at the first start. Passkeys in relay URLs are never shown.
 
 import { join } from 'node:path'
 import { UsageError } from '@skep/cli/command.ts'
 import type { Logger } from '@skep/cli/log.ts'
 import { keyText, readKey } from '@skep/wire/agent-relay.ts'
-import { ticketOf } from '@skep/wire/announce-url.ts'
+import { skepPasskeyOf } from '@skep/wire/announce-url.ts'
 import type { PairingOffer } from '@skep/wire/control.ts'
 import { RELAY_PATH } from '@skep/wire/control-socket.ts'
 import { newSecret, publicOf } from '@skep/wire/noise.ts'
 import { openSigner } from './client-key.ts'
-import { RelayLine } from './control/relay-line.ts'
-import type { Calls } from './control/relayed-page.ts'
-import { readWhole, writeWhole } from './files.ts'
+import { RelayClient } from './control/relay-line.ts'
+import type { RelaySessionOptions } from './control/relayed-page.ts'
+import { readFileIfExists, writeFileAtomic } from './files.ts'
 import type { AgentConfig } from './options.ts'
 
 export type OpenRelay = {
-  /** For pages. */
+  /** The relay origin and the agent's public key, for pairing offers. */
   readonly place: NonNullable<PairingOffer['relay']>
-  readonly line: RelayLine
+  readonly line: RelayClient
 }
 
-/** Null: none was named. Rejects: UsageError. */
+/**
+ * Opens the relay connection, or returns null if no relay is configured. Rejects with a `UsageError` for an
+ * invalid key file.
+ */
 export async function openRelay(
   { relays, dataDir, clientKeyFile }: AgentConfig,
-  calls: Omit<Calls, 'secret'>,
+  calls: Omit<RelaySessionOptions, 'secret'>,
   log: Logger,
 ): Promise<OpenRelay | null> {
   if (relays.length === 0) return null
   const secret = await openSecret(join(dataDir, 'relay-key'))
   const signer = await openSigner(clientKeyFile, true)
-  const urls = relays.map((said) => {
-    const { origin } = new URL(said)
-    const ticket = ticketOf(said)
-    const url = `${origin}${ticket === null ? '' : `/t/${ticket}`}${RELAY_PATH}`
-    return (): string => (ticket === null && signer !== null ? signer.url(url) : url).replace(/^http/, 'ws')
+  const urls = relays.map((relayUrl) => {
+    const { origin } = new URL(relayUrl)
+    const passkey = skepPasskeyOf(relayUrl)
+    const url = `${origin}${passkey === null ? '' : `/t/${passkey}`}${RELAY_PATH}`
+    return (): string => (passkey === null && signer !== null ? signer.url(url) : url).replace(/^http/, 'ws')
   })
-  let told = ''
-  const line = new RelayLine({
+  let lastReason = ''
+  const line = new RelayClient({
     calls: { ...calls, secret },
     urls,
     note: (reached, reason) => {
-      if (told === reason && !reached) return
-      told = reason
+      if (lastReason === reason && !reached) return
+      lastReason = reason
       if (reached) log.info('connected to the relay')
       else log.warn({ reason }, 'the relay is unavailable; retrying')
     },
@@ -52,10 +55,10 @@ export async function openRelay(
 }
 
 async function openSecret(path: string): Promise<Uint8Array> {
-  const text = (await readWhole(path))?.toString().trim()
+  const text = (await readFileIfExists(path))?.toString().trim()
   if (text === undefined) {
     const secret = newSecret()
-    await writeWhole(path, `${keyText(secret)}\n`)
+    await writeFileAtomic(path, `${keyText(secret)}\n`)
     return secret
   }
   const secret = readKey(text)

@@ -1,41 +1,41 @@
-// Opens what all torrents share: disk, peers' port, and the ways by which peers are found. Refuses: to end
-// for want of a way that others can stand in for.
+// Opens the services that all torrents share: the disk, the peer listener and peer discovery (trackers, DHT
+// and LSD). The agent still starts if the DHT cannot be opened.
 
 import { randomInt } from 'node:crypto'
 import { join } from 'node:path'
-import { believe } from '@skep/cli/trust.ts'
+import { trustCaFile } from '@skep/cli/trust.ts'
 import { openSigner } from './client-key.ts'
 import { Disk } from './disk/disk.ts'
 import type { Boundary } from './disk/ownership/boundary.ts'
 import { preallocator } from './disk/preallocate.ts'
-import { readWhole, writeWhole } from './files.ts'
+import { readFileIfExists, writeFileAtomic } from './files.ts'
 import { BOOTSTRAP, type Dht, openDht } from './finding/dht/dht.ts'
 import { openClusters } from './finding/local/clusters.ts'
 import { openLocal } from './finding/local/local.ts'
-import { newNames } from './finding/names.ts'
+import { createDnsCache } from './finding/names.ts'
 import { newReach } from './finding/reach.ts'
 import { openTrackers } from './finding/trackers/trackers.ts'
-import { openFound } from './found-trackers.ts'
-import { KeptTorrents } from './kept.ts'
-import type { Opening } from './open.ts'
-import { keyFileBeside } from './options.ts'
+import { openTrackerCache } from './found-trackers.ts'
+import { TorrentRecordStore } from './kept.ts'
+import type { StartupContext } from './open.ts'
+import { colocatedKeyFile } from './options.ts'
 import { openPeers, type Peers, type PeersOptions } from './peers.ts'
 import { openPort } from './ports.ts'
 import type { Shared } from './shared.ts'
 
-/** Between two saves of what the DHT knows, milliseconds. */
+/** Interval between saves of the DHT routing table, in milliseconds. */
 const DHT_SAVE_MS = 30 * 60_000
 
-/** Rejects with `PortTaken`. */
-export async function openWays(
-  { config, isDefault, version, log, ends }: Opening,
+/** Opens the shared services. Rejects if the peer port cannot be bound. */
+export async function openSharedServices(
+  { config, isDefault, version, log, ends }: StartupContext,
   boundary: Boundary,
 ): Promise<Shared> {
   const signer =
     config.clientKeyFile === null
-      ? await openSigner(keyFileBeside(process.env), false)
+      ? await openSigner(colocatedKeyFile(process.env), false)
       : await openSigner(config.clientKeyFile, true)
-  await believe(config.ca)
+  await trustCaFile(config.ca)
   const preallocate = config.allocation === 'full' ? preallocator() : null
   if (config.allocation === 'full' && preallocate === null)
     log.warn('--allocation full needs Linux; using sparse files')
@@ -58,8 +58,8 @@ export async function openWays(
       ),
   )
   ends.push(() => peers.stop())
-  const found = await openFound(config.dataDir, config.trackers, log)
-  const names = newNames({ saved: found.names, onFound: found.onName })
+  const found = await openTrackerCache(config.dataDir, config.trackers, log)
+  const names = createDnsCache({ saved: found.names, onFound: found.onName })
   const userAgent = `Skep/${version}`
   const trackers = openTrackers({
     reach: newReach(config.trackers, undefined, names),
@@ -77,13 +77,13 @@ export async function openWays(
     ...{ log, peers, trackers, signer, local, clusters, now: Date.now },
     reach: newReach(config.trackers),
     userAgent,
-    dht: await findDht({ config, isDefault, version, log, ends }, peers),
-    keeping: new KeptTorrents(config.dataDir),
+    dht: await startDht({ config, isDefault, version, log, ends }, peers),
+    keeping: new TorrentRecordStore(config.dataDir),
     extraTrackers: config.trackers,
   }
 }
 
-/** A machine without IPv6 has no `::`. */
+/** Opens the peer listener. Falls back from `::` to `0.0.0.0` on machines without IPv6. */
 async function listen(options: PeersOptions, listenHost: string): Promise<Peers> {
   try {
     return await openPeers({ ...options, listenHost })
@@ -94,13 +94,16 @@ async function listen(options: PeersOptions, listenHost: string): Promise<Peers>
   }
 }
 
-/** On the UDP port of the same number as the peers' port; null: off, or not to be had. */
-async function findDht({ config, log, ends }: Opening, peers: Peers): Promise<Dht | null> {
+/**
+ * Opens the DHT, preferably on the UDP port with the same number as the peer port. Returns null if it is
+ * disabled or fails to start.
+ */
+async function startDht({ config, log, ends }: StartupContext, peers: Peers): Promise<Dht | null> {
   const { dht: mode, dhtBootstrap, dhtReadOnly: readOnly, dataDir, listenHost: host } = config
   const { port } = peers
   if (mode === 'off') return null
   const path = join(dataDir, 'dht')
-  const saved = await readWhole(path)
+  const saved = await readFileIfExists(path)
   const open = (port: number): Promise<Dht> =>
     openDht({
       ...{ host, port, mode, saved, readOnly },
@@ -114,7 +117,7 @@ async function findDht({ config, log, ends }: Opening, peers: Peers): Promise<Dh
     })
     peers.useDht(dht)
     const save = (): Promise<void> =>
-      writeWhole(path, dht.save()).catch((error: Error) =>
+      writeFileAtomic(path, dht.save()).catch((error: Error) =>
         log.warn({ why: error.message }, 'cannot save the DHT routing table'),
       )
     const timer = setInterval(() => void save(), DHT_SAVE_MS)

@@ -1,66 +1,72 @@
-// A whole agent, from its folders to its control port, and back again. Refuses: two agents on one data
-// folder.
+// Starts and stops a complete agent, from its directories to its control port. Only one agent can use a data
+// directory at a time.
 
 import { dirname, resolve } from 'node:path'
 import type { Logger } from '@skep/cli/log.ts'
 import type { PairingOffer } from '@skep/wire/control.ts'
-import { Commanded } from './commanded.ts'
+import { CommandHandler } from './commanded.ts'
 import { Boundary } from './disk/ownership/boundary.ts'
 import { makeFolder, makePrivateFolder } from './files.ts'
 import { newReach } from './finding/reach.ts'
 import { lockFolder } from './lock.ts'
 import { openControl } from './open-control.ts'
-import { openWays } from './open-ways.ts'
+import { openSharedServices } from './open-ways.ts'
 import type { AgentConfig } from './options.ts'
-import { Places } from './places.ts'
+import { AllowedPaths } from './places.ts'
 import { openPublishDir, publishFolder } from './publish-dir.ts'
-import { STOPS } from './refusals.ts'
-import { Room } from './room.ts'
-import { servicesOf, tellName } from './services.ts'
-import { AS_IT_IS, Session } from './session.ts'
-import type { Found } from './sources.ts'
+import { agentStoppingError } from './refusals.ts'
+import { FreeSpaceMonitor } from './room.ts'
+import { reportAgentName, servicesOf } from './services.ts'
+import { DEFAULT_ADD_OPTIONS, Session } from './session.ts'
+import type { TorrentSource } from './sources.ts'
 import { watchFolder } from './watch-dir.ts'
 
-/** What was not given may be decided by the machine. */
-export type Opening = {
+/**
+ * The context for starting an agent. `isDefault` tells which options the user did not set, so that a fallback
+ * may be chosen.
+ */
+export type StartupContext = {
   readonly config: AgentConfig
   readonly isDefault: (key: keyof AgentConfig) => boolean
   readonly version: string
   readonly log: Logger
-  /** Typed services that are told what is published here, beside those of trackers by HTTP. */
+  /** Connect API URLs to notify of published torrents, in addition to those derived from HTTP trackers. */
   readonly services?: readonly string[]
-  /** Of the cluster that runs beside it, if one does; its pages show it. */
+  /** The tracker cluster that runs alongside the agent, if any. The web UI shows its status. */
   readonly cluster?: { readonly origins: readonly string[]; readonly tokenFile: string } | null
-  /** What ends, in the opposite order of what began. */
+  /** Cleanup functions, which run in reverse order at shutdown. */
   readonly ends: (() => unknown)[]
 }
 
 export type RunningAgent = {
-  /** `HOST:PORT` of the control port. */
+  /** The control address, as `HOST:PORT`. */
   readonly control: string
   readonly listenPort: number
   readonly downloadDir: string
-  /** A code by which a device may be paired with it. */
+  /** Creates a code for pairing a device. */
   offer(): PairingOffer
-  /** Trackers have heard that it goes, or had some seconds for it. */
+  /** Stops the agent. Waits a few seconds at most for `stopped` announces to reach the trackers. */
   stop(): Promise<void>
 }
 
-/** The data folder is another agent's. */
-export class InUse extends Error {}
+/** Thrown if another agent is using the data directory. */
+export class DataDirInUseError extends Error {}
 
 /** Returns the directories that torrents may use, and those that hold Skep's own state. */
-function boundaryOf({ config, cluster }: Opening): Boundary {
-  const { downloadDir, shareDirs, publishDir, dataDir } = config
+function boundaryOf({ config, cluster }: StartupContext): Boundary {
+  const { dataDir } = config
   // `skep start` puts the agent's data directory inside the tracker's.
   const reserved = cluster ? [dataDir, dirname(resolve(dataDir))] : [dataDir]
-  return new Boundary([downloadDir, ...shareDirs, ...(publishDir === null ? [] : [publishDir])], reserved)
+  return new Boundary(allowedDirectories(config), reserved)
 }
 
-/** Rejects with `InUse`, `PortTaken`, `UsageError`, or what a file system says. */
-export async function openAgent(options: Omit<Opening, 'ends'>): Promise<RunningAgent> {
-  const opening: Opening = { ...options, ends: [] }
-  const { config, ends } = opening
+/**
+ * Starts an agent. Rejects if the data directory is in use, a port cannot be bound, an option is invalid, or
+ * a file system call fails.
+ */
+export async function openAgent(options: Omit<StartupContext, 'ends'>): Promise<RunningAgent> {
+  const context: StartupContext = { ...options, ends: [] }
+  const { config, ends } = context
   const { dataDir, maxDown, maxUp } = config
   const downloadDir = resolve(config.downloadDir)
   const stop = async (): Promise<void> => {
@@ -70,40 +76,39 @@ export async function openAgent(options: Omit<Opening, 'ends'>): Promise<Running
     await makePrivateFolder(dataDir)
     await makeFolder(downloadDir)
     const unlock = lockFolder(dataDir)
-    if (unlock === null) throw new InUse(`${dataDir} is in use by another agent; change --data-dir`)
+    if (unlock === null)
+      throw new DataDirInUseError(`${dataDir} is in use by another agent; change --data-dir`)
     ends.push(unlock)
 
-    const boundary = boundaryOf(opening)
-    const shared = await openWays(opening, boundary)
+    const boundary = boundaryOf(context)
+    const shared = await openSharedServices(context, boundary)
     const session = new Session({ shared, dataDir, limits: { down: maxDown, up: maxUp } })
     await session.open()
     ends.push(() => session.stop())
-    const services = servicesOf(opening.services ?? [], shared.extraTrackers)
-    if (config.name !== null) ends.push(tellName(shared, services, config.name, () => session.rows()))
+    const services = servicesOf(context.services ?? [], shared.extraTrackers)
+    if (config.name !== null) ends.push(reportAgentName(shared, services, config.name, () => session.rows()))
 
     if (config.watchDir !== null) {
-      const add = (found: Found): Promise<unknown> => session.add(found, { ...AS_IT_IS, folder: downloadDir })
+      const add = (found: TorrentSource): Promise<unknown> =>
+        session.add(found, { ...DEFAULT_ADD_OPTIONS, folder: downloadDir })
       ends.push(await watchFolder({ folder: config.watchDir, add, log: options.log }))
     }
 
     const folder = config.publishDir === null ? null : await openPublishDir(config.publishDir, config)
-    const places = new Places(
-      [downloadDir, ...config.shareDirs, ...(folder === null ? [] : [folder])],
-      boundary,
-    )
+    const places = new AllowedPaths(allowedDirectories(config), boundary)
     const { name, version } = { name: config.name ?? 'agent', version: options.version }
-    const room = new Room(downloadDir)
+    const room = new FreeSpaceMonitor(downloadDir)
     await room.look()
     const stopping = new AbortController()
     let publishing = Promise.resolve()
     ends.push(() => {
-      stopping.abort(STOPS())
+      stopping.abort(agentStoppingError())
       return publishing
     })
-    const commands = new Commanded({
+    const commands = new CommandHandler({
       ...{ room, signal: stopping.signal },
-      ...{ shared, session, places, downloadDir, name, version, services: opening.services ?? [] },
-      hasCluster: (opening.cluster ?? null) !== null,
+      ...{ shared, session, places, downloadDir, name, version, services: context.services ?? [] },
+      hasCluster: (context.cluster ?? null) !== null,
       reach: (url) => newReach([url]),
     })
     if (folder !== null)
@@ -112,12 +117,12 @@ export async function openAgent(options: Omit<Opening, 'ends'>): Promise<Running
         torrents: () =>
           Array.from(session.entries.values(), ({ kept, files }) => ({
             ...kept,
-            names: files?.ledger.files.map(({ path }) => path) ?? kept.names,
+            names: files?.paths ?? kept.names,
           })),
         publish: (origin, hybridHash) => commands.publishFromDir(origin, hybridHash),
         remove: async (infoHash) => void (await session.remove(session.find([infoHash]), false)),
       })
-    const control = await openControl(opening, {
+    const control = await openControl(context, {
       agent: commands,
       totals: () => shared.peers.totals(),
       dht: () => shared.dht?.view() ?? null,
@@ -128,3 +133,9 @@ export async function openAgent(options: Omit<Opening, 'ends'>): Promise<Running
     throw error
   }
 }
+
+const allowedDirectories = ({ downloadDir, shareDirs, publishDir }: AgentConfig): string[] => [
+  downloadDir,
+  ...shareDirs,
+  ...(publishDir === null ? [] : [publishDir]),
+]

@@ -1,4 +1,4 @@
-// The agent's options in their four places, and the page that lists them.
+// Tests the precedence of option sources and the generated options reference.
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -7,14 +7,14 @@ import { layer } from '@skep/cli/layers.ts'
 import { optionsDocument } from './manual.ts'
 import { TABLE } from './options.ts'
 
-test('docs/agent-options.md is what the table says (npm run docs)', async () => {
+test('docs/agent-options.md matches the option table (npm run docs)', async () => {
   assert.equal(
     readFileSync(new URL('../docs/agent-options.md', import.meta.url), 'utf8'),
     await optionsDocument(),
   )
 })
 
-test("one file may hold the tracker's options and the agent's; variables and flags are stronger", () => {
+test('reads the agent section of a shared config file, and lets variables and flags override it', () => {
   const text = 'udp-port: 7000\nagent:\n  max-up: 2MB\n  max-down: 1MB\n  name: file\n'
   const read = layer(TABLE, {
     flags: new Map([['name', 'flag']]),

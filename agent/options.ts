@@ -1,5 +1,5 @@
-// Options of `skep agent`, in one table: help, variables, the section `agent:` of a file, --print-config and
-// completion are made from it. Refuses: what can be told to a running agent only (wire/control.ts).
+// The option table of `skep agent`. It defines the help text, environment variables, the `agent:` section of
+// the config file, `--print-config` and shell completion. Runtime settings are defined in wire/control.ts.
 
 import { keysOf, type Option, type OptionTable } from '@skep/cli/options.ts'
 import {
@@ -11,12 +11,12 @@ import {
   FOLDERS,
   HOST,
   HOST_NAMES,
+  HOST_PORTS,
   OPTIONAL_FILE,
   OPTIONAL_FOLDER,
   OPTIONAL_NAME,
   ORIGINS,
   optionalCount,
-  PLACES,
   PORT,
   RATE,
   RELAYS,
@@ -27,7 +27,7 @@ import { CONTROL_PORT } from '@skep/wire/control-socket.ts'
 import type { Encryption } from './net/switchboard.ts'
 
 export type AgentConfig = {
-  /** Null: none, and peers are told none. */
+  /** Display name that is sent to peers. If null, no name is sent. */
   readonly name: string | null
   readonly dataDir: string
   readonly downloadDir: string
@@ -41,14 +41,14 @@ export type AgentConfig = {
   readonly controlHost: string
   readonly controlPort: number
   readonly controlNames: readonly string[]
-  /** Paths of PEM files; both or none. */
+  /** Paths of PEM files. Both must be set, or neither. */
   readonly tlsCert: string | null
   readonly tlsKey: string | null
-  /** URLs of trackers. */
+  /** URLs of the tracker replicas that relay control connections. */
   readonly relays: readonly string[]
-  /** URLs. */
+  /** Origins of Web Push services that are allowed on private networks. */
   readonly pushServices: readonly string[]
-  /** `mailto:` or `https:`. */
+  /** Contact for push service operators, as a `mailto:` or `https:` URL. */
   readonly pushContact: string
   readonly healthHost: string
   readonly healthPort: number | null
@@ -58,14 +58,14 @@ export type AgentConfig = {
   readonly encryption: Encryption
   readonly trackers: readonly string[]
   readonly clientKeyFile: string | null
-  /** Path of a PEM file. */
+  /** Path of a PEM file with additional trusted CA certificates. */
   readonly ca: string | null
   readonly dht: 'off' | 'on' | 'fallback'
-  /** Empty: the well-known ones. */
+  /** DHT bootstrap nodes. If empty, the well-known nodes are used. */
   readonly dhtBootstrap: readonly string[]
   readonly dhtReadOnly: boolean
   readonly lsd: boolean
-  /** Bytes a second; null: no limit. */
+  /** Global rate limits in bytes per second. Null means unlimited. */
   readonly maxDown: number | null
   readonly maxUp: number | null
   readonly logLevel: 'trace' | 'debug' | 'info' | 'warn' | 'error' | 'fatal'
@@ -227,7 +227,7 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
   dhtBootstrap: {
     flag: 'dht-bootstrap',
     group: 'peers',
-    type: PLACES,
+    type: HOST_PORTS,
     default: [],
     defaultText: 'public bootstrap nodes',
     sentence: 'DHT bootstrap nodes.',
@@ -371,29 +371,32 @@ export const TABLE: OptionTable<AgentConfig> = {
 }
 
 /**
- * Announce URLs of the tracker beside which `skep start` runs this agent: it says so by a variable, so that
- * `--tracker` stays the user's.
+ * Returns the announce URLs of the tracker that `skep start` runs alongside this agent. They are passed in an
+ * environment variable, which leaves `--tracker` to the user.
  */
-export const trackersBeside = ({ SKEP_AGENT_BESIDE = '' }: NodeJS.ProcessEnv): readonly string[] =>
+export const colocatedTrackers = ({ SKEP_AGENT_BESIDE = '' }: NodeJS.ProcessEnv): readonly string[] =>
   SKEP_AGENT_BESIDE === '' ? [] : SKEP_AGENT_BESIDE.split(',')
 
-/** Typed services of that tracker, likewise: `http://127.0.0.1:8168`. */
-export const servicesBeside = ({ SKEP_AGENT_SERVICE = '' }: NodeJS.ProcessEnv): readonly string[] =>
+/** Returns the Connect API URL of that tracker, such as `http://127.0.0.1:8168`. */
+export const colocatedServices = ({ SKEP_AGENT_SERVICE = '' }: NodeJS.ProcessEnv): readonly string[] =>
   SKEP_AGENT_SERVICE === '' ? [] : [SKEP_AGENT_SERVICE]
 
 /**
- * A client key of that tracker, which asks for none yet: it is for the trackers that the agent was given, and
- * nobody else's. Null: there is none.
+ * Returns the path of the client key that `skep start` provides for its tracker, or null if there is none.
+ * The key is used only for configured trackers, never for a torrent's own.
  */
-export const keyFileBeside = ({ SKEP_AGENT_BESIDE_KEY_FILE: path }: NodeJS.ProcessEnv): string | null =>
+export const colocatedKeyFile = ({ SKEP_AGENT_BESIDE_KEY_FILE: path }: NodeJS.ProcessEnv): string | null =>
   path || null
 
-/** HTTP ports of that tracker's replicas, and the file with the token for its pages; null: there is none. */
-export const clusterBeside = ({
+/**
+ * Returns the HTTP origins of that tracker's replicas and the token file for the web UI, or null if they are
+ * not set.
+ */
+export const colocatedCluster = ({
   SKEP_AGENT_CLUSTER: origins = '',
   SKEP_AGENT_CLUSTER_TOKEN_FILE: tokenFile = '',
 }: NodeJS.ProcessEnv): { readonly origins: readonly string[]; readonly tokenFile: string } | null =>
   origins === '' || tokenFile === '' ? null : { origins: origins.split(','), tokenFile }
 
-/** For completion. */
+/** All flag names, for shell completion. */
 export const AGENT_FLAGS = keysOf(TABLE).map((key) => `--${OPTIONS[key].flag}`)

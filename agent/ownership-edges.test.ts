@@ -112,6 +112,21 @@ describe('sharing and adoption', CONCURRENT, () => {
       f.assertFiles({})
     })
 
+  test("an inherited file is not written through the user's hard link", async (t) => {
+    const data = randomBytes(40_000)
+    const [first, second] = [data, edited(data, 39_000)].map((bytes, i) =>
+      testTorrent('Film', { 'film.mkv': bytes, [`z${i}.nfo`]: randomBytes(700) }),
+    )
+    const f = await Fixture.start(t)
+    await f.download(first!)
+    fs.linkSync(f.path('Film/film.mkv'), join(f.outside, 'library.mkv'))
+    await f.add(second!)
+    await f.removeData(first!)
+    await f.fetch(second!)
+    await f.assertComplete(second!)
+    f.assertFile(join(f.outside, 'library.mkv'), data)
+  })
+
   test('correct files that appear while the torrent waits for peers are adopted', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.add(torrent)

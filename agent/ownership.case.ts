@@ -10,7 +10,7 @@ import type { TestContext } from 'node:test'
 import { crc32 } from 'node:zlib'
 import { encode } from '@skep/wire/bencode.ts'
 import type { Removed, TorrentRow } from '@skep/wire/control.ts'
-import type { Ask, Link } from './client/link.ts'
+import type { AgentRequest, Link } from './client/link.ts'
 import { watch } from './client/watching.ts'
 import type { AgentConfig } from './options.ts'
 import { PIECE_BYTES, Seeder, type TestTorrent, testTorrent } from './seeder.case.ts'
@@ -47,7 +47,7 @@ export const edited = (data: Buffer, offset = 100): Buffer =>
   Buffer.from(data).fill('user edit 12', offset, offset + 12)
 
 type Ref = { readonly infoHash: string }
-type Options<C> = Partial<Omit<Extract<Ask, { command: C }>, 'command'>>
+type Options<C> = Partial<Omit<Extract<AgentRequest, { command: C }>, 'command'>>
 
 /** Relative paths are relative to the download directory. */
 export class Fixture {

@@ -1,10 +1,10 @@
-// Where a phone is sent: never to itself, and by a name that the certificate is for.
+// Tests the web UI origins that are offered to other devices.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { pageOrigins } from './page-origins.ts'
 
-test('a phone is sent to an address that is not its own, and that the certificate is for', () => {
+test('prefers non-loopback addresses and names that the certificate covers', () => {
   const at = (host: string, certified: string | null = null, names: string[] = []) =>
     pageOrigins({ host, port: 5550, names, certified })
   assert.deepEqual(at('127.0.0.1'), { origins: ['http://127.0.0.1:5550'], local: true })

@@ -1,17 +1,17 @@
-// Where other devices find this agent's page: the addresses of its control port, as a browser there would
-// write them. Refuses: names and addresses that the certificate is not for, while there are others.
+// Computes the origins at which other devices can open this agent's web UI. With TLS, it prefers the names
+// and addresses that the certificate covers.
 
 import { addressesOf } from '@skep/cli/addresses.ts'
 import type { PairingOffer } from '@skep/wire/control.ts'
 
 const LOOPBACK = /^(localhost|127\..*|\[::1\])$/i
 
-export type Reached = {
+export type ControlEndpoint = {
   readonly host: string
   readonly port: number
-  /** Under which it may be asked, too (`--control-names`). */
+  /** Additional host names from `--control-names`. */
   readonly names: readonly string[]
-  /** What its certificate is for, as `Certificate.names`; null: it has none. */
+  /** The certificate's subject alternative names, as in `Certificate.names`. Null if TLS is off. */
   readonly certified: string | null
 }
 
@@ -20,17 +20,19 @@ export function pageOrigins({
   port,
   names,
   certified,
-}: Reached): Pick<PairingOffer, 'origins' | 'local'> {
-  // `::` takes IPv4, too, and that is what people can type.
+}: ControlEndpoint): Pick<PairingOffer, 'origins' | 'local'> {
+  // `::` also accepts IPv4. List those addresses first, because they are easier to type.
   const addresses = host === '::' ? [...addressesOf('0.0.0.0'), ...addressesOf('::')] : addressesOf(host)
   const outside = addresses.filter((address) => !LOOPBACK.test(address))
   const local = outside.length === 0
   const all = local ? addresses : [...outside, ...names]
   const scheme = certified === null ? 'http' : 'https'
-  const right = certified === null ? all : all.filter((one) => isFor(certified, one))
-  return { origins: (right.length > 0 ? right : all).map((one) => `${scheme}://${one}:${port}`), local }
+  const covered = certified === null ? all : all.filter((one) => certificateCovers(certified, one))
+  return { origins: (covered.length > 0 ? covered : all).map((one) => `${scheme}://${one}:${port}`), local }
 }
 
-/** IPv6 addresses stand in certificates as OpenSSL writes them, and are passed over. */
-const isFor = (certified: string, name: string): boolean =>
+/**
+ * True if the certificate lists `name`. IPv6 addresses never match, because OpenSSL formats them differently.
+ */
+const certificateCovers = (certified: string, name: string): boolean =>
   certified.split(', ').some((one) => one.slice(one.indexOf(':') + 1).toLowerCase() === name.toLowerCase())

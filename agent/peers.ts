@@ -1,44 +1,44 @@
-// Everything between this agent and its peers: one listener, the limits of connections and of rate, and a
-// clock for all torrents. Refuses: to find peers; they are handed in.
+// The peer networking that all torrents share: the listener, connection limits, global rate limits and a
+// one-second tick. Peer discovery happens elsewhere.
 
 import { randomBytes } from 'node:crypto'
 import { peerIdPrefix } from '@skep/wire/peer-id.ts'
 import type { Disk } from './disk/disk.ts'
 import { type MagnetOptions, MagnetRun } from './magnet.ts'
 import { Bucket } from './net/rate.ts'
-import { type Encryption, Switchboard, type SwitchboardLimits } from './net/switchboard.ts'
-import { Turns } from './net/turns.ts'
+import { type ConnectionLimits, ConnectionManager, type Encryption } from './net/switchboard.ts'
+import { SendScheduler } from './net/turns.ts'
 import { openRun, type RateLimits, type RunOptions, type TorrentRun } from './run.ts'
-import type { Common, DhtNode, TorrentLimits } from './swarm.ts'
+import type { DhtNode, SwarmResources, TorrentLimits } from './swarm.ts'
 
 export type PeersOptions = {
   readonly disk: Disk
-  /** `::` for both families. */
+  /** Use `::` for both IPv4 and IPv6. */
   readonly listenHost?: string
-  /** 0: any that is free. */
+  /** Use 0 for any free port. */
   readonly listenPort: number
-  readonly limits?: Partial<SwitchboardLimits>
+  readonly limits?: Partial<ConnectionLimits>
   readonly torrentLimits?: TorrentLimits
   readonly encryption?: Encryption
-  /** Of the program, as peers are told. */
+  /** The program version that is reported to peers. */
   readonly version?: string
-  /** What the user calls this agent: peers that are ours show it. */
+  /** The user's name for this agent, which other Skep agents display. */
   readonly name?: string
 }
 
-/** Bytes of blocks, and what was wrong with them. */
+/** Transfer statistics. Byte counts cover block payloads only. */
 export type Totals = {
   down: number
   up: number
-  /** Came, and were worth nothing. */
+  /** Bytes that were downloaded but discarded as corrupt or duplicate. */
   wasted: number
   wrongPieces: number
   bannedPeers: number
 }
 
-const NOTHING = (): Totals => ({ down: 0, up: 0, wasted: 0, wrongPieces: 0, bannedPeers: 0 })
+const emptyTotals = (): Totals => ({ down: 0, up: 0, wasted: 0, wrongPieces: 0, bannedPeers: 0 })
 
-function count(totals: Totals, { torrent }: TorrentRun): void {
+function addTotals(totals: Totals, { torrent }: TorrentRun): void {
   totals.down += torrent.downBytes
   totals.up += torrent.upBytes
   totals.wasted += torrent.wastedBytes
@@ -47,20 +47,20 @@ function count(totals: Totals, { torrent }: TorrentRun): void {
 }
 
 export class Peers {
-  readonly switchboard: Switchboard
-  private readonly common: Common
+  readonly switchboard: ConnectionManager
+  private readonly common: SwarmResources
   private readonly runs = new Set<TorrentRun>()
-  private readonly ended = NOTHING()
+  private readonly closedTotals = emptyTotals()
   private readonly magnets = new Set<MagnetRun>()
-  private readonly seconds: NodeJS.Timeout
+  private readonly tickTimer: NodeJS.Timeout
 
   constructor(options: PeersOptions) {
-    this.switchboard = new Switchboard(options.limits, options.encryption)
+    this.switchboard = new ConnectionManager(options.limits, options.encryption)
     const { name = '', version = '' } = options
     this.common = {
       disk: options.disk,
       switchboard: this.switchboard,
-      turns: new Turns(),
+      turns: new SendScheduler(),
       down: new Bucket(),
       up: new Bucket(),
       self: {
@@ -73,7 +73,7 @@ export class Peers {
     options.disk.onRoom = () => {
       for (const run of this.runs) run.room()
     }
-    this.seconds = setInterval(() => {
+    this.tickTimer = setInterval(() => {
       for (const run of this.runs) run.tick()
       for (const magnet of this.magnets) magnet.tick()
     }, 1000)
@@ -83,7 +83,7 @@ export class Peers {
     return this.common.self.peerId
   }
 
-  /** Where they reach us; 0: not yet. */
+  /** The listen port, or 0 before the listener is open. */
   get port(): number {
     return this.common.self.port
   }
@@ -92,14 +92,14 @@ export class Peers {
     this.common.self.port = await this.switchboard.listen(host, port)
   }
 
-  /** For a torrent of which only the hash is known; what it holds comes by `options.on`. */
+  /** Starts the metadata download for a magnet link. The result is delivered through `options.on`. */
   openMagnet(options: MagnetOptions): MagnetRun {
     const magnet = new MagnetRun(options, this.common)
     this.magnets.add(magnet)
     return magnet
   }
 
-  /** Also once its peers have gone over to the torrent. */
+  /** Ends a metadata download. Must also be called after its connections have moved to the torrent. */
   closeMagnet(magnet: MagnetRun): void {
     this.magnets.delete(magnet)
     magnet.stop()
@@ -116,18 +116,21 @@ export class Peers {
   }
 
   async close(run: TorrentRun): Promise<void> {
-    if (this.runs.delete(run)) count(this.ended, run)
+    if (this.runs.delete(run)) addTotals(this.closedTotals, run)
     await run.stop()
   }
 
-  /** Of all torrents since the process began: it never shrinks. */
+  /** Returns the totals of all torrents since the process started. They never decrease. */
   totals(): Totals {
-    const totals = { ...this.ended }
-    for (const run of this.runs) count(totals, run)
+    const totals = { ...this.closedTotals }
+    for (const run of this.runs) addTotals(totals, run)
     return totals
   }
 
-  /** Peers of torrents opened from now on are told of this node, and theirs are told to it. */
+  /**
+   * Enables DHT `port` messages for torrents opened from now on. Peers learn this node's port, and their
+   * nodes are added to it.
+   */
   useDht(node: DhtNode): void {
     this.common.dht = node
   }
@@ -138,14 +141,14 @@ export class Peers {
   }
 
   async stop(): Promise<void> {
-    clearInterval(this.seconds)
+    clearInterval(this.tickTimer)
     for (const magnet of this.magnets) this.closeMagnet(magnet)
     this.switchboard.stop()
     await Promise.all([...this.runs].map((run) => this.close(run)))
   }
 }
 
-/** Rejects where the port is taken. */
+/** Starts peer networking. Rejects if the port cannot be bound. */
 export async function openPeers(options: PeersOptions): Promise<Peers> {
   const peers = new Peers(options)
   try {

@@ -1,20 +1,23 @@
-// Opens ports: one that its user gave, or none; one that nobody gave may be another, so that a second agent
-// on a machine runs, too. Refuses: to hide which it became.
+// Opens listening ports. A port that the user specified must be available. If a default port is taken, a free
+// one is used with a warning, so that several agents can run on one machine.
 
 import type { Logger } from '@skep/cli/log.ts'
 
-/** What cannot be opened, as a sentence that names the option. */
+/** Thrown if a port cannot be bound. The message names the option to change. */
 export class PortTaken extends Error {}
 
 export type Port = {
-  /** `--control-port`. */
+  /** The flag that sets the port, such as `--control-port`. */
   readonly flag: string
   readonly port: number
-  /** Nobody gave it. */
+  /** True if the user did not specify the port. */
   readonly isDefault: boolean
 }
 
-/** Rejects with `PortTaken`. */
+/**
+ * Calls `open` with the port, or with 0 if a default port is taken. Rejects with `PortTaken` if there is no
+ * fallback.
+ */
 export async function openPort<T>(
   { flag, port, isDefault }: Port,
   log: Logger,

@@ -1,4 +1,5 @@
-// What is put into the folder of --publish-dir is published: when it is whole, once, and as it is now.
+// Tests that entries in --publish-dir are published once they stop changing, exactly once, and with their
+// current content.
 
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
@@ -10,34 +11,34 @@ import { openLogger } from '@skep/cli/log.ts'
 import { type PublishOptions, publishFolder } from './publish-dir.ts'
 import { agent, folder, seeding, until } from './whole.case.ts'
 
-/** An empty folder that is looked at when the test says so. */
+/** Starts the publisher on an empty directory. The test triggers each scan. */
 async function watched(t: TestContext) {
   const home = await folder(t)
-  const [looks, stop, said] = [new EventEmitter(), new AbortController(), [] as string[]]
+  const [looks, stop, events] = [new EventEmitter(), new AbortController(), [] as string[]]
   const torrents = new Map<string, ReturnType<PublishOptions['torrents']>[number]>()
   void publishFolder({
     ...{ folder: home, signal: stop.signal, log: openLogger({ level: 'silent', format: 'json', name: '' }) },
     torrents: () => [...torrents.values()],
     async publish(origin) {
       const name = basename(origin.path)
-      said.push(`+${name}`)
+      events.push(`+${name}`)
       if (name === 'unfit') throw new Error('it is empty')
       torrents.set(name, { infoHash: name, infoHashV2: null, name, folder: home, names: {}, origin })
       return 'magnet:'
     },
-    remove: async (name) => void (torrents.delete(name) && said.push(`-${name}`)),
+    remove: async (name) => void (torrents.delete(name) && events.push(`-${name}`)),
     pause: () => Promise.all([once(looks, 'go'), looks.emit('over')]),
   })
   t.after(() => stop.abort())
   await once(looks, 'over')
   const look = async (): Promise<string> => {
     await Promise.all([once(looks, 'over'), looks.emit('go')])
-    return said.splice(0).sort().join(' ')
+    return events.splice(0).sort().join(' ')
   }
   return { home, torrents, look }
 }
 
-test('what grows is waited for; what changes or goes loses its torrent; what was removed stays so', async (t) => {
+test('waits for growing files, unpublishes changed or deleted ones, and does not republish a removed torrent', async (t) => {
   const { home, torrents, look } = await watched(t)
   await mkdir(join(home, 'album'))
   for (const name of ['album/one', 'film', 'song', 'unfit']) await writeFile(join(home, name), 'a')
@@ -61,7 +62,7 @@ test('hidden names, links and downloads are not published', async (t) => {
   assert.deepEqual([await look(), await look()], ['', '+film (2)b'])
 })
 
-test('an agent seeds what lies there, and never writes the old bytes over new ones', async (t) => {
+test("seeds the directory's files and never overwrites a changed file with the old data", async (t) => {
   const [here, there] = [await folder(t), await folder(t)]
   const publishDir = join(here, 'public')
   const path = join(publishDir, 'report')
@@ -75,7 +76,7 @@ test('an agent seeds what lies there, and never writes the old bytes over new on
   await until(other.link, seeding)
   await first.stop()
   await writeFile(path, 'the other version')
-  // Without the folder, so that nobody takes the torrent away.
+  // Restart without --publish-dir, so that the stale torrent is not removed.
   const { link } = await agent(here)
   await link.ask({ command: 'add-peers', torrent, peers: [other.peer] }).catch(() => {})
   const { problem } = await until(link, (row) => row.problem !== null || seeding(row))
@@ -115,7 +116,7 @@ test('hybrid torrents of an earlier version keep their info-hash until their con
   assert.doesNotMatch((await link.ask({ command: 'export', torrent: edited! })).magnet, /btmh/)
 })
 
-test('a folder that holds the token, or the downloads, is refused', async (t) => {
+test('rejects a publish directory that contains the data or download directory', async (t) => {
   const home = await folder(t)
   await assert.rejects(agent(home, { publishDir: home }), /--data-dir is inside --publish-dir/)
   await assert.rejects(agent(home, { publishDir: join(home, 'files') }), /--download-dir is inside/)

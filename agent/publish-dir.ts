@@ -1,6 +1,6 @@
-// A folder whose files and folders are published as they appear, each as a torrent of its own, once it has
-// stopped changing; a torrent goes when its files change or go. Refuses: to write there; links; hidden names,
-// under which things may grow for as long as they like.
+// Implements --publish-dir. Each file or directory in it is published as its own torrent once it stops
+// changing, and is unpublished when it changes or disappears. The agent never writes to the directory. Links
+// and hidden names are not published, so a file can be copied in under a hidden name and then renamed.
 
 import { hash } from 'node:crypto'
 import { readdir, realpath } from 'node:fs/promises'
@@ -9,35 +9,46 @@ import { setTimeout } from 'node:timers/promises'
 import { UsageError } from '@skep/cli/command.ts'
 import type { Logger } from '@skep/cli/log.ts'
 import { makeFolder } from './files.ts'
-import type { Kept, Origin } from './kept.ts'
+import type { Origin, TorrentRecord } from './kept.ts'
 import { findFiles, isHidden } from './making/files.ts'
 import type { AgentConfig } from './options.ts'
 
-/** Between two looks, milliseconds: what looks the same at both is taken to be whole. */
-const LOOK_MS = 5000
-/** A folder of very many files is left alone for so many times as long as a look at it takes. */
-const REST_TIMES = 50
-/** Looks after which what could not be published is tried again: a disk may have room by then. */
-const AGAIN_LOOKS = 60
+/**
+ * Minimum interval between scans, in milliseconds. An entry that is the same in two consecutive scans counts
+ * as complete.
+ */
+const SCAN_INTERVAL_MS = 5000
+/**
+ * The pause between scans is at least this multiple of the scan duration, which limits the load for large
+ * directories.
+ */
+const SCAN_PAUSE_FACTOR = 50
+/**
+ * Number of scans after which a failed entry is retried, since the cause, such as a full disk, may be gone.
+ */
+const RETRY_AFTER_SCANS = 60
 
 export type PublishOptions = {
-  /** Without links. */
+  /** The directory, with symbolic links resolved. */
   readonly folder: string
   readonly torrents: () => readonly Pick<
-    Kept,
+    TorrentRecord,
     'infoHash' | 'infoHashV2' | 'name' | 'folder' | 'names' | 'origin'
   >[]
-  /** Resolves to its magnet link; rejects with why there is none. `hybridHash`: see `Seen`. */
+  /** Publishes an entry and resolves to its magnet link. See `ScannedEntry` for `hybridHash`. */
   readonly publish: (origin: Origin, hybridHash: string | undefined) => Promise<string>
-  /** Its files stay. */
+  /** Removes a torrent and keeps its files. */
   readonly remove: (infoHash: string) => Promise<void>
   readonly log: Logger
   readonly signal: AbortSignal
   readonly pause?: (ms: number) => Promise<unknown>
 }
 
-/** How something looked last, and for how many looks it has. `done`: it has had its torrent so. */
-type Seen = {
+/**
+ * The scan state of an entry. `look` is its fingerprint, `looks` counts the scans since it last changed, and
+ * `done` is true once this version was published.
+ */
+type ScannedEntry = {
   readonly look: string | Error
   looks: number
   done: boolean
@@ -45,7 +56,10 @@ type Seen = {
   hybridHash?: string | undefined
 }
 
-/** Makes it; resolves to its path without links. Rejects with `UsageError` where it would give away more. */
+/**
+ * Creates the directory and returns its resolved path. Rejects with a `UsageError` if it contains the data,
+ * download or watch directory.
+ */
 export async function openPublishDir(path: string, config: AgentConfig): Promise<string> {
   await makeFolder(path)
   const folder = await realpath(path)
@@ -58,33 +72,36 @@ export async function openPublishDir(path: string, config: AgentConfig): Promise
   return folder
 }
 
-/** Resolves once the signal has come and nothing goes on any more. */
+/** Scans the directory periodically. Resolves after `signal` aborts and the current scan has ended. */
 export async function publishFolder(options: PublishOptions): Promise<void> {
   const { folder, log, signal } = options
   const pause = options.pause ?? ((ms) => setTimeout(ms, null, { signal }).catch(() => {}))
-  let seen = new Map<string, Seen>()
+  let seen = new Map<string, ScannedEntry>()
   while (!signal.aborted) {
-    const beganMs = performance.now()
-    let restMs = LOOK_MS
+    const startMs = performance.now()
+    let delayMs = SCAN_INTERVAL_MS
     try {
-      seen = await lookAt(folder, seen)
-      restMs = Math.max(LOOK_MS, REST_TIMES * (performance.now() - beganMs))
+      seen = await scanDirectory(folder, seen)
+      delayMs = Math.max(SCAN_INTERVAL_MS, SCAN_PAUSE_FACTOR * (performance.now() - startMs))
       await removeStale(options, seen)
-      for (const [path, one] of seen) if (!signal.aborted) await publishWhole(options, path, one)
+      for (const [path, one] of seen) if (!signal.aborted) await publishIfStable(options, path, one)
     } catch (error) {
-      // Gone for now, as a disk that is not connected: looked for again.
+      // The directory may be temporarily missing, as with a disconnected disk. Retry at the next scan.
       log.debug({ folder, why: (error as Error).message }, 'cannot scan the publish directory')
     }
-    await pause(restMs)
+    await pause(delayMs)
   }
 }
 
-async function lookAt(folder: string, before: ReadonlyMap<string, Seen>): Promise<Map<string, Seen>> {
-  const seen = new Map<string, Seen>()
+async function scanDirectory(
+  folder: string,
+  before: ReadonlyMap<string, ScannedEntry>,
+): Promise<Map<string, ScannedEntry>> {
+  const seen = new Map<string, ScannedEntry>()
   for (const name of await readdir(folder)) {
     if (isHidden(name)) continue
     const path = join(folder, name)
-    const [look, last] = [await lookOf(path), before.get(path)]
+    const [look, last] = [await computeFingerprint(path), before.get(path)]
     const same = last !== undefined && String(last.look) === String(look)
     seen.set(
       path,
@@ -96,14 +113,17 @@ async function lookAt(folder: string, before: ReadonlyMap<string, Seen>): Promis
   return seen
 }
 
-/** Changes with the name, size and time of each file in it. */
-const lookOf = (path: string): Promise<string | Error> =>
+/**
+ * Returns a fingerprint of the names, sizes and mtimes of all files at `path`, or the error from listing
+ * them.
+ */
+const computeFingerprint = (path: string): Promise<string | Error> =>
   findFiles(path, false).then(
     ({ files }) => hash('sha256', files.map((file) => [file.path, file.lengthBytes, file.mtimeNs]).join('/')),
     (error: Error) => error,
   )
 
-async function removeStale(options: PublishOptions, seen: ReadonlyMap<string, Seen>): Promise<void> {
+async function removeStale(options: PublishOptions, seen: ReadonlyMap<string, ScannedEntry>): Promise<void> {
   for (const { infoHash, infoHashV2, folder, origin } of options.torrents()) {
     if (origin === null || folder !== options.folder) continue
     const now = seen.get(origin.path)
@@ -119,9 +139,9 @@ async function removeStale(options: PublishOptions, seen: ReadonlyMap<string, Se
   }
 }
 
-async function publishWhole(options: PublishOptions, path: string, one: Seen): Promise<void> {
+async function publishIfStable(options: PublishOptions, path: string, one: ScannedEntry): Promise<void> {
   const { look, looks } = one
-  if (one.done || looks % AGAIN_LOOKS !== 1) return
+  if (one.done || looks % RETRY_AFTER_SCANS !== 1) return
   if (options.torrents().some((torrent) => pathsOf(torrent).some((its) => isWithin(its, path)))) return
   try {
     if (look instanceof Error) throw look
@@ -136,8 +156,8 @@ async function publishWhole(options: PublishOptions, path: string, one: Seen): P
   }
 }
 
-/** Where the files of a torrent lie, or will: a download that is half there is nothing to publish. */
-const pathsOf = ({ folder, name, names }: Pick<Kept, 'name' | 'folder' | 'names'>): string[] =>
+/** Returns the current or future paths of a torrent's files. Downloads must not be published. */
+const pathsOf = ({ folder, name, names }: Pick<TorrentRecord, 'name' | 'folder' | 'names'>): string[] =>
   [name, ...Object.values(names)].map((path) => join(folder, path))
 
 const isWithin = (path: string, folder: string): boolean => join(path, sep).startsWith(join(folder, sep))

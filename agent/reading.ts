@@ -1,21 +1,26 @@
-// A file's bytes in their order, for a player that reads while they arrive: what it waits for is fetched
-// first. Refuses: to hold more than one stretch of it at a time.
+// Streams a file sequentially to a media player while it downloads. Pieces that the player is waiting for are
+// prioritized. Each reader buffers one chunk at a time.
 
 import { type Contents, pieceBytes } from '@skep/wire/contents.ts'
 import type { MediaFile } from './control/agent.ts'
-import { Refusal } from './control/refusal.ts'
-import type { Kept } from './kept.ts'
+import { CommandError } from './control/refusal.ts'
+import type { TorrentRecord } from './kept.ts'
 import type { TorrentRun } from './run.ts'
 
-/** Of one stretch; they begin at its multiples in a piece, as the disk's do. */
-const STRETCH_BYTES = 64 * 1024
+/**
+ * Maximum size of one read. Reads are aligned to this size within a piece, like the chunks of the read cache.
+ */
+const READ_CHUNK_BYTES = 64 * 1024
 
 let readers = 0
 
-/** `file`: by its place in the torrent. Throws `Refusal` where it would never come. */
-export function mediaOf(run: TorrentRun, contents: Contents, kept: Kept, file: number): MediaFile {
+/**
+ * Returns a streamable file by its index in the torrent. Throws if the file is skipped and the torrent is
+ * incomplete.
+ */
+export function mediaOf(run: TorrentRun, contents: Contents, kept: TorrentRecord, file: number): MediaFile {
   if (kept.files[file] === 'skip' && !run.torrent.seeding)
-    throw new Refusal('impossible', 'the file is skipped; change its priority first')
+    throw new CommandError('impossible', 'the file is skipped; change its priority first')
   const { offsetBytes, lengthBytes, path } = contents.files[file]!
   return {
     name: path.at(-1) ?? kept.name,
@@ -25,7 +30,8 @@ export function mediaOf(run: TorrentRun, contents: Contents, kept: Kept, file: n
 }
 
 /**
- * `from` up to, not including, `to`: places in the torrent. Ends early where `signal` aborts or the run ends.
+ * Yields the torrent's bytes from offset `from` to `to` (exclusive). Ends early if `signal` aborts or the run
+ * stops.
  */
 async function* readBytes(
   run: TorrentRun,
@@ -45,12 +51,12 @@ async function* readBytes(
     for (let at = from; at < to; ) {
       const piece = Math.floor(at / pieceLengthBytes)
       const begin = at % pieceLengthBytes
-      const stretch = STRETCH_BYTES - (begin % STRETCH_BYTES)
+      const stretch = READ_CHUNK_BYTES - (begin % READ_CHUNK_BYTES)
       const length = Math.min(to - at, stretch, pieceBytes(contents, piece) - begin)
       const here = run.has(piece)
       const lent = here ? run.lend(piece, begin, length) : null
       if (lent !== null) {
-        // The socket may hold it for as long as it likes; the disk's memory is for all.
+        // Copy the bytes. A slow client could otherwise pin the shared cache memory indefinitely.
         const bytes = Buffer.from(lent)
         run.release(lent)
         yield bytes

@@ -1,11 +1,12 @@
-// Why a torrent cannot do what was asked of it yet.
+// Errors for commands that cannot run in the current state of the torrent or the agent.
 
-import { Refusal } from './control/refusal.ts'
+import { CommandError } from './control/refusal.ts'
 
-export const NOT_KNOWN = (): Refusal =>
-  new Refusal('impossible', 'the metadata of the torrent has not been downloaded yet')
+export const metadataUnknownError = (): CommandError =>
+  new CommandError('impossible', 'the metadata of the torrent has not been downloaded yet')
 
-export const RESTS = (): Refusal =>
-  new Refusal('impossible', 'the torrent is not running; start it with skep agent resume')
+export const notRunningError = (): CommandError =>
+  new CommandError('impossible', 'the torrent is not running; start it with skep agent resume')
 
-export const STOPS = (): Refusal => new Refusal('impossible', 'the agent is shutting down')
+export const agentStoppingError = (): CommandError =>
+  new CommandError('impossible', 'the agent is shutting down')

@@ -1,34 +1,37 @@
-// How much room a folder's disk has, looked up now and then. Refuses: to wait for a disk that does not
-// answer; whoever asks gets what was known last.
+// Caches the free space of a directory's file system. Callers get the last known value, so an unresponsive
+// disk never blocks them.
 
 import { statfs } from 'node:fs/promises'
 
-/** Between two looks, milliseconds. */
-const LOOK_MS = 2000
-/** Told in such steps, bytes: nobody wants to hear of every log line. */
+/** Minimum interval between refreshes, in milliseconds. */
+const REFRESH_MS = 2000
+/** Free space is rounded down to this many bytes, so that small writes do not cause state updates. */
 const STEP_BYTES = 1024 * 1024
 
-export class Room {
+export class FreeSpaceMonitor {
   private readonly folder: string
   private free: number | null = null
-  private looking = false
-  private lookedMs = Number.NEGATIVE_INFINITY
+  private refreshing = false
+  private refreshedAtMs = Number.NEGATIVE_INFINITY
 
   constructor(folder: string) {
     this.folder = folder
   }
 
-  /** Bytes; null: not known, or the file system does not say. */
+  /**
+   * Returns the last known free space in bytes, or null if it is unknown. Starts a refresh if the value is
+   * stale.
+   */
   freeBytes(): number | null {
-    if (!this.looking && performance.now() - this.lookedMs > LOOK_MS) void this.look()
+    if (!this.refreshing && performance.now() - this.refreshedAtMs > REFRESH_MS) void this.look()
     return this.free
   }
 
   async look(): Promise<void> {
-    this.looking = true
+    this.refreshing = true
     const found = await statfs(this.folder).catch(() => null)
     this.free = found === null ? null : Math.floor((found.bavail * found.bsize) / STEP_BYTES) * STEP_BYTES
-    this.lookedMs = performance.now()
-    this.looking = false
+    this.refreshedAtMs = performance.now()
+    this.refreshing = false
   }
 }

@@ -1,5 +1,5 @@
-// A torrent as people see it: its files, peers, pieces and trackers in the shapes of wire/control.ts.
-// Refuses: to change anything.
+// Builds the read-only views of a torrent and its files, peers, pieces and trackers, as defined in
+// wire/control.ts.
 
 import type { Contents } from '@skep/wire/contents.ts'
 import type {
@@ -14,7 +14,7 @@ import type {
 } from '@skep/wire/control.ts'
 import { displayName } from '@skep/wire/magnet.ts'
 import type { TrackerView } from './finding/trackers/trackers.ts'
-import type { Kept } from './kept.ts'
+import type { TorrentRecord } from './kept.ts'
 import type { PeerConnection } from './net/peer-connection.ts'
 import type { TorrentRun } from './run.ts'
 import type { Peer } from './torrent/peer.ts'
@@ -22,15 +22,15 @@ import { priorityOfPieces } from './torrent/priorities.ts'
 import type { Torrent } from './torrent/torrent.ts'
 import { shownFiles, wantedBytes, wantedFiles } from './wishes.ts'
 
-/** Begun pieces that a map names. */
-const BEGUN_MOST = 1000
-const BYTE_MOST = 255
+/** Maximum number of partial pieces listed in a piece map. */
+const MAX_PARTIAL_PIECES = 1000
+const MAX_BYTE = 255
 
 const hasPiece = (bits: Uint8Array, piece: number): boolean =>
   (bits[piece >> 3]! & (0x80 >> (piece & 7))) !== 0
 
-/** Bytes between two places of the torrent's run that are here, by whole pieces. */
-function bytesHere({ pieceLengthBytes }: Contents, have: Uint8Array, from: number, to: number): number {
+/** Returns how many bytes between the torrent offsets `from` and `to` lie in verified pieces. */
+function verifiedBytes({ pieceLengthBytes }: Contents, have: Uint8Array, from: number, to: number): number {
   let bytes = 0
   for (let at = from; at < to; ) {
     const piece = Math.floor(at / pieceLengthBytes)
@@ -41,7 +41,7 @@ function bytesHere({ pieceLengthBytes }: Contents, have: Uint8Array, from: numbe
   return bytes
 }
 
-/** Of the whole torrent, as its trackers are told. */
+/** Returns the `left` value for announces. It covers the whole torrent, including skipped files. */
 export function leftBytes({ torrent }: TorrentRun): number {
   const { contents, have, havePieces, seeding } = torrent
   const { piecesCount } = contents
@@ -54,34 +54,34 @@ const bytesOfPieces = (contents: Contents, count: number, withLast: boolean): nu
     ? contents.lengthBytes - (contents.piecesCount - count) * contents.pieceLengthBytes
     : count * contents.pieceLengthBytes
 
-/** What it moved in all its lives. */
+/** Returns the lifetime transfer totals, including the current run. */
 export const countsOf = (
-  { downloadedBytes, uploadedBytes }: Kept,
+  { downloadedBytes, uploadedBytes }: TorrentRecord,
   run: TorrentRun | null,
-): Pick<Kept, 'downloadedBytes' | 'uploadedBytes'> => ({
+): Pick<TorrentRecord, 'downloadedBytes' | 'uploadedBytes'> => ({
   downloadedBytes: downloadedBytes + (run?.torrent.downBytes ?? 0),
   uploadedBytes: uploadedBytes + (run?.torrent.upBytes ?? 0),
 })
 
-export type Facts = {
-  readonly kept: Kept
+export type TorrentRowInput = {
+  readonly kept: TorrentRecord
   readonly contents: Contents | null
   readonly run: TorrentRun | null
-  /** Of one that rests: pieces that were here when it last ran; null: it never did. */
+  /** Bitfield of the verified pieces when the torrent last ran, or null if it has never run. */
   readonly rested: Uint8Array | null
   readonly state: TorrentState
-  /** While `checking`, 0 to 1. */
+  /** Progress from 0 to 1 while the state is `checking`. */
   readonly checked: number
   readonly failure: string | null
   readonly slowed: boolean
   readonly swarm: readonly TrackerView[]
-  /** Connected. */
+  /** Number of connected peers. */
   readonly peers: number
   readonly downloadedBytes: number
   readonly uploadedBytes: number
 }
 
-export function torrentRow(facts: Facts): TorrentRow {
+export function torrentRow(facts: TorrentRowInput): TorrentRow {
   const { kept, contents, run, state, checked, failure, swarm, downloadedBytes, uploadedBytes } = facts
   let [down, up] = [0, 0]
   for (const { downRate, upRate } of run?.torrent.peers.values() ?? []) {
@@ -92,7 +92,7 @@ export function torrentRow(facts: Facts): TorrentRow {
   const left = contents === null ? 0 : Math.min(sizeBytes, missingBytes(contents, facts))
   const known = run !== null || facts.rested !== null
   const here = !known ? Number(kept.completedAt !== null) : sizeBytes === 0 ? 1 : 1 - left / sizeBytes
-  const heard = swarm.filter((tracker) => tracker.state === 'working')
+  const working = swarm.filter((tracker) => tracker.state === 'working')
   return {
     name: displayName(kept.name),
     ...{ infoHash: kept.infoHash, state, sizeBytes, downloadedBytes, uploadedBytes },
@@ -101,8 +101,8 @@ export function torrentRow(facts: Facts): TorrentRow {
     downBytesPerSecond: Math.round(down),
     upBytesPerSecond: Math.round(up),
     peers: facts.peers,
-    seeders: heard.length === 0 ? null : Math.max(...heard.map(({ seeders }) => seeders)),
-    leechers: heard.length === 0 ? null : Math.max(...heard.map(({ leechers }) => leechers)),
+    seeders: working.length === 0 ? null : Math.max(...working.map(({ seeders }) => seeders)),
+    leechers: working.length === 0 ? null : Math.max(...working.map(({ leechers }) => leechers)),
     secondsLeft: state === 'downloading' && down > 0 ? Math.ceil(left / down) : null,
     ...{ addedAt: kept.addedAt, completedAt: kept.completedAt },
     ...{ private: contents?.private ?? false, sequential: kept.sequential },
@@ -112,7 +112,7 @@ export function torrentRow(facts: Facts): TorrentRow {
 }
 
 /** The bytes of the pieces that are wanted and missing. */
-function missingBytes(contents: Contents, { run, rested, kept }: Facts): number {
+function missingBytes(contents: Contents, { run, rested, kept }: TorrentRowInput): number {
   const last = contents.piecesCount - 1
   if (run !== null) {
     const { complete, picker } = run.torrent
@@ -126,16 +126,16 @@ function missingBytes(contents: Contents, { run, rested, kept }: Facts): number 
   return bytesOfPieces(contents, count, count > 0 && isMissing(last))
 }
 
-/** Padding is left out: it is nobody's file. `have` null: nothing is here. */
+/** Returns a row for each file except pad files. A null `have` means that nothing is downloaded. */
 export const fileRows = (
   contents: Contents,
   have: Uint8Array | null,
-  kept: Kept,
+  kept: TorrentRecord,
   savedPath: (file: number) => string | undefined,
 ): FileRow[] =>
   shownFiles(contents).map((at, file) => {
     const { path, lengthBytes, offsetBytes } = contents.files[at]!
-    const here = have === null ? 0 : bytesHere(contents, have, offsetBytes, offsetBytes + lengthBytes)
+    const here = have === null ? 0 : verifiedBytes(contents, have, offsetBytes, offsetBytes + lengthBytes)
     const savedAs = savedPath(at)
     const spelled = (contents.folder ? `${contents.name}/` : '') + path.join('/')
     return {
@@ -154,8 +154,8 @@ export const keptFiles = (files: readonly KeptFile[]): KeptFiles => ({
   keptCount: files.length,
 })
 
-/** Rows of before where nothing changed, so that who looks again sees what did. */
-export const unlessSame = (before: readonly FileRow[], now: readonly FileRow[]): readonly FileRow[] =>
+/** Reuses the previous objects for unchanged rows, so that changes can be detected by identity. */
+export const reuseUnchangedRows = (before: readonly FileRow[], now: readonly FileRow[]): readonly FileRow[] =>
   now.map((row, i) => {
     const old = before[i]
     return old?.progress === row.progress && old.priority === row.priority && old.savedAs === row.savedAs
@@ -163,10 +163,12 @@ export const unlessSame = (before: readonly FileRow[], now: readonly FileRow[]):
       : row
   })
 
-export const peerRows = ({ torrent, connections }: TorrentRun, kept: Kept): PeerRow[] =>
+export const peerRows = ({ torrent, connections }: TorrentRun, kept: TorrentRecord): PeerRow[] =>
   [...torrent.peers.values()].map((peer) => peerRow(peer, connections.get(peer.number), torrent, kept))
 
-/** As the choker (torrent/choker.ts) decides. */
+/**
+ * Returns why a peer is unchoked, or null if it is not being served. Mirrors the logic of torrent/choker.ts.
+ */
 function servedFor(peer: Peer, { peers, settings, optimistic }: Torrent): PeerRow['servedFor'] {
   if (!peer.interested || peer.choked) return null
   if (peer.rank === 'pinned' || peer.rank === 'boosted') return peer.rank
@@ -176,9 +178,14 @@ function servedFor(peer: Peer, { peers, settings, optimistic }: Torrent): PeerRo
   return peer.number === optimistic ? 'turn' : 'merit'
 }
 
-function peerRow(peer: Peer, connection: PeerConnection | undefined, torrent: Torrent, kept: Kept): PeerRow {
-  const place = connection?.messenger ?? peer
-  const name = `${place.address.includes(':') ? `[${place.address}]` : place.address}:${place.port}`
+function peerRow(
+  peer: Peer,
+  connection: PeerConnection | undefined,
+  torrent: Torrent,
+  kept: TorrentRecord,
+): PeerRow {
+  const endpoint = connection?.messenger ?? peer
+  const name = `${endpoint.address.includes(':') ? `[${endpoint.address}]` : endpoint.address}:${endpoint.port}`
   return {
     peer: name,
     name: connection?.said?.name || null,
@@ -194,13 +201,16 @@ function peerRow(peer: Peer, connection: PeerConnection | undefined, torrent: To
     downloading: peer.interesting && !peer.choking,
     uploading: peer.interested && !peer.choked,
     servedFor: servedFor(peer, torrent),
-    priority: kept.peers[place.address]?.priority ?? 'normal',
-    downLimit: kept.peers[place.address]?.down ?? null,
-    upLimit: kept.peers[place.address]?.up ?? null,
+    priority: kept.peers[endpoint.address]?.priority ?? 'normal',
+    downLimit: kept.peers[endpoint.address]?.down ?? null,
+    upLimit: kept.peers[endpoint.address]?.up ?? null,
   }
 }
 
-/** As BEP 20 has it: `-SK0300-` is SK 0.3.0.0; else the characters that can be shown. */
+/**
+ * Derives a client name from a peer ID (BEP 20): `-SK0300-` becomes `SK 0.3.0.0`. Other formats yield their
+ * printable prefix.
+ */
 function clientOf(peerId: string): string {
   const [, letters, digits] = /^-([A-Za-z~]{2})([0-9A-Za-z]{4})-/.exec(peerId) ?? []
   if (letters === undefined) return peerId.slice(0, 8).replaceAll(/[^\x21-\x7e]/g, '') || 'unknown'
@@ -220,19 +230,19 @@ export function pieceMap(
   return { pieces: { count, lengthBytes, begun, have: have.toBase64(), peers: counts.toBase64() } }
 }
 
-/** How many have each piece, into `counts`; returns the pieces begun. */
+/** Writes the availability of each piece to `counts` and returns the partial pieces. */
 function countPeers({ peers, picker, inFlight }: Torrent, counts: Uint8Array): number[] {
   const begun: number[] = []
-  let everything = 0
-  for (const { bits } of peers.values()) if (bits === null) everything++
+  let seeds = 0
+  for (const { bits } of peers.values()) if (bits === null) seeds++
   for (let piece = 0; piece < counts.length; piece++) {
-    counts[piece] = Math.min(BYTE_MOST, everything + picker.availabilityOf(piece))
-    if (begun.length < BEGUN_MOST && inFlight.of(piece) !== null) begun.push(piece)
+    counts[piece] = Math.min(MAX_BYTE, seeds + picker.availabilityOf(piece))
+    if (begun.length < MAX_PARTIAL_PIECES && inFlight.of(piece) !== null) begun.push(piece)
   }
   return begun
 }
 
-/** As pages know them: who is asked, or about to be, is announcing. */
+/** Maps internal tracker states to those of the control protocol. */
 const STATES = {
   idle: 'waiting',
   queued: 'announcing',
@@ -242,12 +252,12 @@ const STATES = {
   unusable: 'failing',
 } as const
 
-/** `nowMs`: milliseconds since 1970. */
+/** `nowMs` is Unix time in milliseconds. */
 export const trackerRows = (views: readonly TrackerView[], nowMs: number): TrackerRow[] =>
   views.map(({ tracker, tier, state, message, answeredBy, seeders, leechers, nextMs }) => ({
     ...{ url: tracker, tier, state: STATES[state], seeders, leechers },
     problem: message === '' ? null : message,
     answeredBy: answeredBy === '' ? null : answeredBy,
-    // To the second: it is told again only when it is another one.
+    // Round to seconds, so that clock jitter does not cause state updates.
     nextAt: nextMs === null ? null : Math.round((nowMs + nextMs) / 1000) * 1000,
   }))

@@ -1,4 +1,4 @@
-// A torrent's bytes go from one agent to another over real sockets and files, and arrive as they were.
+// Tests transfers between agents over real sockets and files.
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
@@ -46,7 +46,7 @@ async function agent(t: TestContext, options: Partial<PeersOptions> = {}): Promi
   return peers
 }
 
-test('a download from a seeder, and from who has just finished it', async (t) => {
+test('downloads from a seeder, and then from the peer that just finished', async (t) => {
   const data = randomBytes(3 * 1024 * 1024 + 777)
   const contents = contentsOf(data)
   const infoHashes = [contents.infoHashV1!]
@@ -68,7 +68,7 @@ test('a download from a seeder, and from who has just finished it', async (t) =>
 })
 
 for (const encryption of ['prefer', 'require'] as const)
-  test(`encrypted, where one side says ${encryption}`, async (t) => {
+  test(`downloads when the leecher's encryption policy is ${encryption}`, async (t) => {
     const data = randomBytes(700_000)
     const contents = contentsOf(data)
     const infoHashes = [contents.infoHashV1!]
@@ -88,13 +88,13 @@ for (const encryption of ['prefer', 'require'] as const)
     to.found('manual', [{ address: '127.0.0.1', port: seeder.port }])
     while (from.connections.size === 0) await setImmediate()
     const [{ messenger }] = [...from.connections.values()] as [PeerConnection]
-    // Who only prefers it leaves the choice to the other side, which saves the work.
+    // With `prefer`, the initiator lets the receiver choose, and the receiver picks plaintext to save CPU.
     assert.equal(messenger.encrypted, encryption === 'require')
     await complete.promise
     assert.ok((await readFile(join(here, 'file'))).equals(data))
   })
 
-test('what a magnet link means comes from a peer, who stays for the pieces', async (t) => {
+test('fetches the metadata of a magnet link and reuses the connection for the pieces', async (t) => {
   const data = randomBytes(900_000)
   const contents = contentsOf(data)
   const { infoHashV1, infoHashV2 } = contents
@@ -113,16 +113,22 @@ test('what a magnet link means comes from a peer, who stays for the pieces', asy
   const on = { learnt: learnt.resolve, failed: learnt.reject }
   const magnet = leecher.openMagnet({ infoHashV1, infoHashV2, on })
   magnet.found('manual', [{ address: '127.0.0.1', port: seeder.port }])
-  const told = await learnt.promise
-  assert.deepEqual(told, contents)
+  const received = await learnt.promise
+  assert.deepEqual(received, contents)
   const complete = Promise.withResolvers<void>()
-  await leecher.open({ infoHashes, contents: told, folder: here, magnet, on: { complete: complete.resolve } })
+  await leecher.open({
+    infoHashes,
+    contents: received,
+    folder: here,
+    magnet,
+    on: { complete: complete.resolve },
+  })
   await complete.promise
   assert.ok((await readFile(join(here, 'file'))).equals(data))
   assert.equal(from.lastPeer, 1, 'one connection was enough')
 })
 
-test('who has sent a piece hears that it is here, though there is nothing more to say', async (t) => {
+test('sends `have` to the peer that supplied the piece, even if no other message follows', async (t) => {
   const data = randomBytes(2 * PIECE_BYTES)
   const contents = contentsOf(data)
   const infoHashes = [contents.infoHashV1!]
@@ -137,7 +143,7 @@ test('who has sent a piece hears that it is here, though there is nothing more t
   assert.ok(to.has(0))
 })
 
-test('a peer on the Internet cannot name this machine or its networks as peers', async (t) => {
+test('ignores local and private addresses in PEX messages from Internet peers', async (t) => {
   const contents = contentsOf(randomBytes(100))
   const peers = await agent(t)
   const on = { complete() {} }
@@ -146,8 +152,8 @@ test('a peer on the Internet cannot name this machine or its networks as peers',
   const named = ['127.0.0.1', '169.254.0.9', '192.168.5.9', '::1', '30.0.0.2']
   const added = named.map((address) => ({ address, port: 6881, seeder: false }))
   for (const address of ['30.0.0.1', '192.168.5.1']) {
-    const teller = { number: 1, messenger: { address } } as PeerConnection
-    run.extended(teller, EXTENDED.pex, encodePex(EXTENDED.pex, added, []).subarray(1))
+    const sender = { number: 1, messenger: { address } } as PeerConnection
+    run.extended(sender, EXTENDED.pex, encodePex(EXTENDED.pex, added, []).subarray(1))
   }
   assert.deepEqual(
     heard.mock.calls.map(({ arguments: [event] }) => event?.kind === 'pex' && event.added),

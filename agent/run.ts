@@ -1,6 +1,6 @@
-// A torrent's loop: what its peers, its disk and its user say goes one by one into `step`, and what that
-// decides is done: said to peers, read, written, dialled. Refuses: to decide; to let an effect come back as
-// an event in the midst of another.
+// A running torrent's event loop. Events from peers, the disk and the user go one at a time to the `step`
+// state machine, which makes all decisions. This module carries out its effects: messages, disk I/O and
+// connections. Events are never processed reentrantly.
 
 import type { Contents } from '@skep/wire/contents.ts'
 import type { LogRow } from '@skep/wire/control.ts'
@@ -8,58 +8,58 @@ import { decodeMetadata, EXTENDED, encodePex } from '@skep/wire/extensions.ts'
 import { LEAF_BYTES } from '@skep/wire/merkle.ts'
 import { MESSAGE } from '@skep/wire/peer-wire.ts'
 import { openStore, type Store, type StoreEvents, type StoreOptions } from './disk/store.ts'
-import { mayTellOf } from './finding/reach.ts'
-import { Hashes, sumsOf } from './hashes.ts'
+import { mayReferTo } from './finding/reach.ts'
+import { HashExchange, truncateLeafHashes } from './hashes.ts'
 import type { MagnetRun } from './magnet.ts'
-import { introduce, tellInfo } from './net/extensions.ts'
-import type { Allowances, Home, PeerConnection } from './net/peer-connection.ts'
+import { sendExtendedHandshake, sendMetadataPiece } from './net/extensions.ts'
+import type { Allowances, PeerConnection, PeerOwner } from './net/peer-connection.ts'
 import { Allowance, Bucket } from './net/rate.ts'
 import { hash } from './sources.ts'
-import { type Common, Swarm } from './swarm.ts'
+import { Swarm, type SwarmResources } from './swarm.ts'
 import { admits } from './torrent/admission.ts'
 import { hasBit } from './torrent/bits.ts'
 import type { Candidate, Effects, PeerNumber, TorrentEvent } from './torrent/events.ts'
-import { handOver } from './torrent/hand-over.ts'
+import { transferPeers } from './torrent/hand-over.ts'
 import { PieceRoots } from './torrent/piece-roots.ts'
 import { expects, step } from './torrent/step.ts'
 import { newTorrent, type Torrent } from './torrent/torrent.ts'
 import { WebSeeds, type WebSeedsOptions } from './web-seeds/web-seeds.ts'
 
-/** Bytes a second; null: no limit. */
+/** Rates in bytes per second. Null means unlimited. */
 export type RateLimits = { readonly down: number | null; readonly up: number | null }
 
-/** With what its storage keeps over restarts. */
+/** Options for running a torrent, including those of its store. */
 export type RunOptions = StoreOptions & {
-  /** 20 bytes each; the first is dialled for. */
+  /** The 20-byte info-hashes. Outgoing connections use the first one. */
   readonly infoHashes: readonly Uint8Array[]
   readonly contents: Contents
-  /** Below which its files, or its own folder, lie. */
+  /** The download directory, which contains the torrent's file or top-level directory. */
   readonly folder: string
-  /** How much each file is wanted: 0 not, 1 low, 2 normal, 3 high; null: all normal. */
+  /** Priority per file: 0 skip, 1 low, 2 normal, 3 high. Null means that all files are normal. */
   readonly wanted?: readonly number[] | null
-  /** Who has found out what it holds: its peers go over. */
+  /** The metadata download whose connections this run takes over. */
   readonly magnet?: MagnetRun | null
-  /** Of a .torrent file of version 2: see `Metainfo`; what is not there is asked of peers. */
+  /** Piece layers from a v2 .torrent file (see `Metainfo`). Missing layers are requested from peers. */
   readonly pieceLayers?: ReadonlyMap<string, Uint8Array> | undefined
-  /** Web servers that have it, too (BEP 19), and where they may lead. */
+  /** Web seed URLs (BEP 19) and the policy for which addresses they may reach. */
   readonly webSeeds?: Pick<WebSeedsOptions, 'urls' | 'reach' | 'userAgent'>
   readonly on: RunEvents
 }
 
 export type RunEvents = {
-  /** All that is wanted is here and written. */
+  /** All wanted pieces are downloaded and written. */
   complete(): void
   /** The last missing piece of the whole torrent was written. `complete` follows after the read-back. */
   downloaded?(): void
   /** Another program has changed or removed a file. The torrent must be closed and opened again. */
   changed?(): void
-  /** What the .torrent file lacked of version 2 is known now. */
+  /** The missing v2 piece layers have been received. */
   layers?(pieceLayers: ReadonlyMap<string, Uint8Array>): void
-  /** For people. */
+  /** Adds an entry to the torrent's event log. */
   note?(what: LogRow['what'], about?: string): void
 }
 
-export class TorrentRun extends Swarm implements Home {
+export class TorrentRun extends Swarm implements PeerOwner {
   readonly contents: Contents
   protected readonly home = this
   private readonly on: RunEvents
@@ -69,29 +69,32 @@ export class TorrentRun extends Swarm implements Home {
   readonly torrent: Torrent
   readonly webSeeds: WebSeeds | null
   private readonly store: Store
-  /** Told whenever a piece has come, was read, or is lost. */
+  /**
+   * Callbacks of media streams. They run when a piece is verified, loaded or lost, and when the run stops.
+   */
   readonly readers = new Set<() => void>()
-  /** Limits of one address beside the torrent's, for as long as somebody connects or limits it. */
+  /** Per-address rate limiters. An entry exists while the address is connected or has a limit. */
   private readonly own = new Map<string, { readonly down: Bucket; readonly up: Bucket }>()
 
-  /** Null: the torrent has no version 2. */
-  private readonly hashing: Hashes | null
+  /** The BEP 52 hash exchange, or null for a v1 torrent. */
+  private readonly hashing: HashExchange | null
   private readonly roots: PieceRoots | null
 
-  constructor(options: RunOptions, common: Common, store: Store) {
+  constructor(options: RunOptions, common: SwarmResources, store: Store) {
     const { roots = null } = options
     super(options.infoHashes, options.contents.private, roots !== null, common)
     this.roots = roots
     this.hashing =
       roots &&
-      new Hashes(options.contents.infoHashV2!, roots, this.connections, {
+      new HashExchange(options.contents.infoHashV2!, roots, this.connections, {
         complete: () => this.on.layers?.(roots.asPieceLayers()),
         lied: (peer) => this.hear({ kind: 'bad-hashes', peer }),
         blocks: (piece, hashes) => {
-          // What follows a file in version 1 is not in its tree: a block with padding has another sum.
+          // In a hybrid torrent, a file's last block includes v1 padding, so its hash differs from the tree's
+          // leaf.
           const round = this.contents.infoHashV1 === null ? Math.ceil : Math.floor
           const blocks = round(roots.treeBytes(piece) / LEAF_BYTES)
-          this.hear({ kind: 'right-sums', piece, sums: sumsOf(hashes, blocks) })
+          this.hear({ kind: 'right-sums', piece, sums: truncateLeafHashes(hashes, blocks) })
         },
         read: async (piece) =>
           this.has(piece) ? await store.leaves(piece, roots.treeBytes(piece)).catch(() => null) : null,
@@ -99,7 +102,7 @@ export class TorrentRun extends Swarm implements Home {
     this.contents = options.contents
     this.on = options.on
     this.store = store
-    this.effects = this.doing()
+    this.effects = this.createEffects()
     this.torrent = newTorrent(options.contents, store.have, Math.random, {
       ...common.limits,
       peerId: common.self.peerId,
@@ -109,25 +112,25 @@ export class TorrentRun extends Swarm implements Home {
     this.webSeeds = webSeeds ? new WebSeeds({ ...webSeeds, contents, infoHash: infoHashes[0]! }, this) : null
   }
 
-  // Events in.
+  // Incoming events.
 
   protected decide(event: TorrentEvent, nowMs: number): void {
     step(this.torrent, event, nowMs, this.effects)
   }
 
-  /** Something is missing, and may be asked for. */
+  /** True if the torrent is running and still needs pieces. */
   get wants(): boolean {
     return !this.stopped && !this.torrent.paused && !this.torrent.complete
   }
 
-  /** Of this torrent alone, bytes a second; null: none beside those of all torrents. */
+  /** Sets this torrent's limits in bytes per second. With null, only the global limits apply. */
   limit({ down, up }: RateLimits): void {
     const nowMs = performance.now()
     this.down.limit(down, nowMs)
     this.up.limit(up, nowMs)
   }
 
-  /** Of all peers at one address together, now and later. */
+  /** Sets a combined limit for all current and future connections from one address. */
   limitPeer(address: string, { down, up }: RateLimits): void {
     const nowMs = performance.now()
     const buckets = this.bucketsOf(address)
@@ -143,7 +146,9 @@ export class TorrentRun extends Swarm implements Home {
     return buckets
   }
 
-  /** As `RunOptions.wanted`. Rejects where the disk cannot give a file what was kept for it. */
+  /**
+   * Sets file priorities as in `RunOptions.wanted`. Rejects if data cannot be restored from the parts file.
+   */
   async want(files: readonly number[] | null): Promise<void> {
     const skipped = new Set(files?.flatMap((priority, file) => (priority === 0 ? [file] : [])))
     await this.store.skip(skipped)
@@ -173,22 +178,22 @@ export class TorrentRun extends Swarm implements Home {
     await closed
   }
 
-  /** All that is wanted is here, and its files were read back. */
+  /** True if all wanted pieces are downloaded and their files have passed the read-back check. */
   get complete(): boolean {
     return this.torrent.complete && this.store.proving === null
   }
 
-  /** While whole files are read back at the end of a download, how far that is, 0 to 1; else null. */
+  /** Progress of the read-back check at the end of a download, from 0 to 1. Null at any other time. */
   get checking(): number | null {
     return this.torrent.complete ? this.store.proving : null
   }
 
-  /** Some files were read back, or the last piece came: whichever is later makes it complete. */
+  /** Called after a read-back check and after the last piece. Reports completion once both are done. */
   proven(): void {
     if (this.complete) this.on.complete()
   }
 
-  // What its connections use.
+  // Callbacks for peer connections.
 
   get memory(): Buffer {
     return this.common.disk.memory
@@ -232,7 +237,7 @@ export class TorrentRun extends Swarm implements Home {
       return
     }
     const message = decodeMetadata(body)
-    if (message?.kind === 'request') tellInfo(connection, this.contents, message.part)
+    if (message?.kind === 'request') sendMetadataPiece(connection, this.contents, message.part)
   }
 
   override closed(connection: PeerConnection): void {
@@ -244,7 +249,7 @@ export class TorrentRun extends Swarm implements Home {
     super.closed(connection)
   }
 
-  /** There is room on the disk's side again, or a piece in memory. */
+  /** Resumes connections that were waiting for buffer memory. */
   room(): void {
     for (const connection of this.connections.values()) connection.room()
   }
@@ -259,7 +264,10 @@ export class TorrentRun extends Swarm implements Home {
     for (const connection of this.connections.values()) connection.lost(piece)
   }
 
-  /** Where several sent blocks of a wrong piece, the hashes of its blocks tell who was wrong. */
+  /**
+   * Handles a verification result. If a failed piece had several senders, its leaf hashes are requested to
+   * find the bad one.
+   */
   judged(piece: number, ok: boolean): void {
     if (!ok) this.on.note?.('wrong')
     if (ok) this.hashing?.rightPiece(piece)
@@ -272,7 +280,7 @@ export class TorrentRun extends Swarm implements Home {
 
   override tick(): void {
     const { complete, candidates } = this.torrent
-    // Time brings nothing to a seeder whom nobody asks: a thousand of them cost nothing.
+    // Skip idle seeding torrents, so that thousands of them cost almost nothing.
     if (complete && this.connections.size === 0 && candidates.count === 0) return
     const nowMs = performance.now()
     this.hashing?.ask(nowMs)
@@ -280,7 +288,7 @@ export class TorrentRun extends Swarm implements Home {
     this.webSeeds?.tick(nowMs)
   }
 
-  // What the switchboard uses.
+  // Callbacks for the connection manager.
 
   admits(address: string): boolean {
     return !this.stopped && admits(this.torrent, address)
@@ -298,7 +306,7 @@ export class TorrentRun extends Swarm implements Home {
     }
   }
 
-  /** Goes on with the peers that have told what it holds. */
+  /** Takes over the connections of a finished metadata download. */
   adopt(magnet: MagnetRun): void {
     for (const connection of magnet.leave()) {
       connection.moveTo(this, this.allowancesOf(connection.messenger.address), this.piecesCount)
@@ -306,16 +314,16 @@ export class TorrentRun extends Swarm implements Home {
     }
     this.lastPeer = magnet.lastPeer
     const nowMs = this.begin()
-    handOver(magnet.metadata, this.torrent, nowMs, this.effects)
+    transferPeers(magnet.metadata, this.torrent, nowMs, this.effects)
     this.end(nowMs)
     for (const connection of this.connections.values())
-      introduce(connection, this.common.self, this.contents, this.torrent.complete)
+      sendExtendedHandshake(connection, this.common.self, this.contents, this.torrent.complete)
     this.hashing?.ask(nowMs)
   }
 
-  // Effects out.
+  // Carries out the effects of the state machine.
 
-  private doing(): Effects {
+  private createEffects(): Effects {
     const peer = (number: PeerNumber): PeerConnection | undefined => this.connections.get(number)
     return {
       choke: (to) => peer(to)?.choke(),
@@ -341,17 +349,17 @@ export class TorrentRun extends Swarm implements Home {
         const connection = peer(to)
         const number = connection?.said?.pex ?? 0
         if (connection === undefined || number <= 0) return
-        // What lies on our own networks is no business of the Internet's.
-        const fits = ({ address }: Candidate): boolean => mayTellOf(connection.messenger.address, address)
+        // Do not disclose local network addresses to Internet peers.
+        const fits = ({ address }: Candidate): boolean => mayReferTo(connection.messenger.address, address)
         connection.tellLong(MESSAGE.extended, encodePex(number, added.filter(fits), dropped.filter(fits)))
       },
       wrongPiece: (from, piece) => this.webSeeds?.wrongPiece(from, piece),
-      disconnect: (to, reason) => this.expel(peer(to), reason),
+      disconnect: (to, reason) => this.disconnectPeer(peer(to), reason),
       complete: () => this.completed(),
     }
   }
 
-  private expel(from: PeerConnection | undefined, reason: string): void {
+  private disconnectPeer(from: PeerConnection | undefined, reason: string): void {
     const { address = '' } = from?.messenger ?? {}
     if (this.torrent.candidates.isBanned(address)) this.on.note?.('banned', `${address} ${reason}`)
     from?.close(reason)
@@ -362,21 +370,21 @@ export class TorrentRun extends Swarm implements Home {
     const all = havePieces === this.contents.piecesCount
     if (to.handshake.fast && (all || havePieces === 0)) to.tell(all ? MESSAGE.haveAll : MESSAGE.haveNone)
     else if (havePieces > 0) to.tellLong(MESSAGE.bitfield, have)
-    introduce(to, this.common.self, this.contents, this.torrent.complete)
+    sendExtendedHandshake(to, this.common.self, this.contents, this.torrent.complete)
     this.hashing?.ask(performance.now())
     if (this.handshake.dht && to.handshake.dht) to.tell(MESSAGE.port, this.common.dht!.port)
   }
 
   private completed(): void {
     for (const connection of this.connections.values())
-      introduce(connection, this.common.self, this.contents, true)
+      sendExtendedHandshake(connection, this.common.self, this.contents, true)
     if (this.torrent.seeding) this.on.downloaded?.()
     this.proven()
   }
 }
 
-/** Looks at what is on disk, and lets peers in. */
-export async function openRun(options: RunOptions, common: Common): Promise<TorrentRun> {
+/** Checks the torrent's files, then starts the run and accepts peers. */
+export async function openRun(options: RunOptions, common: SwarmResources): Promise<TorrentRun> {
   const early: TorrentEvent[] = []
   let run: TorrentRun | null = null
   const hear = (event: TorrentEvent): void => {

@@ -1,29 +1,35 @@
-// A torrent's ways to peers: its trackers, the DHT, the local network; which of them it may go, ways.ts says.
-// Refuses: to wait until all have heard that it rests.
+// A torrent's peer discovery through trackers, the DHT and the local network. torrent/ways.ts decides which
+// sources are allowed. Stopping does not wait for the `stopped` announces.
 
-import { withTickets } from '@skep/wire/announce-url.ts'
+import { withPersonalUrls } from '@skep/wire/announce-url.ts'
 import type { Metainfo } from '@skep/wire/metainfo.ts'
-import type { Following } from './finding/dht/dht.ts'
-import type { Facts } from './finding/trackers/tiers.ts'
+import type { DhtSubscription } from './finding/dht/dht.ts'
+import type { AnnounceStats } from './finding/trackers/tiers.ts'
 import type { TrackerView } from './finding/trackers/trackers.ts'
-import type { Kept } from './kept.ts'
+import type { TorrentRecord } from './kept.ts'
 import { leftBytes } from './rows.ts'
 import type { TorrentRun } from './run.ts'
 import type { Shared } from './shared.ts'
 import type { Candidate, Source } from './torrent/events.ts'
 import { mayUse } from './torrent/ways.ts'
 
-/** Peers that are of use at once: so many more are asked for while there are fewer. */
+/** Target number of connected peers. Announces request the difference. */
 const PEERS_WANTED = 50
 const MAX_DHT_NODES = 20
 
-/** What a tracker is told of a torrent whose size is not known: it is no seeder. */
+/**
+ * The `left` value announced while the size is unknown. It is nonzero so that the agent does not count as a
+ * seeder.
+ */
 const LEFT_ASSUMED_BYTES = 16 * 1024
 
-/** What trackers are told; `run` null: only its hash is known, and so many peers tell what it holds. */
-export function factsOf(run: TorrentRun | null, asked: number): Facts {
+/**
+ * Returns the statistics for an announce. `run` is null during a metadata download, which has `metadataPeers`
+ * connections.
+ */
+export function announceStatsOf(run: TorrentRun | null, metadataPeers: number): AnnounceStats {
   if (run === null) {
-    const wanted = Math.max(0, PEERS_WANTED - asked)
+    const wanted = Math.max(0, PEERS_WANTED - metadataPeers)
     return { uploaded: 0, downloaded: 0, left: LEFT_ASSUMED_BYTES, wanted }
   }
   const { complete, peers, upBytes, downBytes } = run.torrent
@@ -32,8 +38,11 @@ export function factsOf(run: TorrentRun | null, asked: number): Facts {
   return { uploaded: upBytes, downloaded: downBytes, left, partial: complete && left > 0, wanted }
 }
 
-/** Only its trackers tell of the peers of a private torrent (BEP 27). */
-export const metBy = ({ torrent }: TorrentRun): Candidate[] =>
+/**
+ * Returns the connected peers to save for the next start. Private torrents save none, because their peers
+ * must come from the tracker (BEP 27).
+ */
+export const peersToRemember = ({ torrent }: TorrentRun): Candidate[] =>
   torrent.contents.private
     ? []
     : [...torrent.peers.values()]
@@ -41,33 +50,33 @@ export const metBy = ({ torrent }: TorrentRun): Candidate[] =>
         .slice(0, PEERS_WANTED)
         .map(({ address, port }) => ({ address, port }))
 
-export type SeekingOptions = {
-  /** 20 bytes each: a hybrid torrent has two. */
+export type PeerDiscoveryOptions = {
+  /** The 20-byte info-hashes. A hybrid torrent has two. */
   readonly infoHashes: readonly Uint8Array[]
-  readonly kept: Pick<Kept, 'tiers' | 'trackers'>
+  readonly kept: Pick<TorrentRecord, 'tiers' | 'trackers'>
   readonly isPrivate: boolean
   /** An earlier session finished the download, and no tracker has acknowledged `completed` yet. */
   readonly completed: boolean
   readonly onCompletedAcknowledged: () => Promise<void>
-  readonly facts: () => Facts
+  readonly facts: () => AnnounceStats
   readonly found: (source: Source, peers: readonly Candidate[]) => void
-  /** A tracker has said something new. */
+  /** Called when a tracker's status changes. */
   readonly changed: () => void
 }
 
-export type Seeking = {
+export type PeerDiscovery = {
   readonly infoHashes: readonly Uint8Array[]
   readonly isPrivate: boolean
   trackers(): readonly TrackerView[]
-  /** All has just come. */
+  /** Announces that the download has just completed. */
   completed(): void
-  /** Its trackers are others now; those that stay are not asked anew. */
-  tell(kept: Pick<Kept, 'tiers' | 'trackers'>): void
-  /** Trackers are told, and nobody waits for that; the end of all trackers does. */
+  /** Updates the tracker list. Trackers that remain are not announced to again. */
+  tell(kept: Pick<TorrentRecord, 'tiers' | 'trackers'>): void
+  /** Stops discovery. The `stopped` announces are sent in the background; agent shutdown waits for them. */
   stop(): void
 }
 
-/** Of a torrent that rests: nobody is looked for, and one of its trackers says now and then how it goes. */
+/** Periodically scrapes one tracker for a paused torrent, without looking for peers. */
 export function watchSwarm(
   { trackers, extraTrackers }: Shared,
   {
@@ -75,17 +84,17 @@ export function watchSwarm(
     kept,
     isPrivate,
     changed,
-  }: Pick<SeekingOptions, 'infoHashes' | 'kept' | 'isPrivate' | 'changed'>,
-): Seeking {
+  }: Pick<PeerDiscoveryOptions, 'infoHashes' | 'kept' | 'isPrivate' | 'changed'>,
+): PeerDiscovery {
   const others = mayUse('other-trackers', isPrivate) ? extraTrackers : []
-  let heard: readonly TrackerView[] = []
+  let views: readonly TrackerView[] = []
   trackers.name(kept.trackers)
-  const own = withTickets(kept.tiers, [...kept.trackers, ...extraTrackers]).flat()
+  const own = withPersonalUrls(kept.tiers, [...kept.trackers, ...extraTrackers]).flat()
   const stop = trackers.watch(infoHashes[0]!, [...own, ...kept.trackers, ...others], (view) => {
-    heard = [view]
+    views = [view]
     changed()
   })
-  return { infoHashes: [], isPrivate, trackers: () => heard, completed: () => {}, tell: () => {}, stop }
+  return { infoHashes: [], isPrivate, trackers: () => views, completed: () => {}, tell: () => {}, stop }
 }
 
 /** Pings the DHT nodes that a .torrent file lists (BEP 5), as far as `Reach` allows their addresses. */
@@ -100,20 +109,20 @@ export function addDhtNodes(
     })
 }
 
-export function seekPeers(shared: Shared, options: SeekingOptions): Seeking {
+export function startPeerDiscovery(shared: Shared, options: PeerDiscoveryOptions): PeerDiscovery {
   const { trackers, dht, local, clusters, peers, extraTrackers } = shared
   const { infoHashes, isPrivate, completed, onCompletedAcknowledged, facts, found, changed } = options
   let { kept } = options
-  let following: readonly Following[] = []
+  let following: readonly DhtSubscription[] = []
   const others = mayUse('other-trackers', isPrivate)
-  /** Of clusters on the local network. */
-  let near: readonly (readonly string[])[] = []
+  /** Announce tiers of the clusters discovered on the local network. */
+  let localTiers: readonly (readonly string[])[] = []
   const lists = () => {
     trackers.name(kept.trackers)
     const beside = [...kept.trackers, ...(others ? extraTrackers : [])].map((url) => [url])
-    const tiers = withTickets(kept.tiers, [...kept.trackers, ...extraTrackers])
-    // The last resort of a torrent without a tracker of its own: asked where the user's are of no use.
-    return { tiers, beside: kept.tiers.length === 0 ? [...beside, ...near] : beside }
+    const tiers = withPersonalUrls(kept.tiers, [...kept.trackers, ...extraTrackers])
+    // Local clusters are the last resort for a torrent without its own trackers, after the user's trackers.
+    return { tiers, beside: kept.tiers.length === 0 ? [...beside, ...localTiers] : beside }
   }
   const announced = trackers.add({
     ...{ peerId: peers.peerId, infoHashes, ...lists(), private: isPrivate },
@@ -133,14 +142,14 @@ export function seekPeers(shared: Shared, options: SeekingOptions): Seeking {
         onPeers: (those) => found('dht', those),
       }),
     )
-  const setLists = (anew: readonly string[] = []): void => {
+  const setLists = (retryUrls: readonly string[] = []): void => {
     const { tiers, beside } = lists()
-    announced.setTiers(tiers, beside, anew)
+    announced.setTiers(tiers, beside, retryUrls)
   }
   const leaveClusters =
     others && kept.tiers.length === 0
       ? clusters?.follow((tiers) => {
-          near = tiers
+          localTiers = tiers
           setLists()
         })
       : undefined
@@ -152,10 +161,11 @@ export function seekPeers(shared: Shared, options: SeekingOptions): Seeking {
     trackers: () => announced.view(),
     completed: () => announced.completed(),
     tell(now) {
-      // One that only the user may name has failed until then.
-      const anew = now.trackers.filter((url) => !kept.trackers.includes(url))
+      // Retry the trackers that the user has just added. Such a URL may have been blocked until the user
+      // named it.
+      const retryUrls = now.trackers.filter((url) => !kept.trackers.includes(url))
       kept = now
-      setLists(anew)
+      setLists(retryUrls)
     },
     stop() {
       for (const one of following) one.stop()

@@ -1,34 +1,34 @@
-// The set of torrents: what is added stays, over restarts and sudden ends, until it is removed. Refuses: to
-// answer before a change is on disk, and to hold what one torrent alone knows (entry.ts).
+// The set of all torrents, and the global settings. Changes are saved before they are acknowledged, so they
+// survive restarts and crashes. Per-torrent state is in entry.ts.
 
 import { join } from 'node:path'
 import type { Added, AgentRow, KeptFile, Removed, Settings, TorrentRow } from '@skep/wire/control.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/info-hash.ts'
 import { slowLimit } from '@skep/wire/seeding.ts'
-import { type InForce, limitsNow } from './alternative.ts'
-import { Refusal } from './control/refusal.ts'
+import { type ActiveLimits, limitsNow } from './alternative.ts'
+import { CommandError } from './control/refusal.ts'
 import { exists } from './disk/file-state.ts'
 import type { Deletion } from './disk/ownership/remove.ts'
 import { Entry } from './entry.ts'
-import { readWhole, writeWhole } from './files.ts'
-import { type Kept, NOTHING_SAID, withTrackers, withWebSeeds } from './kept.ts'
-import { STOPS } from './refusals.ts'
+import { readFileIfExists, writeFileAtomic } from './files.ts'
+import { RECORD_DEFAULTS, type TorrentRecord, withTrackers, withWebSeeds } from './kept.ts'
+import { agentStoppingError } from './refusals.ts'
 import { keptFiles } from './rows.ts'
 import type { Shared } from './shared.ts'
-import { type Found, readTorrent, STORED_LIMITS } from './sources.ts'
+import { readTorrent, STORED_LIMITS, type TorrentSource } from './sources.ts'
 import type { LimitsSet } from './wishes.ts'
 
-/** Whether the alternative limits hold is looked at so often, where they have a schedule. Milliseconds. */
+/** Interval at which the alternative limit schedule and slow seeding are reevaluated, in milliseconds. */
 const SCHEDULE_MS = 10_000
-/** What was moved is written down so often, milliseconds. */
-const COUNT_MS = 5 * 60_000
+/** Interval between saves of the transfer counters, in milliseconds. */
+const SAVE_COUNTERS_MS = 5 * 60_000
 /**
  * Every `SCAN_MS`, up to `SCAN_FILES` files of running torrents are checked for changes by other programs.
  */
 const SCAN_MS = 2000
 const SCAN_FILES = 100
-const TORRENTS_MOST = 100_000
-const LABELS_MOST = 20
+const MAX_TORRENTS = 100_000
+const MAX_LABELS = 20
 
 const NO_LIMITS: Settings = {
   ...{ down: null, up: null },
@@ -36,7 +36,7 @@ const NO_LIMITS: Settings = {
   slowSeeding: null,
 }
 
-/** What is undefined stays. */
+/** A settings update. Undefined fields stay unchanged. */
 type SettingsSet = LimitsSet & {
   readonly alternative?: Settings['alternative'] | undefined
   readonly slowSeeding?: Settings['slowSeeding'] | undefined
@@ -49,23 +49,23 @@ export type AddOptions = {
   readonly sequential: boolean
   readonly trackers: readonly string[]
   readonly labels: readonly string[]
-  /** Its files are there, as whoever made it knows. */
+  /** True if the torrent was just created from local files (`publish`). */
   readonly whole: boolean
   /** The first start may overwrite existing files. */
   readonly overwrite?: boolean
-  readonly names?: Kept['names'] & {}
-  readonly origin?: Kept['origin']
+  readonly names?: TorrentRecord['names'] & {}
+  readonly origin?: TorrentRecord['origin']
 }
 
-/** Begins at once, as its file says. */
-export const AS_IT_IS: Omit<AddOptions, 'folder'> = {
+/** Default options: start immediately, with no overrides. */
+export const DEFAULT_ADD_OPTIONS: Omit<AddOptions, 'folder'> = {
   ...{ paused: false, untilMetadata: false, sequential: false, trackers: [], labels: [], whole: false },
 }
 
 export type SessionOptions = {
   readonly shared: Shared
   readonly dataDir: string
-  /** Of the options: in force until others are set. */
+  /** Limits from the startup options. They apply until limits are set at runtime. */
   readonly limits: Pick<Settings, 'down' | 'up'>
 }
 
@@ -74,9 +74,9 @@ export class Session {
   settings: Settings
   private readonly shared: Shared
   private readonly settingsPath: string
-  private inForce: InForce
+  private activeLimits: ActiveLimits
   /** Torrents that are being removed, by info-hash: until that is done, they cannot be added again. */
-  private readonly leaving = new Map<string, Promise<unknown>>()
+  private readonly removing = new Map<string, Promise<unknown>>()
   private readonly timers: NodeJS.Timeout[] = []
   /** Removals run one at a time, so that torrents with shared files see each other's outcome. */
   private removals: Promise<unknown> = Promise.resolve()
@@ -89,13 +89,13 @@ export class Session {
     this.shared = shared
     this.settingsPath = join(dataDir, 'settings.json')
     this.settings = { ...NO_LIMITS, ...limits }
-    this.inForce = limitsNow(this.settings, new Date(shared.now()))
+    this.activeLimits = limitsNow(this.settings, new Date(shared.now()))
   }
 
-  /** Everything that was there goes on, one after the other; resolves once all are known. */
+  /** Loads the settings and all torrents. The torrents then start one at a time in the background. */
   async open(): Promise<void> {
     const { log, keeping } = this.shared
-    const saved = await readWhole(this.settingsPath)
+    const saved = await readFileIfExists(this.settingsPath)
     if (saved !== null) this.settings = { ...this.settings, ...(JSON.parse(String(saved)) as Settings) }
     this.applyLimits()
     const all = await keeping.all((path, why) => log.error({ path, why }, 'cannot load a torrent'))
@@ -111,12 +111,12 @@ export class Session {
       }
     }
     this.timers.push(setInterval(() => this.applyLimits(), SCHEDULE_MS))
-    this.timers.push(setInterval(() => void this.count(), COUNT_MS))
+    this.timers.push(setInterval(() => void this.saveCounters(), SAVE_COUNTERS_MS))
     this.scanTimer = setTimeout(() => void this.scan(), SCAN_MS)
-    void this.beginAll()
+    void this.startAll()
   }
 
-  private async beginAll(): Promise<void> {
+  private async startAll(): Promise<void> {
     for (const entry of this.entries.values()) await entry.settle()
   }
 
@@ -130,25 +130,28 @@ export class Session {
     if (!this.stopped) this.scanTimer!.refresh()
   }
 
-  private async count(): Promise<void> {
+  private async saveCounters(): Promise<void> {
     for (const entry of this.entries.values()) await entry.keepCounts()
   }
 
-  /** Rejects with `Refusal`. */
-  async add(found: Found, options: AddOptions): Promise<Added> {
+  /**
+   * Adds a torrent, or merges it into an existing one. Rejects if the agent is stopping, the torrent limit is
+   * reached or saving fails.
+   */
+  async add(found: TorrentSource, options: AddOptions): Promise<Added> {
     const { infoHashV1, infoHashV2, name, tiers, webSeeds, file, link } = found
     const infoHash = (infoHashV1 ?? infoHashV2!.subarray(0, INFO_HASH_BYTES)).toHex()
-    while (this.leaving.has(infoHash)) await this.leaving.get(infoHash)
-    if (this.stopped) throw STOPS()
+    while (this.removing.has(infoHash)) await this.removing.get(infoHash)
+    if (this.stopped) throw agentStoppingError()
     const [known, ...duplicates] = this.matching(found)
     if (known !== undefined) return await this.addAgain(known, duplicates, found, options)
-    if (this.entries.size >= TORRENTS_MOST)
-      throw new Refusal('busy', `the limit of ${TORRENTS_MOST} torrents is reached; remove some first`)
+    if (this.entries.size >= MAX_TORRENTS)
+      throw new CommandError('busy', `the limit of ${MAX_TORRENTS} torrents is reached; remove some first`)
     const { folder, untilMetadata, sequential, whole, names = {}, origin = null } = options
-    // Who wants the list of files first has it already.
+    // A .torrent file already has the metadata, so `untilMetadata` means pausing immediately.
     const paused = options.paused || (untilMetadata && file !== null)
-    const kept: Kept = {
-      ...NOTHING_SAID,
+    const kept: TorrentRecord = {
+      ...RECORD_DEFAULTS,
       ...{ infoHash, infoHashV2: infoHashV2?.toHex() ?? null, name: name || infoHash, link },
       ...{ tiers, webSeeds, trackers: options.trackers, addedAt: this.shared.now() },
       ...{ folder, paused, untilMetadata, sequential, whole, origin, names, labels: options.labels },
@@ -157,7 +160,7 @@ export class Session {
     }
     const entry = new Entry(kept, file?.contents ?? null, this.shared)
     entry.justHashed = whole
-    // Before the first wait: the same command by two ways is one torrent.
+    // Register before the first await, so that concurrent adds create only one entry.
     this.entries.set(infoHash, entry)
     try {
       if (file !== null) await this.shared.keeping.saveTorrent(infoHash, file.bytes)
@@ -172,7 +175,7 @@ export class Session {
   }
 
   /** The entries for this torrent, those with metadata first. Either hash identifies a hybrid torrent. */
-  private matching({ infoHashV1, infoHashV2 }: Found): Entry[] {
+  private matching({ infoHashV1, infoHashV2 }: TorrentSource): Entry[] {
     const [v1, v2] = [infoHashV1?.toHex(), infoHashV2?.toHex()]
     const keys = [v1, v2?.slice(0, 2 * INFO_HASH_BYTES)]
     const matches = ({ kept, contents }: Entry): boolean =>
@@ -187,7 +190,7 @@ export class Session {
   private async addAgain(
     entry: Entry,
     duplicates: readonly Entry[],
-    found: Found,
+    found: TorrentSource,
     options: AddOptions,
   ): Promise<Added> {
     const { folder, whole, names = {}, origin = null } = options
@@ -202,8 +205,8 @@ export class Session {
         ...(whole && { folder, whole, names, origin, files: {} }),
         ...(options.overwrite && { overwrite: true }),
       }))
-    // A private torrent has new trackers from the user alone.
-    const urls = entry.contents?.private === true ? NOTHING_SAID : found
+    // A private torrent accepts new trackers only from the user.
+    const urls = entry.contents?.private === true ? RECORD_DEFAULTS : found
     const more = withTrackers(entry.kept, options.trackers, urls.tiers)
     if (more !== null) await entry.change(more)
     const webSeeds = withWebSeeds(entry.kept, found.webSeeds)
@@ -212,11 +215,13 @@ export class Session {
     return { infoHash, name, known: true, ...(metadataAdded && { metadataAdded }) }
   }
 
-  /** All of them, or a `Refusal` that names the first that is not there. */
+  /**
+   * Returns the entries for the info-hashes. Throws an `unknown` error for the first one that does not exist.
+   */
   find(infoHashes: readonly string[]): Entry[] {
     return infoHashes.map((infoHash) => {
       const entry = this.entries.get(infoHash)
-      if (entry === undefined) throw new Refusal('unknown', `unknown torrent ${infoHash}`)
+      if (entry === undefined) throw new CommandError('unknown', `unknown torrent ${infoHash}`)
       return entry
     })
   }
@@ -225,8 +230,8 @@ export class Session {
     const all = entries.map(({ kept }) =>
       [...new Set([...kept.labels, ...add])].filter((label) => !remove.includes(label)),
     )
-    if (all.some(({ length }) => length > LABELS_MOST))
-      throw new Refusal('busy', `a torrent can have at most ${LABELS_MOST} labels`)
+    if (all.some(({ length }) => length > MAX_LABELS))
+      throw new CommandError('busy', `a torrent can have at most ${MAX_LABELS} labels`)
     await Promise.all(entries.map((entry, i) => entry.change({ labels: all[i]! })))
   }
 
@@ -234,7 +239,7 @@ export class Session {
     await Promise.all(entries.map((entry) => entry.pause()))
   }
 
-  /** Resolves once it is written down that they run. */
+  /** Resumes torrents. Resolves once the change is saved, without waiting for them to start. */
   async resume(entries: readonly Entry[]): Promise<void> {
     await Promise.all(
       entries.map((entry) => {
@@ -247,7 +252,7 @@ export class Session {
 
   /**
    * Removes torrents. With `data`, it deletes the files that the agent created, and with `adopted` their
-   * other files too. Rejects with `Refusal` if a file cannot be deleted; the torrents are removed even then.
+   * other files too. Rejects if a file cannot be deleted; the torrents are removed even then.
    */
   async remove(entries: readonly Entry[], data: boolean, adopted = false): Promise<Removed> {
     if (data) for (const entry of entries) entry.requireOutsidePublishDir('delete the data of')
@@ -256,9 +261,9 @@ export class Session {
       this.entries.delete(infoHash)
       const removal = Promise.all([entry.end(), this.removals]).then(() => entry.remove(data, adopted))
       this.removals = removal.catch(() => {})
-      this.leaving.set(
+      this.removing.set(
         infoHash,
-        this.removals.then(() => this.leaving.delete(infoHash)),
+        this.removals.then(() => this.removing.delete(infoHash)),
       )
       return removal
     })
@@ -275,18 +280,18 @@ export class Session {
       slowSeeding: changed.slowSeeding === undefined ? slowSeeding : changed.slowSeeding,
     }
     this.applyLimits()
-    await writeWhole(this.settingsPath, JSON.stringify(this.settings))
+    await writeFileAtomic(this.settingsPath, JSON.stringify(this.settings))
     return this.settings
   }
 
   private applyLimits(): void {
-    this.inForce = limitsNow(this.settings, new Date(this.shared.now()))
-    this.shared.peers.limit(this.inForce)
+    this.activeLimits = limitsNow(this.settings, new Date(this.shared.now()))
+    this.shared.peers.limit(this.activeLimits)
     for (const entry of this.entries.values())
       entry.slowTo(slowLimit(this.settings.slowSeeding, entry.toRow()))
   }
 
-  /** What an `AgentRow` has of the torrents. */
+  /** Returns the total transfer rates and the active limits for an `AgentRow`. */
   sums(): Pick<
     AgentRow,
     'downBytesPerSecond' | 'upBytesPerSecond' | 'downLimit' | 'upLimit' | 'alternative'
@@ -296,7 +301,7 @@ export class Session {
       down += row.downBytesPerSecond
       up += row.upBytesPerSecond
     }
-    const { inForce } = this
+    const { activeLimits: inForce } = this
     return {
       ...{ downBytesPerSecond: down, upBytesPerSecond: up },
       ...{ downLimit: inForce.down, upLimit: inForce.up, alternative: inForce.alternative },
@@ -307,7 +312,7 @@ export class Session {
     for (const entry of this.entries.values()) yield entry.toRow()
   }
 
-  /** Every torrent rests, and what it moved is written down. */
+  /** Stops all torrents and saves their transfer counters. */
   async stop(): Promise<void> {
     this.stopped = true
     for (const timer of this.timers) clearInterval(timer)
@@ -317,11 +322,14 @@ export class Session {
   }
 }
 
-/** Throws `Refusal` if a deletion has failed. */
+/** Combines the results of several deletions. Throws if any of them failed. */
 async function summarize(deletions: readonly Deletion[]): Promise<Removed> {
   const error = deletions.find((deletion) => deletion.error !== null)?.error
   if (error)
-    throw new Refusal('impossible', `the torrent was removed, but not all of its files: ${error.message}`)
+    throw new CommandError(
+      'impossible',
+      `the torrent was removed, but not all of its files: ${error.message}`,
+    )
   const kept = new Map<string, KeptFile>()
   // A later torrent of the same command may have deleted a file that an earlier one kept.
   for (const file of deletions.flatMap((deletion) => deletion.kept))

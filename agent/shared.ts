@@ -1,4 +1,4 @@
-// What all torrents of a session use together, and what they tell it. Types only.
+// The type of the services that all torrents in a session share.
 
 import type { Logger } from '@skep/cli/log.ts'
 import type { Dht } from './finding/dht/dht.ts'
@@ -7,30 +7,30 @@ import type { LocalPeers } from './finding/local/local.ts'
 import type { Reach } from './finding/reach.ts'
 import type { Signer } from './finding/trackers/signer.ts'
 import type { Trackers } from './finding/trackers/trackers.ts'
-import type { Kept, KeptTorrents } from './kept.ts'
+import type { TorrentRecord, TorrentRecordStore } from './kept.ts'
 import type { Peers } from './peers.ts'
 
 export type Shared = {
   readonly log: Logger
-  readonly keeping: KeptTorrents
+  readonly keeping: TorrentRecordStore
   readonly peers: Peers
   readonly trackers: Trackers
-  /** By the agent's client key; null: it has none. */
+  /** Signs requests with the agent's client key. Null if there is no key. */
   readonly signer: Signer | null
-  /** Where URLs of torrents may lead. */
+  /** Policy for which addresses the URLs in torrents may reach. */
   readonly reach: Reach
   /** The `User-Agent` header of HTTP requests. */
   readonly userAgent: string
-  /** Null: off. */
+  /** The DHT node, or null if the DHT is disabled. */
   readonly dht: Dht | null
-  /** Null: off. */
+  /** Local service discovery (BEP 14), or null if it is disabled. */
   readonly local: LocalPeers | null
-  /** Trackers on the local network; null: off. */
+  /** Discovery of trackers on the local network, or null if it is disabled. */
   readonly clusters: Clusters | null
-  /** Of `--tracker`: for every torrent that is not private. */
+  /** Trackers from `--tracker`, which are used for all public torrents. */
   readonly extraTrackers: readonly string[]
-  /** Milliseconds since 1970. */
+  /** Returns Unix time in milliseconds. */
   readonly now: () => number
 }
 
-export type { Kept }
+export type { TorrentRecord }

@@ -6,7 +6,7 @@ import { type Bencode, decodeMembers, encode } from '@skep/wire/bencode.ts'
 import { type Contents, sizeOf } from '@skep/wire/contents.ts'
 import type { Exported } from '@skep/wire/control.ts'
 import { magnetLink } from '@skep/wire/magnet.ts'
-import type { Kept } from './kept.ts'
+import type { TorrentRecord } from './kept.ts'
 import { STORED_LIMITS } from './sources.ts'
 
 const TRACKER_FIELDS = ['announce', 'announce-list']
@@ -20,7 +20,7 @@ export type Original = {
   readonly bytes: Uint8Array
   readonly contents: Contents
   /** The announce URLs, which replace those in the file. */
-  readonly tiers: Kept['tiers']
+  readonly tiers: TorrentRecord['tiers']
   /** True if this agent created the file: its comment and tracker URLs are the user's own text. */
   readonly isOwn: boolean
 }

@@ -1,5 +1,5 @@
-// Where a torrent comes from: a magnet link, a .torrent file, or the address of one. Refuses: what is none,
-// with the reason; addresses that a torrent may not make us reach (finding/reach.ts).
+// Resolves the source of a torrent: a magnet link, a .torrent file, or the URL of one. Rejects invalid input
+// with a reason. Downloads obey the address policy in finding/reach.ts.
 
 import { createHash } from 'node:crypto'
 import { isIP } from 'node:net'
@@ -9,10 +9,10 @@ import { type Contents, type Hash, METAINFO_LIMITS } from '@skep/wire/contents.t
 import type { Command } from '@skep/wire/control.ts'
 import { magnetLink, readMagnet } from '@skep/wire/magnet.ts'
 import { type Metainfo, readMagnetStub, readMetainfo } from '@skep/wire/metainfo.ts'
-import { Refusal } from './control/refusal.ts'
+import { CommandError } from './control/refusal.ts'
 import { fetchWithin } from './finding/fetch.ts'
-import { mayTellOf, type Reach } from './finding/reach.ts'
-import type { Kept } from './kept.ts'
+import { mayReferTo, type Reach } from './finding/reach.ts'
+import type { TorrentRecord } from './kept.ts'
 import type { Candidate } from './torrent/events.ts'
 
 export const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()
@@ -32,27 +32,30 @@ const MAX_EXACT_SOURCES = 8
 const MIN_RETRY_MS = 30_000
 const MAX_RETRY_MS = 3_600_000
 
-export type Found = {
+export type TorrentSource = {
   readonly infoHashV1: Uint8Array | null
   readonly infoHashV2: Uint8Array | null
   readonly name: string
   readonly tiers: readonly (readonly string[])[]
-  /** Web servers that have it, too (BEP 19). */
+  /** Web seed URLs (BEP 19). */
   readonly webSeeds: readonly string[]
-  /** The magnet link that it is; null: it is a file. */
+  /** The magnet link, or null if the source is a .torrent file. */
   readonly link: string | null
-  /** Of the .torrent file, and what it says; null: of a magnet link. */
+  /** The bytes and parsed contents of the .torrent file, or null for a magnet link. */
   readonly file: { readonly bytes: Uint8Array; readonly contents: Metainfo } | null
 }
 
 type Source = Extract<Command, { command: 'add' }>['source']
 
-/** Rejects with `Refusal`. `reach`: for the URL that the user gave. */
+/**
+ * Resolves a source. `reach` returns the address policy for a user-supplied URL. Rejects if the source is
+ * invalid or cannot be downloaded.
+ */
 export async function findSource(
   source: Source,
   reach: (url: string) => Reach,
   userAgent: string,
-): Promise<Found> {
+): Promise<TorrentSource> {
   switch (source.kind) {
     case 'magnet':
       return readLink(source.magnet)
@@ -65,8 +68,11 @@ export async function findSource(
 
 type FetchOptions = { readonly reach: Reach; readonly userAgent: string; readonly signal?: AbortSignal }
 
-/** Downloads a .torrent file, or follows a redirect to a magnet link. Rejects with `Refusal`. */
-async function fetchSource(url: string, { userAgent, ...options }: FetchOptions): Promise<Found> {
+/**
+ * Downloads a .torrent file, or follows a redirect to a magnet link. Rejects if the download fails or the
+ * result is invalid.
+ */
+async function fetchSource(url: string, { userAgent, ...options }: FetchOptions): Promise<TorrentSource> {
   const headers = { 'user-agent': userAgent }
   const got = await fetchWithin(url, {
     ...options,
@@ -76,9 +82,9 @@ async function fetchSource(url: string, { userAgent, ...options }: FetchOptions)
   })
   if (!got.ok && got.magnet !== undefined)
     return readLink(withAllowedPeers(got.magnet.link, got.magnet.address))
-  if (!got.ok) throw new Refusal('impossible', `cannot download the .torrent file: ${got.reason}`)
+  if (!got.ok) throw new CommandError('impossible', `cannot download the .torrent file: ${got.reason}`)
   if (got.status !== 200)
-    throw new Refusal('impossible', `cannot download the .torrent file: HTTP status ${got.status}`)
+    throw new CommandError('impossible', `cannot download the .torrent file: HTTP status ${got.status}`)
   return readTorrent(got.bytes)
 }
 
@@ -86,7 +92,7 @@ async function fetchSource(url: string, { userAgent, ...options }: FetchOptions)
 function withAllowedPeers(link: string, server: string): string {
   const read = readMagnet(link)
   if (!read.ok) return link
-  const peers = read.magnet.peers.filter(({ address }) => isIP(address) !== 0 && mayTellOf(server, address))
+  const peers = read.magnet.peers.filter(({ address }) => isIP(address) !== 0 && mayReferTo(server, address))
   return magnetLink({ ...read.magnet, peers })
 }
 
@@ -98,7 +104,7 @@ export async function fetchExactSource(
   link: string | null,
   options: Required<FetchOptions>,
   onError: (reason: string) => void,
-): Promise<Found | null> {
+): Promise<TorrentSource | null> {
   const read = link === null ? null : readMagnet(link)
   if (!read?.ok) return null
   const { signal } = options
@@ -128,50 +134,53 @@ export async function fetchExactSource(
   return null
 }
 
-/** Throws `Refusal`. */
-export function readLink(link: string): Found {
+/** Parses a magnet link. Throws a `malformed` error if it is invalid. */
+export function readLink(link: string): TorrentSource {
   const read = readMagnet(link)
-  if (!read.ok) throw new Refusal('malformed', `invalid magnet link: ${read.reason}`)
+  if (!read.ok) throw new CommandError('malformed', `invalid magnet link: ${read.reason}`)
   const { infoHashV1, infoHashV2, name, trackers, webSeeds } = read.magnet
   const tiers = trackers.map((url) => [url])
   return { infoHashV1, infoHashV2, name, tiers, webSeeds, link, file: null }
 }
 
-/** Peers that a link names (`x.pe`); names of hosts are left out, as a link could make us look up any. */
+/**
+ * Returns the peers in a link's `x.pe` parameters. Host names are ignored, so that a link cannot trigger
+ * arbitrary DNS lookups.
+ */
 export function peersOf(link: string | null): readonly Candidate[] {
   const read = link === null ? null : readMagnet(link)
   return read?.ok ? read.magnet.peers.filter(({ address }) => isIP(address) !== 0) : []
 }
 
-/** What a link wants of the files (`so`, BEP 53): the others are skipped. */
-export function filesOf(link: string | null, { files }: Contents): Kept['files'] {
+/** Returns file priorities that skip all files outside the link's `so` selection (BEP 53). */
+export function filesOf(link: string | null, { files }: Contents): TorrentRecord['files'] {
   const read = link === null ? null : readMagnet(link)
   const runs = read?.ok ? read.magnet.files : null
   if (runs === null) return {}
   const skipped = files.flatMap(({ padding }, file) =>
     padding || runs.some(([first, last]) => file >= first && file <= last) ? [] : [[file, 'skip'] as const],
   )
-  // A link that wants nothing that is there wants all.
+  // If the selection matches no file, download all files.
   return skipped.length === files.filter(({ padding }) => !padding).length ? {} : Object.fromEntries(skipped)
 }
 
-/** A .torrent file of what peers told; its info dictionary stands there as it came. */
+/** Builds a .torrent file from metadata that peers sent. The info dictionary is copied byte for byte. */
 export function torrentOf(
   { infoBytes, pieceLayers = new Map() }: Contents & Partial<Pick<Metainfo, 'pieceLayers'>>,
-  tiers: Kept['tiers'],
+  tiers: TorrentRecord['tiers'],
 ): Uint8Array {
   const before = encode(tiers.length === 0 ? {} : { announce: tiers[0]![0]!, 'announce-list': tiers })
   const after = encode(pieceLayers.size === 0 ? {} : { 'piece layers': pieceLayers })
   return Buffer.concat([before.subarray(0, -1), Buffer.from('4:info'), infoBytes, after.subarray(1)])
 }
 
-/** Throws `Refusal`. */
-export function readTorrent(bytes: Uint8Array, limits = METAINFO_LIMITS): Found {
+/** Parses a .torrent file. Throws a `malformed` error if it is invalid. */
+export function readTorrent(bytes: Uint8Array, limits = METAINFO_LIMITS): TorrentSource {
   const read = readMetainfo(bytes, hash, limits)
   if (!read.ok) {
     const link = readMagnetStub(bytes)
     if (link !== null) return readLink(link)
-    throw new Refusal('malformed', `invalid .torrent file: ${read.reason}`)
+    throw new CommandError('malformed', `invalid .torrent file: ${read.reason}`)
   }
   const { infoHashV1, infoHashV2, name, tiers, webSeeds } = read.metainfo
   const file = { bytes, contents: read.metainfo }

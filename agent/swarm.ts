@@ -1,53 +1,53 @@
-// The peers of one torrent, whatever is known of it: connections as they come and go, and what they say, one
-// event after the other into whoever decides. Refuses: to decide; to let an effect come back as an event in
-// the midst of another.
+// Base class for the peer connections of one torrent, with or without metadata. It tracks connections and
+// passes their events, one at a time, to the subclass's state machine. Events raised while another is being
+// handled are queued.
 
 import { decodePex, EXTENDED } from '@skep/wire/extensions.ts'
 import type { Handshake } from '@skep/wire/peer-wire.ts'
 import type { Disk } from './disk/disk.ts'
-import { mayTellOf } from './finding/reach.ts'
-import type { Self } from './net/extensions.ts'
-import type { Messenger } from './net/messenger.ts'
-import { type Allowances, type Home, PeerConnection } from './net/peer-connection.ts'
+import { mayReferTo } from './finding/reach.ts'
+import type { LocalIdentity } from './net/extensions.ts'
+import type { PeerTransport } from './net/messenger.ts'
+import { type Allowances, PeerConnection, type PeerOwner } from './net/peer-connection.ts'
 import type { Bucket } from './net/rate.ts'
-import type { Party, Switchboard } from './net/switchboard.ts'
-import type { Turns } from './net/turns.ts'
+import type { ConnectableTorrent, ConnectionManager } from './net/switchboard.ts'
+import type { SendScheduler } from './net/turns.ts'
 import type { Candidate, PeerNumber, Source, TorrentEvent } from './torrent/events.ts'
 import type { Settings } from './torrent/torrent.ts'
 import { mayUse } from './torrent/ways.ts'
 
-/** The agent's own DHT node, as far as peers are told of it and tell of theirs (BEP 5). */
+/** The agent's DHT node, as needed to exchange `port` messages with peers (BEP 5). */
 export type DhtNode = { readonly port: number; addNode(address: string, port: number): void }
 
-/** Of each torrent; what is not named is as the decisions have it. */
+/** Per-torrent limits. Omitted fields use the state machine's defaults. */
 export type TorrentLimits = Partial<Pick<Settings, 'uploadSlots' | 'connectionsMost'>>
 
-/** What all torrents of a process share. */
-export type Common = {
+/** Resources shared by all torrents in the process. */
+export type SwarmResources = {
   readonly disk: Disk
-  readonly switchboard: Switchboard
-  readonly turns: Turns
+  readonly switchboard: ConnectionManager
+  readonly turns: SendScheduler
   readonly down: Bucket
   readonly up: Bucket
-  readonly self: Self
+  readonly self: LocalIdentity
   readonly limits: TorrentLimits
-  /** Null: none. */
+  /** The DHT node, or null if the DHT is disabled. */
   dht: DhtNode | null
 }
 
-/** `E`: what the decider hears beside the events of every torrent. */
-export abstract class Swarm<E extends { readonly kind: string } = never> implements Party {
+/** `E` is the type of the events that the subclass handles in addition to `TorrentEvent`. */
+export abstract class Swarm<E extends { readonly kind: string } = never> implements ConnectableTorrent {
   readonly infoHashes: readonly Uint8Array[]
   readonly handshake: Handshake
   readonly connections = new Map<PeerNumber, PeerConnection>()
-  protected readonly common: Common
+  protected readonly common: SwarmResources
   lastPeer: PeerNumber = 0
   stopped = false
   private stepping = false
-  private readonly later: (E | TorrentEvent)[] = []
+  private readonly queuedEvents: (E | TorrentEvent)[] = []
 
-  /** `v2`: the torrent has such a version, whichever of its hashes is spoken for. */
-  constructor(infoHashes: readonly Uint8Array[], isPrivate: boolean, v2: boolean, common: Common) {
+  /** `v2` is true if the torrent has a v2 info-hash, regardless of which hash a handshake uses. */
+  constructor(infoHashes: readonly Uint8Array[], isPrivate: boolean, v2: boolean, common: SwarmResources) {
     this.infoHashes = infoHashes
     this.common = common
     this.handshake = {
@@ -61,17 +61,17 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
   }
 
   protected abstract decide(event: E | TorrentEvent, nowMs: number): void
-  /** Whom its connections ask for places and blocks: itself. */
-  protected abstract readonly home: Home
-  /** Null: not known. */
+  /** The object that supplies buffers and blocks to connections. Subclasses set it to `this`. */
+  protected abstract readonly home: PeerOwner
+  /** Number of pieces, or null while the metadata is unknown. */
   protected abstract readonly piecesCount: number | null
   protected abstract allowancesOf(address: string): Allowances
   abstract admits(address: string): boolean
 
   hear(event: E | TorrentEvent): void {
-    // An event may be used again by who told it, so one that has to wait is copied.
+    // Callers may reuse the event object, so copy it before queueing.
     if (this.stepping) {
-      this.later.push({ ...event })
+      this.queuedEvents.push({ ...event })
       return
     }
     const nowMs = this.begin()
@@ -79,15 +79,15 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
     this.end(nowMs)
   }
 
-  /** Until `end`, what is heard waits. */
+  /** Starts a step and returns the current time. Events are queued until `end`. */
   protected begin(): number {
     this.stepping = true
     return performance.now()
   }
 
   protected end(nowMs: number): void {
-    for (let i = 0; i < this.later.length; i++) this.decide(this.later[i]!, nowMs)
-    this.later.length = 0
+    for (let i = 0; i < this.queuedEvents.length; i++) this.decide(this.queuedEvents[i]!, nowMs)
+    this.queuedEvents.length = 0
     this.stepping = false
   }
 
@@ -95,21 +95,21 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
     this.hear({ kind: 'found', source, peers })
   }
 
-  /** Once a second. */
+  /** Called once per second. */
   tick(): void {
     for (const connection of this.connections.values()) connection.tick()
     this.hear({ kind: 'tick' })
   }
 
-  /** Nobody is let in any more, and nobody dialled. */
+  /** Stops accepting and making connections. */
   protected leave(): void {
     this.stopped = true
     this.common.switchboard.leave(this)
   }
 
-  // What the switchboard uses.
+  // Callbacks for the connection manager.
 
-  met(messenger: Messenger, said: Handshake): void {
+  met(messenger: PeerTransport, remoteHandshake: Handshake): void {
     const { address, port, incoming } = messenger
     if (!this.admits(address)) {
       messenger.close()
@@ -120,9 +120,17 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
     const { home, piecesCount } = this
     const allowances = this.allowancesOf(address)
     const { turns } = this.common
-    const connection = new PeerConnection(peer, messenger, said, home, turns, allowances, piecesCount)
+    const connection = new PeerConnection(
+      peer,
+      messenger,
+      remoteHandshake,
+      home,
+      turns,
+      allowances,
+      piecesCount,
+    )
     this.connections.set(peer, connection)
-    const { peerId, fast, extended } = said
+    const { peerId, fast, extended } = remoteHandshake
     this.hear({ kind: 'connected', peer, address, port, incoming, peerId, fast, extended })
   }
 
@@ -130,16 +138,16 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
     if (!this.stopped) this.hear({ kind: 'unreachable', address, port })
   }
 
-  // What its connections tell.
+  // Callbacks for peer connections.
 
   extended(connection: PeerConnection, number: number, body: Uint8Array): void {
     const added = number === EXTENDED.pex ? decodePex(body) : null
     if (added === null) return
-    const believed = added.filter(({ address }) => mayTellOf(connection.messenger.address, address))
-    this.hear({ kind: 'pex', peer: connection.number, added: believed })
+    const allowed = added.filter(({ address }) => mayReferTo(connection.messenger.address, address))
+    this.hear({ kind: 'pex', peer: connection.number, added: allowed })
   }
 
-  /** Hashes of version 2 (BEP 52). */
+  /** Handles v2 hash messages (BEP 52). The default implementation ignores them. */
   hashes(_from: PeerConnection, _kind: number, _body: Uint8Array): void {}
 
   dhtPort({ messenger }: PeerConnection, port: number): void {

@@ -1,23 +1,27 @@
-// The secret that lets a program command this agent: a file that only its user can read. Refuses: short ones.
+// Loads the control token, the secret that authorizes commands to this agent. It is stored in a file that
+// only the agent's user can read.
 
 import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
-import { readWhole, writeWhole } from './files.ts'
+import { readFileIfExists, writeFileAtomic } from './files.ts'
 
-const LEAST_CHARACTERS = 32
+const MIN_TOKEN_LENGTH = 32
 
-/** Made at the first start. Rejects with what is wrong, as a sentence. */
+/**
+ * Returns the token, generating it at the first start. Rejects if the stored token is too short or has
+ * invalid characters.
+ */
 export async function openToken(dataDir: string): Promise<string> {
   const path = join(dataDir, 'control-token')
-  const found = (await readWhole(path))?.toString().trim()
+  const found = (await readFileIfExists(path))?.toString().trim()
   if (found === undefined) {
     const token = randomBytes(32).toString('base64url')
-    await writeWhole(path, `${token}\n`)
+    await writeFileAtomic(path, `${token}\n`)
     return token
   }
-  // It travels in a header.
-  if (found.length >= LEAST_CHARACTERS && /^[\w-]+$/.test(found)) return found
+  // The token must be valid in an HTTP header.
+  if (found.length >= MIN_TOKEN_LENGTH && /^[\w-]+$/.test(found)) return found
   throw new Error(
-    `${path} contains no valid token: expected at least ${LEAST_CHARACTERS} letters, digits, _ or -; delete the file to generate one`,
+    `${path} contains no valid token: expected at least ${MIN_TOKEN_LENGTH} letters, digits, _ or -; delete the file to generate one`,
   )
 }

@@ -14,7 +14,7 @@ import { deletePartsFile } from './disk/ownership/paths.ts'
 import { defaultPaths } from './disk/ownership/place.ts'
 import { type Deletion, deleteFiles } from './disk/ownership/remove.ts'
 import { type DataOptions, loadData, loadResume, type StoreOptions } from './disk/store.ts'
-import type { Kept, KeptTorrents } from './kept.ts'
+import type { TorrentRecord, TorrentRecordStore } from './kept.ts'
 import { hash } from './sources.ts'
 import { PieceRoots } from './torrent/piece-roots.ts'
 
@@ -22,7 +22,7 @@ import { PieceRoots } from './torrent/piece-roots.ts'
 type Metadata = Contents & { readonly pieceLayers?: ReadonlyMap<string, Uint8Array> }
 
 /** The torrent as it is now. */
-export type Owner = { readonly kept: Kept; readonly contents: Metadata | null }
+export type Owner = { readonly kept: TorrentRecord; readonly contents: Metadata | null }
 
 export type Operation = Pick<DataOptions, 'signal' | 'progress'>
 
@@ -33,7 +33,7 @@ export class TorrentFiles {
   private readonly stateFile: string
 
   /** `owner.contents` must not be null. */
-  constructor(owner: Owner, disk: Disk, keeping: KeptTorrents) {
+  constructor(owner: Owner, disk: Disk, keeping: TorrentRecordStore) {
     const { infoHash } = owner.kept
     this.owner = owner
     this.disk = disk
@@ -63,6 +63,11 @@ export class TorrentFiles {
       published: kept.whole,
       isWanted: (file) => kept.files[file] !== 'skip',
     }
+  }
+
+  /** The paths of all files below the download directory. Empty until the torrent has started. */
+  get paths(): string[] {
+    return this.ledger.files.map(({ path }) => path)
   }
 
   /** Returns the pieces in the resume data, high bit first, or null if there is none. */

@@ -1,4 +1,4 @@
-// What trackers hear of a whole agent's torrents.
+// Tests the announces that a complete agent sends to trackers.
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
@@ -10,12 +10,12 @@ import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { type TestContext, test } from 'node:test'
 import { encode } from '@skep/wire/bencode.ts'
-import { startSmallTracker } from './finding/trackers/sim/tracker.ts'
+import { startFakeTracker } from './finding/trackers/sim/tracker.ts'
 import { hash } from './sources.ts'
 import { agent, folder, seeding, until } from './whole.case.ts'
 
-test('a download is announced as completed, once; what was found to be there never is', async (t) => {
-  const tracker = await startSmallTracker()
+test('announces `completed` once after a download, and never for data that already existed', async (t) => {
+  const tracker = await startFakeTracker()
   t.after(() => tracker.close())
   const homes = [await folder(t), await folder(t), await folder(t)] as const
   const data = randomBytes(50_000)
@@ -23,7 +23,7 @@ test('a download is announced as completed, once; what was found to be there nev
     await mkdir(join(home, 'files'))
     await writeFile(join(home, 'files', 'one'), data)
   }
-  // The further ones are there for when the first fails.
+  // The other trackers are fallbacks in case the first one fails.
   const trackers = [tracker.udp, 'udp://127.0.0.1:1', 'udp://127.0.0.1:2']
   const agents = await Promise.all(homes.map((home) => agent(home, { trackers })))
   const [maker, finder, leecher] = agents as [(typeof agents)[0], (typeof agents)[0], (typeof agents)[0]]
@@ -35,15 +35,15 @@ test('a download is announced as completed, once; what was found to be there nev
     await until(link, seeding)
   }
   for (const { stop } of agents) await stop()
-  const said = (port: number): string[] =>
+  const eventsFrom = (port: number): string[] =>
     tracker.heard.filter((one) => one.port === port).map(({ event }) => event)
-  assert.deepEqual(said(leecher.listenPort), ['started', 'completed', 'stopped'])
-  assert.deepEqual(said(finder.listenPort), ['started', 'stopped'])
-  assert.deepEqual(said(maker.listenPort), ['started', 'stopped'])
+  assert.deepEqual(eventsFrom(leecher.listenPort), ['started', 'completed', 'stopped'])
+  assert.deepEqual(eventsFrom(finder.listenPort), ['started', 'stopped'])
+  assert.deepEqual(eventsFrom(maker.listenPort), ['started', 'stopped'])
 })
 
 test('a missing last piece counts with its own length in `left` and in the progress', async (t) => {
-  const tracker = await startSmallTracker()
+  const tracker = await startFakeTracker()
   t.after(() => tracker.close())
   const home = await folder(t)
   const { link } = await agent(home, { trackers: [tracker.udp] })
@@ -60,8 +60,8 @@ test('a missing last piece counts with its own length in `left` and in the progr
   assert.equal((await until(link, ({ state }) => state === 'paused')).progress, 0.8)
 })
 
-test('who adds a torrent again tells it of more trackers', async (t) => {
-  const [own, named] = [await startSmallTracker(), await startSmallTracker()]
+test('adding a torrent again adds its new trackers', async (t) => {
+  const [own, named] = [await startFakeTracker(), await startFakeTracker()]
   t.after(() => Promise.all([own.close(), named.close()]))
   const { link, stop } = await agent(await folder(t))
   const add = (more: string[], trackers?: string[]) => {
@@ -69,7 +69,7 @@ test('who adds a torrent again tells it of more trackers', async (t) => {
     const magnet = `magnet:?xt=urn:btih:${'ab'.repeat(20)}${tr}`
     return link.ask({ command: 'add', source: { kind: 'magnet', magnet }, ...(trackers && { trackers }) })
   }
-  // It leads to this machine: only the user may name it.
+  // This is a loopback URL, which is allowed only if the user specifies it.
   assert.equal((await add([named.udp])).known, false)
   assert.equal((await add([own.http], [named.udp, own.http])).known, true)
   await Promise.all([named, own].map((one) => one.until(({ event }) => event === 'started')))
@@ -83,11 +83,14 @@ test('who adds a torrent again tells it of more trackers', async (t) => {
   )
 })
 
-test('a ticket is used at its tracker, and is in nothing that is handed on', async (t) => {
-  const tracker = await startSmallTracker()
+test('sends a passkey to its tracker and omits it from all output that is shared', async (t) => {
+  const tracker = await startFakeTracker()
   t.after(() => tracker.close())
-  const ticket = '__4AB12HehRdzKVdNRDM5YZwr7Q'
-  const personal = [`${tracker.http}?t=${ticket}`, tracker.udp.replace('/announce', `/t/${ticket}/announce`)]
+  const passkey = '__4AB12HehRdzKVdNRDM5YZwr7Q'
+  const personal = [
+    `${tracker.http}?t=${passkey}`,
+    tracker.udp.replace('/announce', `/t/${passkey}/announce`),
+  ]
   const [here, there] = [await folder(t), await folder(t)]
   const maker = await agent(here, { trackers: personal })
   const path = join(here, 'files/film')
@@ -99,10 +102,10 @@ test('a ticket is used at its tracker, and is in nothing that is handed on', asy
   const shown = await maker.link.ask({ command: 'show', torrent: infoHash, parts: ['trackers', 'files'] })
   const file = await readFile(published.torrent, 'latin1')
   for (const text of [JSON.stringify([published, shown, exported]), atob(exported.torrent), file])
-    assert.doesNotMatch(text, new RegExp(ticket))
+    assert.doesNotMatch(text, new RegExp(passkey))
   await tracker.until(({ event }) => event === 'started')
 
-  // Somebody else's ticket does not come out of a torrent that was added with it, either.
+  // A passkey that came with an added link is not exported either.
   const other = await agent(there)
   const tr = encodeURIComponent(personal[0]!)
   const magnet = `magnet:?xt=urn:btih:${infoHash}&x.pe=${maker.peer}&tr=${tr}`
@@ -110,17 +113,17 @@ test('a ticket is used at its tracker, and is in nothing that is handed on', asy
   await until(other.link, seeding)
   const open = await other.link.ask({ command: 'export', torrent: infoHash })
   assert.equal(open.ticketsLeftOut, 1)
-  assert.doesNotMatch(open.magnet + atob(open.torrent), new RegExp(ticket))
+  assert.doesNotMatch(open.magnet + atob(open.torrent), new RegExp(passkey))
   assert.doesNotMatch(atob(open.torrent), /announce/)
   const whole = await other.link.ask({ command: 'export', torrent: infoHash, tickets: true })
-  assert.match(whole.magnet, new RegExp(ticket))
+  assert.match(whole.magnet, new RegExp(passkey))
   await Promise.all([maker.stop(), other.stop()])
   assert.ok(tracker.heard.length > 0)
-  for (const { url } of tracker.heard) assert.match(url, new RegExp(`t[=/]${ticket}`))
+  for (const { url } of tracker.heard) assert.match(url, new RegExp(`t[=/]${passkey}`))
 })
 
-test('what is complete is not so again, neither after a restart nor where files are wanted again', async (t) => {
-  const tracker = await startSmallTracker()
+test('does not announce `completed` after a restart or when existing files are selected again', async (t) => {
+  const tracker = await startFakeTracker()
   t.after(() => tracker.close())
   const [here, there] = [await folder(t), await folder(t)]
   const events = (): string[] => tracker.heard.splice(0).map(({ event, left }) => `${event} ${left}`)
@@ -145,7 +148,7 @@ test('what is complete is not so again, neither after a restart nor where files 
   await finder.link.ask({ command: 'add', source: { kind: 'torrent', torrent } })
   await until(finder.link, seeding)
   await tracker.until(() => true)
-  // Files that are wanted again are whole as they were.
+  // The reselected file is still complete.
   for (const priority of ['skip', 'normal'] as const)
     await finder.link.ask({ command: 'prioritize', torrent: infoHash, files: [{ file: 0, priority }] })
   await until(finder.link, seeding)
@@ -158,7 +161,7 @@ test('what is complete is not so again, neither after a restart nor where files 
 
 /** Publishes two files of two pieces each, and returns the commands of a second agent that downloads them. */
 async function swarmOfTwo(t: TestContext) {
-  const tracker = await startSmallTracker()
+  const tracker = await startFakeTracker()
   t.after(() => tracker.close())
   const [here, home] = [await folder(t), await folder(t)]
   const seeder = await agent(here)
@@ -226,7 +229,7 @@ test('a `completed` that no tracker acknowledged is sent after a restart, once',
   }
 })
 
-test('a cluster that cannot take the name of the agent at first is told it again', async (t) => {
+test("retries reporting the agent's name after the cluster rejects it", async (t) => {
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
   t.after(() => server.close().closeAllConnections())

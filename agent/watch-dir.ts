@@ -8,26 +8,26 @@ import type { Logger } from '@skep/cli/log.ts'
 import { METAINFO_LIMITS } from '@skep/wire/contents.ts'
 import { splitLinks } from '@skep/wire/links.ts'
 import { makeFolder } from './files.ts'
-import { type Found, readLink, readTorrent } from './sources.ts'
+import { readLink, readTorrent, type TorrentSource } from './sources.ts'
 
-/** Between two looks, milliseconds: also file systems that tell nobody of changes are seen. */
-const LOOK_MS = 1000
+/** Polling interval in milliseconds. Polling also works on file systems without change notifications. */
+const POLL_INTERVAL_MS = 1000
 const MAX_ADDED_NAMES = 10_000
 
 export type WatchOptions = {
   readonly folder: string
   /** Rejects with the reason why the torrent cannot be added. */
-  readonly add: (found: Found) => Promise<unknown>
+  readonly add: (found: TorrentSource) => Promise<unknown>
   readonly log: Logger
 }
 
-/** Resolves with what ends it. Rejects where there is no such folder and none can be made. */
+/** Starts watching and returns a function that stops it. Rejects if the directory cannot be created. */
 export async function watchFolder({ folder, add, log }: WatchOptions): Promise<() => Promise<void>> {
   await makeFolder(folder)
   /** Files that are still there: their version at the last scan, and whether that version is dealt with. */
   const seen = new Map<string, { readonly version: string; readonly done: boolean }>()
 
-  const take = async (name: string): Promise<void> => {
+  const processFile = async (name: string): Promise<void> => {
     const path = join(folder, name)
     const stats = await stat(path)
     const version = versionOf(stats)
@@ -62,28 +62,28 @@ export async function watchFolder({ folder, add, log }: WatchOptions): Promise<(
     )
   }
 
-  const look = async (): Promise<void> => {
+  const scan = async (): Promise<void> => {
     const names = new Set((await readdir(folder)).filter((name) => /\.(torrent|magnet)$/i.test(name)))
     for (const name of seen.keys()) if (!names.has(name)) seen.delete(name)
     // A file that has vanished, or a dangling link, must not hold up the others.
-    for (const name of names) await take(name).catch(() => {})
+    for (const name of names) await processFile(name).catch(() => {})
   }
 
-  let looking = Promise.resolve()
+  let scanning = Promise.resolve()
   let busy = false
   const timer = setInterval(() => {
     if (busy) return
     busy = true
-    looking = look()
-      // Gone for now, as a disk that is not connected: looked for again.
+    scanning = scan()
+      // The directory may be temporarily missing, as with a disconnected disk. Retry at the next scan.
       .catch(() => {})
       .finally(() => {
         busy = false
       })
-  }, LOOK_MS)
+  }, POLL_INTERVAL_MS)
   return async () => {
     clearInterval(timer)
-    await looking
+    await scanning
   }
 }
 

@@ -1,4 +1,4 @@
-// Whole agents in a process of a test, commanded as people's programs do it.
+// Test helpers that run complete agents in the test process and drive them through the control protocol.
 
 import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -21,7 +21,7 @@ const running: (() => Promise<void>)[] = []
 export async function folder(t: TestContext): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'skep-agent-'))
   t.after(async () => {
-    // They write until they have stopped.
+    // Stop the agents first, because they write to the directory until then.
     for (const stop of running.splice(0)) await stop()
     await rm(path, { recursive: true })
   })
@@ -46,11 +46,11 @@ export async function agent(home: string, more: Partial<AgentConfig> = {}) {
   return { ...opened, link, peer: `127.0.0.1:${opened.listenPort}` }
 }
 
-/** Once one of its torrents is so. */
-export async function until(link: Link, so: (torrent: TorrentRow) => boolean): Promise<TorrentRow> {
+/** Resolves with the first torrent that satisfies the predicate. */
+export async function until(link: Link, predicate: (torrent: TorrentRow) => boolean): Promise<TorrentRow> {
   let found: TorrentRow | undefined
   await watch(link, new AbortController().signal, ({ torrents }: Listed) => {
-    found = torrents.find(so)
+    found = torrents.find(predicate)
     return found !== undefined
   })
   return found!

@@ -1,10 +1,10 @@
-// What a user wants of a torrent's files and peers, in words of the control socket and in those of the
-// engine. Refuses: to keep it (kept.ts), and to carry it out.
+// The user's priorities and limits for a torrent's files and peers. This module translates them from the
+// control protocol to the engine's terms; kept.ts persists them.
 
 import type { Contents } from '@skep/wire/contents.ts'
 import type { FilePriority, PeerPriority } from '@skep/wire/control.ts'
-import { Refusal } from './control/refusal.ts'
-import type { Kept } from './kept.ts'
+import { CommandError } from './control/refusal.ts'
+import type { TorrentRecord } from './kept.ts'
 import type { TorrentRun } from './run.ts'
 import type { Candidate, Rank } from './torrent/events.ts'
 
@@ -16,37 +16,43 @@ const RANKS: { readonly [P in PeerPriority]: Rank } = {
   pin: 'pinned',
 }
 
-/** Bytes a second; null: no limit; undefined: as it is. */
+/** A change of limits, in bytes per second. Null means unlimited, and undefined leaves a limit unchanged. */
 export type LimitsSet = {
   readonly down?: number | null | undefined
   readonly up?: number | null | undefined
 }
 
-/** Of one address, whatever port it comes from: most peers come from another one each time. */
-export type PeerWish = {
+/**
+ * Settings for a peer. They apply per IP address, because most peers use a new source port for each
+ * connection.
+ */
+export type PeerSettings = {
   readonly priority: PeerPriority
-  /** Where it was dialled, or came from. */
+  /** The port that the peer was last specified with. */
   readonly port: number
-  /** Bytes a second; null: no limit of its own. */
+  /** Rate limits in bytes per second. Null means that the peer has no limit of its own. */
   readonly down: number | null
   readonly up: number | null
 }
 
-const NO_WISH = { priority: 'normal', down: null, up: null } as const
+const DEFAULT_PEER_SETTINGS = { priority: 'normal', down: null, up: null } as const
 
-/** The wishes with one more; what is not said of it stays, and one that says nothing is forgotten. */
-export function withWish(
-  peers: Kept['peers'],
+/**
+ * Returns `peers` with one peer's settings updated. Omitted fields stay unchanged. An entry that has only
+ * default values is removed.
+ */
+export function withPeerSettings(
+  peers: TorrentRecord['peers'],
   { address, port }: Candidate,
-  said: Partial<PeerWish>,
-): Kept['peers'] {
-  const wish = { ...NO_WISH, ...peers[address], ...said, port }
+  said: Partial<PeerSettings>,
+): TorrentRecord['peers'] {
+  const settings = { ...DEFAULT_PEER_SETTINGS, ...peers[address], ...said, port }
   const { [address]: _, ...others } = peers
-  const says = wish.priority !== 'normal' || wish.down !== null || wish.up !== null
-  return says ? { ...others, [address]: wish } : others
+  const hasOverrides = settings.priority !== 'normal' || settings.down !== null || settings.up !== null
+  return hasOverrides ? { ...others, [address]: settings } : others
 }
 
-/** `ADDRESS:PORT`, IPv6 in brackets, as the control socket takes it. */
+/** Parses `ADDRESS:PORT` as the control protocol spells it, with IPv6 addresses in brackets. */
 export function candidateOf(peer: string): Candidate {
   const at = peer.lastIndexOf(':')
   return {
@@ -55,60 +61,63 @@ export function candidateOf(peer: string): Candidate {
   }
 }
 
-/** 0 to 3 for each file, as the engine takes them; null: all are normal. */
-export const wantedFiles = ({ files }: Contents, said: Kept['files']): readonly number[] | null =>
+/** Returns the engine's priority (0 to 3) for each file, or null if all are normal. */
+export const wantedFiles = ({ files }: Contents, said: TorrentRecord['files']): readonly number[] | null =>
   Object.keys(said).length === 0 ? null : files.map((_, file) => WANTED[said[file] ?? 'normal'])
 
-type FileWish = { readonly file: number; readonly priority: FilePriority }
+type FilePriorityChange = { readonly file: number; readonly priority: FilePriority }
 
-/** With what was said of some files. Throws `Refusal` where there is no such file. */
+/**
+ * Returns the file priorities with the given changes applied. Throws an `unknown` error if a file does not
+ * exist.
+ */
 export function withFiles(
   contents: Contents,
-  kept: Kept['files'],
-  files: readonly FileWish[],
-): Kept['files'] {
+  kept: TorrentRecord['files'],
+  files: readonly FilePriorityChange[],
+): TorrentRecord['files'] {
   const shown = shownFiles(contents)
   const said = { ...kept }
   for (const { file, priority } of files) {
     const at = shown[file]
-    if (at === undefined) throw new Refusal('unknown', `file ${file} not found in the torrent`)
+    if (at === undefined) throw new CommandError('unknown', `file ${file} not found in the torrent`)
     said[at] = priority
   }
   return said
 }
 
 /**
- * Where the files that people see lie in the torrent's own list: their number is the index here, so that
- * padding, of which hybrids have one behind most files, leaves no gaps.
+ * Maps the file numbers that users see to indexes in the torrent. Pad files are omitted, so the numbering has
+ * no gaps.
  */
 export const shownFiles = ({ files }: Contents): readonly number[] =>
   files.flatMap(({ padding }, file) => (padding ? [] : file))
 
-/** Of all files that are wanted, without padding. */
-export const wantedBytes = ({ files }: Contents, said: Kept['files']): number =>
+/** Returns the total size of the files that are not skipped, excluding pad files. */
+export const wantedBytes = ({ files }: Contents, said: TorrentRecord['files']): number =>
   files.reduce(
     (sum, { lengthBytes, padding }, file) => (padding || said[file] === 'skip' ? sum : sum + lengthBytes),
     0,
   )
 
-/** `before`: what was wished until now. */
-export function tellPeer(
+/** Applies a peer's settings to a running torrent. `before` holds its previous settings. */
+export function applyPeerSettings(
   run: TorrentRun,
   address: string,
-  wish: PeerWish | undefined,
-  before?: PeerWish,
+  settings: PeerSettings | undefined,
+  before?: PeerSettings,
 ): void {
-  const { priority, down, up } = wish ?? NO_WISH
+  const { priority, down, up } = settings ?? DEFAULT_PEER_SETTINGS
   run.limitPeer(address, { down, up })
   run.hear({ kind: 'rank', address, rank: RANKS[priority] })
-  // Who is pinned is looked for, wherever else it may be heard of; who was banned had been forgotten.
-  const { port } = wish ?? before ?? { port: 0 }
-  const isBack = before?.priority === 'ban' && priority !== 'ban'
-  if ((priority === 'pin' || isBack) && port > 0) run.found('manual', [{ address, port }])
+  // Connect to a pinned peer right away. An unbanned peer must be added again, because the ban removed it.
+  const { port } = settings ?? before ?? { port: 0 }
+  const isUnbanned = before?.priority === 'ban' && priority !== 'ban'
+  if ((priority === 'pin' || isUnbanned) && port > 0) run.found('manual', [{ address, port }])
 }
 
-/** All of it, to a torrent that begins to run. */
-export function tellAll(run: TorrentRun, kept: Kept): void {
+/** Applies the saved sequential mode and peer settings to a torrent that is starting. */
+export function applySavedSettings(run: TorrentRun, kept: TorrentRecord): void {
   if (kept.sequential) run.hear({ kind: 'sequential', on: true })
-  for (const [address, wish] of Object.entries(kept.peers)) tellPeer(run, address, wish)
+  for (const [address, settings] of Object.entries(kept.peers)) applyPeerSettings(run, address, settings)
 }

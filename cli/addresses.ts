@@ -1,10 +1,10 @@
-// The addresses of this machine, as they stand in a URL. Refuses: names, and to know which of them others
-// can reach.
+// Lists this machine's IP addresses in URL form.
 
 import { networkInterfaces } from 'node:os'
 
 /**
- * The addresses behind one to listen on, as they stand in a URL: loopback first, link-local ones left out.
+ * Expands a listen address to URL hosts. A wildcard yields all addresses of its family, loopback first and
+ * without IPv6 link-local ones.
  */
 export function addressesOf(host: string): string[] {
   if (host !== '0.0.0.0' && host !== '::') return [host.includes(':') ? `[${host}]` : host]

@@ -1,6 +1,6 @@
-// Makes certificates: an authority of one's own, and what it issues, as X.509 v3 (RFC 5280) with keys on
-// P-256. node:crypto reads certificates and signs, but does not write them. Refuses: to read any, and every
-// other kind of name, key and extension; who needs those has a real authority.
+// A minimal certificate authority that writes X.509 v3 certificates (RFC 5280) with P-256 keys. node:crypto
+// can parse and sign, but cannot create certificates. Only one certificate profile is supported; use a real
+// CA for anything else.
 
 import {
   createHash,
@@ -13,24 +13,24 @@ import {
 } from 'node:crypto'
 import { isIP } from 'node:net'
 
-/** Both PEM. */
+/** A certificate and its private key, both in PEM. */
 export type KeyPair = { readonly cert: string; readonly key: string }
 
-export type Issued = {
-  /** DNS names and addresses; the first one is its common name, too. */
+export type IssueOptions = {
+  /** DNS names and IP addresses. The first is also the common name. */
   readonly names: readonly string[]
   readonly days: number
-  /** Unix milliseconds; unsaid: an hour ago, for clocks that are behind. */
+  /** Start of validity in Unix milliseconds. The default is one hour ago, to allow for clock skew. */
   readonly from?: number
 }
 
-/** Node for tests and `skep ctl certs`: whoever holds its key is believed by all who trust it. */
-export class Authority {
+/** A CA for tests and `skep ctl certs`. Anyone with its key can issue certificates that its users trust. */
+export class CertificateAuthority {
   readonly pair: KeyPair
   private readonly key: KeyObject
   private readonly cert: X509Certificate
 
-  /** Throws where the two do not belong together. */
+  /** Throws unless `pair` is a CA certificate with its matching P-256 key. */
   constructor(pair: KeyPair) {
     this.pair = pair
     this.key = createPrivateKey(pair.key)
@@ -40,19 +40,19 @@ export class Authority {
       throw new Error('the certificate is not that of an authority with this key on P-256')
   }
 
-  /** For servers and for clients: replicas are both. */
-  issue({ names, days, from = Date.now() - HOUR_MS }: Issued): KeyPair {
+  /** Issues a certificate for both server and client authentication, since replicas need both. */
+  issue({ names, days, from = Date.now() - HOUR_MS }: IssueOptions): KeyPair {
     const { publicKey, privateKey } = newKeys()
-    const issuer = nameIn(this.cert.raw)
+    const issuer = subjectOf(this.cert.raw)
     const extensions = [
       extension(BASIC_CONSTRAINTS, true, sequence()),
       extension(KEY_USAGE, true, DIGITAL_SIGNATURE),
       extension(EXTENDED_KEY_USAGE, false, sequence(oid(SERVER_AUTH), oid(CLIENT_AUTH))),
-      extension(ALTERNATIVE_NAMES, false, sequence(...names.map(alternative))),
-      extension(AUTHORITY_KEY, false, sequence(tagged(0x80, keyName(this.cert.publicKey)))),
+      extension(ALTERNATIVE_NAMES, false, sequence(...names.map(subjectAltName))),
+      extension(AUTHORITY_KEY, false, sequence(tagged(0x80, keyIdentifier(this.cert.publicKey)))),
     ]
     const times = [from, from + days * DAY_MS] as const
-    return written(
+    return signCertificate(
       { issuer, subject: commonName(names[0]!), times, publicKey, extensions },
       this.key,
       privateKey,
@@ -60,8 +60,12 @@ export class Authority {
   }
 }
 
-/** A new one that is believed where `pair.cert` is installed. `name`: what people see there. */
-export function makeAuthority(name: string, days: number, from = Date.now() - HOUR_MS): Authority {
+/** Creates a self-signed CA with the common name `name`. Install `pair.cert` to trust it. */
+export function createCertificateAuthority(
+  name: string,
+  days: number,
+  from = Date.now() - HOUR_MS,
+): CertificateAuthority {
   const { publicKey, privateKey } = newKeys()
   const extensions = [
     extension(BASIC_CONSTRAINTS, true, sequence(tagged(0x01, Buffer.of(0xff)), integer(Buffer.of(0)))),
@@ -69,8 +73,8 @@ export function makeAuthority(name: string, days: number, from = Date.now() - HO
   ]
   const subject = commonName(name)
   const times = [from, from + days * DAY_MS] as const
-  return new Authority(
-    written({ issuer: subject, subject, times, publicKey, extensions }, privateKey, privateKey),
+  return new CertificateAuthority(
+    signCertificate({ issuer: subject, subject, times, publicKey, extensions }, privateKey, privateKey),
   )
 }
 
@@ -88,18 +92,18 @@ type Content = {
   readonly extensions: readonly Buffer[]
 }
 
-/** RFC 5280, 4.1. */
-function written(
+/** Encodes and signs a certificate (RFC 5280, section 4.1). */
+function signCertificate(
   { issuer, subject, times, publicKey, extensions }: Content,
-  by: KeyObject,
+  signingKey: KeyObject,
   key: KeyObject,
 ): KeyPair {
   const algorithm = sequence(oid(ECDSA_SHA256))
   const serial = randomBytes(16)
-  // Positive, and of full length.
+  // Make the serial number positive and a full 16 bytes long.
   serial[0] = (serial[0]! & 0x7f) | 0x40
   const spki = publicKey.export({ type: 'spki', format: 'der' })
-  const all = [...extensions, extension(SUBJECT_KEY, false, tagged(0x04, keyName(publicKey)))]
+  const all = [...extensions, extension(SUBJECT_KEY, false, tagged(0x04, keyIdentifier(publicKey)))]
   const content = sequence(
     ...[
       tagged(0xa0, integer(Buffer.of(2))),
@@ -110,12 +114,12 @@ function written(
     ],
     ...[subject, spki, tagged(0xa3, sequence(...all))],
   )
-  const whole = sequence(content, algorithm, bits(sign('sha256', content, by)))
+  const whole = sequence(content, algorithm, bits(sign('sha256', content, signingKey)))
   const cert = `-----BEGIN CERTIFICATE-----\n${whole.toString('base64').replace(/.{1,64}/g, '$&\n')}-----END CERTIFICATE-----\n`
   return { cert, key: key.export({ type: 'pkcs8', format: 'pem' }) as string }
 }
 
-// Object identifiers, DER without tag and length.
+// Object identifiers in DER, without tag and length.
 const ECDSA_SHA256 = '2a8648ce3d040302'
 const COMMON_NAME = '550403'
 const SUBJECT_KEY = '551d0e'
@@ -126,11 +130,11 @@ const AUTHORITY_KEY = '551d23'
 const EXTENDED_KEY_USAGE = '551d25'
 const SERVER_AUTH = '2b06010505070301'
 const CLIENT_AUTH = '2b06010505070302'
-// Bit strings with the number of unused bits in front.
+// Key usage values as DER bit strings.
 const DIGITAL_SIGNATURE = Buffer.from('03020780', 'hex')
 const CERT_AND_CRL_SIGN = Buffer.from('03020106', 'hex')
 
-/** DER (X.690): a tag, the length, the content. */
+/** Encodes a DER value (X.690): tag, length, content. */
 function tagged(tag: number, ...parts: readonly Uint8Array[]): Buffer {
   const content = Buffer.concat(parts)
   const { length } = content
@@ -149,28 +153,31 @@ const extension = (id: string, critical: boolean, value: Uint8Array): Buffer =>
 const commonName = (name: string): Buffer =>
   sequence(tagged(0x31, sequence(oid(COMMON_NAME), tagged(0x0c, Buffer.from(name)))))
 
-/** UTCTime until 2049, as RFC 5280 has it, GeneralizedTime after. */
+/** Encodes a time as UTCTime through 2049 and as GeneralizedTime afterwards (RFC 5280). */
 function time(unixMs: number): Buffer {
   const digits = `${new Date(unixMs).toISOString().slice(0, 19).replace(/\D/g, '')}Z`
   const short = digits < '2050'
   return tagged(short ? 0x17 : 0x18, Buffer.from(short ? digits.slice(2) : digits))
 }
 
-/** SHA-1 of the key's bits (RFC 5280, 4.2.1.2): a name, no protection. */
-const keyName = (key: KeyObject): Buffer =>
+/**
+ * Returns the key identifier: the SHA-1 of the public key bits (RFC 5280, section 4.2.1.2). It is not a
+ * security measure.
+ */
+const keyIdentifier = (key: KeyObject): Buffer =>
   createHash('sha1')
-    .update(key.export({ type: 'spki', format: 'der' }).subarray(P256_HEAD_BYTES))
+    .update(key.export({ type: 'spki', format: 'der' }).subarray(P256_HEADER_BYTES))
     .digest()
-/** What stands before the point in a public key on P-256. */
-const P256_HEAD_BYTES = 26
+/** Length of the SPKI header that precedes the point in a P-256 public key. */
+const P256_HEADER_BYTES = 26
 
-function alternative(name: string): Buffer {
+function subjectAltName(name: string): Buffer {
   return isIP(name) === 0 ? tagged(0x82, Buffer.from(name)) : tagged(0x87, addressBytes(name))
 }
 
 function addressBytes(address: string): Buffer {
   if (isIP(address) === 4) return Buffer.from(address.split('.').map(Number))
-  // The URL parser writes all forms of an IPv6 address as one.
+  // The URL parser normalizes the IPv6 address.
   const [head = '', tail] = new URL(`http://[${address}]`).hostname.slice(1, -1).split('::')
   const words = (text = ''): number[] =>
     text === '' ? [] : text.split(':').map((word) => Number.parseInt(word, 16))
@@ -179,8 +186,8 @@ function addressBytes(address: string): Buffer {
   return Buffer.from(all.flatMap((word) => [word >> 8, word & 0xff]))
 }
 
-/** The subject of a certificate as it stands there: the sixth field. */
-function nameIn(der: Buffer): Buffer {
+/** Returns a certificate's DER-encoded subject, the sixth field of TBSCertificate. */
+function subjectOf(der: Buffer): Buffer {
   const content = (at: number): number => at + 2 + (der[at + 1]! < 128 ? 0 : der[at + 1]! & 0x7f)
   const end = (at: number): number => {
     const from = content(at)

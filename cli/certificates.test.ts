@@ -1,5 +1,4 @@
-// Certificates that follow their files, with real files, certificates and handshakes: what is in force is
-// what a client sees.
+// Tests certificate reloading with real files and TLS handshakes.
 
 import assert from 'node:assert/strict'
 import { X509Certificate } from 'node:crypto'
@@ -10,17 +9,17 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { connect, createServer, type PeerCertificate } from 'node:tls'
-import { Authority, type KeyPair, makeAuthority } from './authority.ts'
+import { CertificateAuthority, createCertificateAuthority, type KeyPair } from './authority.ts'
 import { type CertificateError, openCertificate, type WatchedCertificate } from './certificates.ts'
 
 const DAY_MS = 86_400_000
-const ca = makeAuthority('Test authority', 30)
+const ca = createCertificateAuthority('Test authority', 30)
 const one = ca.issue({ names: ['one.example', '127.0.0.1', '::1', '2001:db8::a:0:1'], days: 30 })
 const two = ca.issue({ names: ['two.example'], days: 90 })
 const expired = ca.issue({ names: ['old.example'], days: 1, from: Date.now() - 2 * DAY_MS })
 const early = ca.issue({ names: ['early.example'], days: 1, from: Date.now() + DAY_MS })
 
-/** Files that nobody has touched for a while, so that nobody waits for them to settle. */
+/** Creates a temporary directory. Files are backdated so that the reader does not wait for them to settle. */
 function folderOf(t: TestContext): { put: (name: string, text: string) => string; folder: string } {
   const folder = mkdtempSync(join(tmpdir(), 'skep-certificates-'))
   t.after(() => rmSync(folder, { recursive: true }))
@@ -35,7 +34,7 @@ function folderOf(t: TestContext): { put: (name: string, text: string) => string
   }
 }
 
-/** `put` is followed by a look. */
+/** Opens a watched certificate. The returned `put` replaces files, reloads and returns the error message. */
 async function watched(
   t: TestContext,
   pair: KeyPair,
@@ -58,7 +57,7 @@ async function watched(
   }
 }
 
-/** What a client that believes the authority is shown for a name. */
+/** Returns the certificate that a client trusting the CA receives for a server name. */
 async function seenBy(
   t: TestContext,
   certificate: WatchedCertificate,
@@ -76,19 +75,19 @@ async function seenBy(
   return seen
 }
 
-test('a certificate that is replaced is in force, and clients that know the authority believe it', async (t) => {
+test('serves a replaced certificate, which clients that trust the CA accept', async (t) => {
   const { certificate, put } = await watched(t, one)
-  const told: string[] = []
-  certificate.follow(({ names }) => told.push(names))
+  const applied: string[] = []
+  certificate.follow(({ names }) => applied.push(names))
   assert.equal((await seenBy(t, certificate, 'one.example')).subject.CN, 'one.example')
   assert.equal(await put(two), '')
   assert.equal((await seenBy(t, certificate, 'two.example')).subject.CN, 'two.example')
-  assert.deepEqual(told, ['DNS:two.example'])
+  assert.deepEqual(applied, ['DNS:two.example'])
   assert.equal(Math.round((certificate.expiresAt - Date.now()) / DAY_MS), 90)
   assert.deepEqual(certificate.warnings(), [])
 })
 
-test('what cannot be used leaves the last one in force, and says why', async (t) => {
+test('keeps the previous certificate and reports why when the new files are invalid', async (t) => {
   const { certificate, put } = await watched(t, one)
   const cases: [Partial<KeyPair>, RegExp][] = [
     [{ cert: two.cert }, /tls\.key is not that of the certificate .*tls\.crt/],
@@ -105,8 +104,8 @@ test('what cannot be used leaves the last one in force, and says why', async (t)
     [expired, /tls\.crt: it expired on 20/],
     [early, /tls\.crt: it is not valid before 20.*is the clock right/],
   ]
-  for (const [pair, fault] of cases) {
-    assert.match(await put(pair), fault)
+  for (const [pair, expected] of cases) {
+    assert.match(await put(pair), expected)
     assert.match(certificate.warnings().join(), /the certificate that was read before stays in force/)
     assert.equal(certificate.value.names.slice(0, 15), 'DNS:one.example')
   }
@@ -114,13 +113,13 @@ test('what cannot be used leaves the last one in force, and says why', async (t)
   assert.equal(certificate.value.names, 'DNS:two.example')
 })
 
-test('a chain whose pieces were joined without a line feed, by an editor that begins with a mark', async (t) => {
+test('accepts a chain with a BOM, CRLF line ends and no newline between certificates', async (t) => {
   const cert = `\ufeff${one.cert.trimEnd()}${ca.pair.cert}`.replaceAll('\n', '\r\n')
   const { certificate } = await watched(t, { cert, key: one.key })
   assert.equal((await seenBy(t, certificate, 'one.example')).subject.CN, 'one.example')
 })
 
-test('an expired one is better than none, and the next one takes its place', async (t) => {
+test('starts with an expired certificate and replaces it with the next one', async (t) => {
   const { certificate, put } = await watched(t, expired)
   assert.match(certificate.warnings().join(), /it expired on/)
   assert.equal(await put(early), '')
@@ -131,7 +130,7 @@ test('an expired one is better than none, and the next one takes its place', asy
   assert.match(certificate.warnings().join(), /tls\.crt: it expires in 9 days/)
 })
 
-test('files that cannot be used at the start end it with what to do', async (t) => {
+test('fails at startup with an actionable error when the files are invalid', async (t) => {
   const { put, folder } = folderOf(t)
   const [cert, key] = [put('tls.crt', one.cert), put('tls.key', two.key)]
   await assert.rejects(openCertificate({ cert, key }), (error: CertificateError) => {
@@ -145,7 +144,7 @@ test('files that cannot be used at the start end it with what to do', async (t) 
   await assert.rejects(openCertificate({ cert, key, ca: key }), /there is no certificate in it/)
 })
 
-test('what the authority issues stands as it was asked for', () => {
+test('issued certificates have the requested names, issuer and validity', () => {
   const cert = new X509Certificate(one.cert)
   assert.equal(
     cert.subjectAltName,
@@ -153,8 +152,8 @@ test('what the authority issues stands as it was asked for', () => {
   )
   assert.ok(cert.checkIssued(new X509Certificate(ca.pair.cert)) && !cert.ca)
   assert.ok(cert.verify(new X509Certificate(ca.pair.cert).publicKey))
-  // RFC 5280, 4.1.2.5: another form from 2050 on.
+  // RFC 5280, section 4.1.2.5: the time encoding changes in 2050.
   const long = new X509Certificate(ca.issue({ names: ['x'], days: 10, from: Date.UTC(2049, 11, 30) }).cert)
   assert.deepEqual([long.validFrom, long.validTo], ['Dec 30 00:00:00 2049 GMT', 'Jan  9 00:00:00 2050 GMT'])
-  assert.throws(() => new Authority(one), /not that of an authority/)
+  assert.throws(() => new CertificateAuthority(one), /not that of an authority/)
 })

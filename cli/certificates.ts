@@ -1,6 +1,6 @@
-// A certificate, its private key and whom it believes, following their files: all are read together, and
-// what cannot be used leaves the last good ones in force. Refuses: half of a file, a key of another
-// certificate, and one that is not valid now while the last one is.
+// Loads a TLS certificate, its key and optional CAs, and reloads them together when the files change. The
+// previous certificate stays active if a file is incomplete, the key does not match, or the new certificate
+// is not currently valid while the previous one is.
 
 import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto'
 import { createSecureContext, type SecureContext } from 'node:tls'
@@ -10,61 +10,64 @@ import { WatchedFile } from './watched-file.ts'
 
 /** Paths of PEM files. */
 export type CertificateFiles = {
-  /** The certificate itself first, then those between it and a known authority. */
+  /** The leaf certificate, followed by any intermediates. */
   readonly cert: string
   readonly key: string
-  /** Authorities whose certificates are believed; unsaid: those that the system knows. */
+  /** Trusted CAs. The default is the system's trust store. */
   readonly ca?: string | undefined
 }
 
 export type Certificate = {
-  /** For tls.connect, new TLSSocket, an SNICallback. */
+  /** For `tls.connect`, `new TLSSocket` or an `SNICallback`. */
   readonly context: SecureContext
-  /** For servers that take no context. */
+  /** For servers that do not accept a context. */
   readonly pem: { readonly cert: string; readonly key: string; readonly ca?: string | undefined }
-  /** DNS names and addresses, as OpenSSL writes them: `DNS:a.example, IP Address:10.0.0.1`. */
+  /** Subject alternative names in OpenSSL's format: `DNS:a.example, IP Address:10.0.0.1`. */
   readonly names: string
-  /** Unix milliseconds. */
+  /** Validity period in Unix milliseconds. */
   readonly beginsAt: number
   readonly expiresAt: number
 }
 
-/** It cannot be used at the start; the message says why, and what to do. */
+/** The certificate files are unusable. The message gives the cause and the fix. */
 export class CertificateError extends Error {
   readonly exitCode: number
-  /** `passes`: it may be well again by itself. */
-  constructor(message: string, passes = false) {
+  /** `transient` is true if the problem may resolve itself. */
+  constructor(message: string, transient = false) {
     super(message)
-    this.exitCode = passes ? TEMPORARY : USAGE
+    this.exitCode = transient ? TEMPORARY : USAGE
   }
 }
 
-/** A chain has some kilobytes. */
-const FILE_BYTES = 1024 * 1024
-/** Between two looks at the clock, milliseconds. */
-const CLOCK_MS = 1000
+/** Maximum file size. A chain has only a few kilobytes. */
+const MAX_FILE_BYTES = 1024 * 1024
+/** Interval for checking validity and warnings, in milliseconds. */
+const CHECK_INTERVAL_MS = 1000
 const DAY_MS = 86_400_000
-/** So long before it expires people are told, days. */
+/** Warn this many days before expiry. */
 const WARN_DAYS = 14
 
 const NEVER = new AbortController().signal
 
 export type CertificateOptions = {
-  /** Ends the reading at the start. */
+  /** Aborts the initial read. */
   readonly signal?: AbortSignal
-  /** Told each warning once, when it has lasted for a moment: files are replaced one after another. */
+  /**
+   * Called once per warning, after it has persisted briefly. The files are replaced one at a time, which
+   * causes transient errors.
+   */
   readonly tell?: (warning: string) => void
 }
 
 /**
- * Reads the files, and follows them from then on. One that has expired is taken where there is no other: many
- * clients do not look. Rejects: CertificateError.
+ * Loads the files and starts watching them. An expired certificate is accepted if there is no other, because
+ * many clients do not check. Rejects with `CertificateError`.
  */
 export async function openCertificate(
   files: CertificateFiles,
   { signal = NEVER, tell = () => {} }: CertificateOptions = {},
 ): Promise<WatchedCertificate> {
-  const all = pathsOf(files).map((path) => ({ path, file: new SettledFile(path, FILE_BYTES) }))
+  const all = pathsOf(files).map((path) => ({ path, file: new SettledFile(path, MAX_FILE_BYTES) }))
   for (let settled = false; ; settled = true) {
     const texts: string[] = []
     const stamps: string[] = []
@@ -78,7 +81,7 @@ export async function openCertificate(
     try {
       return new WatchedCertificate(files, certificateOf(files, texts), stamps, tell)
     } catch (error) {
-      // Somebody may be writing them right now.
+      // The files may be in the middle of an update, so retry once after they have settled.
       if (settled) throw error
     }
   }
@@ -94,8 +97,8 @@ export class WatchedCertificate {
   readonly files: CertificateFiles
   private readonly file: WatchedFile<Certificate>
   private readonly timer: NodeJS.Timeout
-  private readonly followers = new Set<(certificate: Certificate) => void>()
-  /** In force. */
+  private readonly listeners = new Set<(certificate: Certificate) => void>()
+  /** The active certificate. */
   value: Certificate
 
   constructor(
@@ -108,20 +111,20 @@ export class WatchedCertificate {
     this.value = value
     const read = (...texts: string[]): Certificate => certificateOf(files, texts)
     this.file = new WatchedFile({
-      ...{ what: 'TLS file', paths: pathsOf(files), mostBytes: FILE_BYTES, read, value, stamps },
+      ...{ what: 'TLS file', paths: pathsOf(files), mostBytes: MAX_FILE_BYTES, read, value, stamps },
     })
     this.file.follow(() => this.choose())
     let before: readonly string[] = []
-    let told: readonly string[] = []
+    let reported: readonly string[] = []
     this.timer = setInterval(() => {
-      // One that was put there before its time comes into force by itself.
+      // A certificate installed ahead of time becomes active when its validity begins.
       this.choose()
       const now = this.warnings()
       const lasting = now.filter((warning) => before.includes(warning))
-      for (const warning of lasting) if (!told.includes(warning)) tell(warning)
+      for (const warning of lasting) if (!reported.includes(warning)) tell(warning)
       before = now
-      told = lasting
-    }, CLOCK_MS)
+      reported = lasting
+    }, CHECK_INTERVAL_MS)
     this.timer.unref()
   }
 
@@ -133,36 +136,36 @@ export class WatchedCertificate {
     return this.value.pem
   }
 
-  /** Unix milliseconds. */
+  /** Expiry in Unix milliseconds. */
   get expiresAt(): number {
     return this.value.expiresAt
   }
 
-  /** Why the files, as they are now, are not in force; '' where they are. */
+  /** The reason why the current files are not active, or empty if they are. */
   get fault(): string {
     const found = this.file.value
     return (
       this.file.fault ||
-      (found === this.value ? '' : `TLS certificate ${this.files.cert}: ${timeFault(found)}`)
+      (found === this.value ? '' : `TLS certificate ${this.files.cert}: ${validityError(found)}`)
     )
   }
 
-  /** Told of each one that comes into force from now on. */
-  follow(take: (certificate: Certificate) => void): void {
-    this.followers.add(take)
+  /** Calls the listener for each certificate that becomes active from now on. */
+  follow(listener: (certificate: Certificate) => void): void {
+    this.listeners.add(listener)
   }
 
-  /** Sentences for people; none where all is well. */
+  /** Returns warnings for the operator, or an empty list. */
   warnings(): string[] {
     const { fault, value, files } = this
     const warnings = fault === '' ? [] : [`${fault}; the certificate that was read before stays in force`]
     const days = (value.expiresAt - Date.now()) / DAY_MS
     if (days < WARN_DAYS)
-      warnings.push(`TLS certificate ${files.cert}: ${timeFault(value) || lastsFor(days)}`)
+      warnings.push(`TLS certificate ${files.cert}: ${validityError(value) || expiryMessage(days)}`)
     return warnings
   }
 
-  /** Resolves when what is there now has been dealt with. */
+  /** Checks the files now. Resolves when any change has been processed. */
   look(): Promise<void> {
     return this.file.look()
   }
@@ -174,17 +177,17 @@ export class WatchedCertificate {
 
   private choose(): void {
     const found = this.file.value
-    if (found === this.value || (timeFault(found) !== '' && timeFault(this.value) === '')) return
+    if (found === this.value || (validityError(found) !== '' && validityError(this.value) === '')) return
     this.value = found
-    for (const take of this.followers) take(found)
+    for (const listener of this.listeners) listener(found)
   }
 }
 
-const lastsFor = (days: number): string =>
+const expiryMessage = (days: number): string =>
   `it expires in ${days < 2 ? `${Math.floor(days * 24)} hours` : `${Math.floor(days)} days`}`
 
-/** '': it is valid now. */
-function timeFault({ beginsAt, expiresAt }: Certificate): string {
+/** Returns why the certificate is not valid now, or an empty string if it is. */
+function validityError({ beginsAt, expiresAt }: Certificate): string {
   const now = Date.now()
   if (now >= expiresAt) return `it expired on ${new Date(expiresAt).toISOString()}`
   return now < beginsAt
@@ -192,20 +195,20 @@ function timeFault({ beginsAt, expiresAt }: Certificate): string {
     : ''
 }
 
-/** Throws: CertificateError. `texts`: in the order of `pathsOf`. */
+/** Builds a certificate from file contents in the order of `pathsOf`. Throws `CertificateError`. */
 function certificateOf(files: CertificateFiles, [cert = '', key = '', ca]: readonly string[]): Certificate {
   const chain = certificatesOf(files.cert, cert)
   const leaf = chain[0]!
   const own = keyOf(files.key, key)
   if (!leaf.checkPrivateKey(own)) {
-    const place = chain.findIndex((each) => each.checkPrivateKey(own)) + 1
+    const position = chain.findIndex((each) => each.checkPrivateKey(own)) + 1
     throw new CertificateError(
-      place === 0
+      position === 0
         ? `TLS key ${files.key} is not that of the certificate ${files.cert}`
-        : `TLS file ${files.cert}: the certificate of the key is number ${place} in it, and must be the first`,
+        : `TLS file ${files.cert}: the certificate of the key is number ${position} in it, and must be the first`,
     )
   }
-  // Written anew: where files were joined without a line feed, OpenSSL would not read them.
+  // Re-encode the chain, because OpenSSL rejects certificates joined without a newline.
   const pem = { cert: chain.join(''), key, ca: ca && certificatesOf(files.ca!, ca).join('') }
   try {
     return {
@@ -223,7 +226,10 @@ function certificateOf(files: CertificateFiles, [cert = '', key = '', ca]: reado
 const BEGIN = '-----BEGIN CERTIFICATE-----'
 const END = '-----END CERTIFICATE-----'
 
-/** Of a PEM text, in its order. `path`: for the message. Throws: CertificateError. */
+/**
+ * Parses all certificates in a PEM text, in order. `path` is used in error messages. Throws
+ * `CertificateError`.
+ */
 export function certificatesOf(path: string, text: string): X509Certificate[] {
   const pieces = text.split(BEGIN).slice(1)
   if (pieces.length === 0)

@@ -1,21 +1,21 @@
-// Commands of the command line, alike in every program; the one door to commander.
-// Refuses: ending the process, and knowing any option.
+// Shared command-line setup for all programs, and the only module that imports commander. It never exits the
+// process.
 
 import { Command, CommanderError, Option as Flag, InvalidArgumentError } from 'commander'
 import { USAGE } from './exit-codes.ts'
 
 export { Command, CommanderError, Flag, InvalidArgumentError }
 
-/** A wrong command line: a sentence for a person, and exit code 64. */
+/** An invalid command line. The message is shown to the user, and the exit code is 64. */
 export class UsageError extends Error {
   readonly exitCode = USAGE
 }
 
-/** Columns of a help that goes to no terminal; and those that a description is wrapped into at least. */
-const WIDE = 100
-const NARROW = 20
+/** Help width when the output is not a terminal, and the minimum width at which descriptions wrap. */
+const DEFAULT_HELP_WIDTH = 100
+const MIN_WRAP_WIDTH = 20
 
-/** A command that throws instead of ending the process, and suggests the nearest flag. */
+/** Creates a command that throws instead of exiting and suggests the closest flag on a typo. */
 export function newCommand(name: string, description: string): Command {
   return new Command(name)
     .description(description)
@@ -23,8 +23,11 @@ export function newCommand(name: string, description: string): Command {
     .helpCommand(false)
     .showSuggestionAfterError(true)
     .allowExcessArguments(false)
-    .configureHelp({ showGlobalOptions: false, minWidthToWrap: NARROW })
-    .configureOutput({ outputError: () => {}, getOutHelpWidth: () => process.stdout.columns || WIDE })
+    .configureHelp({ showGlobalOptions: false, minWidthToWrap: MIN_WRAP_WIDTH })
+    .configureOutput({
+      outputError: () => {},
+      getOutHelpWidth: () => process.stdout.columns || DEFAULT_HELP_WIDTH,
+    })
     .exitOverride()
 }
 
@@ -43,19 +46,22 @@ export function addHelpAll(command: Command, advanced: readonly Flag[]): void {
     })
 }
 
-/** `help agent add` and `agent help add` mean `agent add --help`; `groups`: commands that have commands. */
+/**
+ * Rewrites `help agent add` and `agent help add` to `agent add --help`. `groups` are the commands with
+ * subcommands.
+ */
 export function withHelp(args: readonly string[], groups: readonly string[]): string[] {
   const at = args[0] === 'help' ? 0 : groups.includes(args[0]!) && args[1] === 'help' ? 1 : -1
   return at < 0 ? [...args] : [...args.toSpliced(at, 1), '--help']
 }
 
-/** Reads a whole number within limits, for commander: `1000` or `1_000`. */
+/** Returns a commander parser for an integer in a range. It accepts `1000` and `1_000`. */
 export const wholeNumber =
-  (least: number, most = Number.MAX_SAFE_INTEGER) =>
+  (min: number, max = Number.MAX_SAFE_INTEGER) =>
   (text: string): number => {
     const digits = text.replaceAll('_', '')
     const value = Number(digits)
-    if (/^\d{1,16}$/.test(digits) && value >= least && value <= most) return value
-    const limits = most === Number.MAX_SAFE_INTEGER ? `from ${least}` : `from ${least} to ${most}`
+    if (/^\d{1,16}$/.test(digits) && value >= min && value <= max) return value
+    const limits = max === Number.MAX_SAFE_INTEGER ? `from ${min}` : `from ${min} to ${max}`
     throw new InvalidArgumentError(`a whole number ${limits}`)
   }

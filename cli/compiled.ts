@@ -1,9 +1,9 @@
-// Imported first: what Node has compiled once it need not compile again, and a start takes half the time.
-// Refuses: to complain where the folder cannot be written; then nothing is kept.
+// Enables Node's compile cache, which halves startup time. Import it first. If the directory is not writable,
+// caching is silently skipped.
 
 import { enableCompileCache } from 'node:module'
 import { join } from 'node:path'
 
-// Threads and further processes find it by the variable alone.
+// Worker threads and child processes inherit the cache only through the environment variable.
 process.env.NODE_COMPILE_CACHE ??= join(import.meta.dirname, '../node_modules/.cache/skep')
 enableCompileCache()

@@ -1,5 +1,5 @@
-// Every program as a person mistypes it: one form of what went wrong, with what to do, one custom of exit
-// codes, and help that fits a terminal.
+// Tests that all programs report usage errors in one format with consistent exit codes, and that help fits a
+// terminal.
 
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
@@ -20,21 +20,21 @@ const PROGRAMS: Readonly<Record<string, string>> = {
 }
 const COLUMNS = 100
 
-type Ran = {
+type RunResult = {
   readonly line: string
   readonly status: number
   readonly stdout: string
   readonly stderr: string
 }
 
-function run(line: string): Promise<Ran> {
+function run(line: string): Promise<RunResult> {
   const names = Object.keys(PROGRAMS).sort((a, b) => b.length - a.length)
   const name = names.find((one) => line === one || line.startsWith(`${one} `))!
   const words = line
     .slice(name.length)
     .split(' ')
     .filter((word) => word !== '')
-  // No kubectl, no cluster, no folder of anybody.
+  // Hide kubectl, any cluster and the user's home directory.
   const env = bareEnvironment({ PATH: '/nowhere', HOME: '/nowhere', KUBECTL: '/nowhere/kubectl' })
   return new Promise((resolve) => {
     const args = [join(ROOT, PROGRAMS[name]!), ...words]
@@ -44,18 +44,18 @@ function run(line: string): Promise<Ran> {
   })
 }
 
-/** As many at once as there are cores. */
-async function runAll(lines: readonly string[]): Promise<Ran[]> {
+/** Runs the command lines, one per core at a time. */
+async function runAll(lines: readonly string[]): Promise<RunResult[]> {
   const left = lines.entries()
-  const ran: Ran[] = []
+  const results: RunResult[] = []
   const one = async (): Promise<void> => {
-    for (const [i, line] of left) ran[i] = await run(line)
+    for (const [i, line] of left) results[i] = await run(line)
   }
   await Promise.all(Array.from({ length: availableParallelism() }, one))
-  return ran
+  return results
 }
 
-test('whatever is wrong is said in one form, with what to do, and ends with a code that says of which sort it is', async (t) => {
+test('errors have a uniform format, suggest a fix and set the matching exit code', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-complain-'))
   t.after(() => rmSync(folder, { recursive: true }))
   const server = createServer()
@@ -67,7 +67,7 @@ test('whatever is wrong is said in one form, with what to do, and ends with a co
   )
   const key = join(folder, 'key')
   writeFileSync(key, `${'0123456789abcdef'.repeat(4)}\n`)
-  const asked = `--control-port=${closed} --network-key-file=${key}`
+  const controlFlags = `--control-port=${closed} --network-key-file=${key}`
   const cases: readonly (readonly [string, number, RegExp])[] = [
     ['skep nonsense', 64, /unknown command 'nonsense'; skep --help/],
     ['skep statr', 64, /\(did you mean start\?\); skep --help/i],
@@ -97,8 +97,12 @@ test('whatever is wrong is said in one form, with what to do, and ends with a co
       1,
       /it is a folder, and only files are read.*--data-dir/,
     ],
-    [`skep ctl status ${asked}`, 69, /nothing answers at .*--control-host and --control-port say where/],
-    [`skep ctl access deny list ${asked}`, 69, /nothing answers at .*--control-port say where/],
+    [
+      `skep ctl status ${controlFlags}`,
+      69,
+      /nothing answers at .*--control-host and --control-port say where/,
+    ],
+    [`skep ctl access deny list ${controlFlags}`, 69, /nothing answers at .*--control-port say where/],
     [`skep ctl snapshot check ${folder}/none`, 74, /none: the file is not there/],
     [`skep ctl snapshot check ${key}`, 1, /key: /],
     [`skep ctl recover --data-dir=${folder}/none`, 1, /there is no data of a replica .*--data-dir names it/],
@@ -120,16 +124,16 @@ test('whatever is wrong is said in one form, with what to do, and ends with a co
   ]
   const wrong: string[] = []
   for (const [i, { line, status, stdout, stderr }] of (await runAll(cases.map(([l]) => l))).entries()) {
-    const [, code, sentence] = cases[i]!
+    const [, code, pattern] = cases[i]!
     const form = line.startsWith('kubectl') ? /^kubectl skep: \S/ : /^skep: \S/
     const lines = stderr.trimEnd().split('\n')
     const good = status === code && stdout === '' && lines.every((one) => form.test(one))
-    if (!good || !sentence.test(stderr)) wrong.push(`${line}: ${status} ${stdout}${stderr}`)
+    if (!good || !pattern.test(stderr)) wrong.push(`${line}: ${status} ${stdout}${stderr}`)
   }
   assert.deepEqual(wrong, [])
 })
 
-test('help fits into a terminal, and asking for nothing is asking for help', async () => {
+test('help fits in 100 columns and is shown when there are no arguments', async () => {
   const lines = [
     ...['skep', 'skep --help', 'skep start --help', 'skep tracker --help', 'skep announce --help'],
     ...['skep ctl', 'skep ctl status --help', 'skep ctl announce-list --help', 'skep bench', 'kubectl skep'],

@@ -1,5 +1,5 @@
-// How every program says what went wrong: `skep: cause; what to do`, on standard error, with an exit code of
-// exit-codes.ts. Refuses: stacks, but for a bug.
+// Error reporting for all programs: `skep: cause; what to do` on stderr, with an exit code from
+// exit-codes.ts. Stack traces are printed only for bugs.
 
 import { type Command, CommanderError, UsageError } from './command.ts'
 import { INTERNAL, OK, USAGE } from './exit-codes.ts'
@@ -7,47 +7,50 @@ import { INTERNAL, OK, USAGE } from './exit-codes.ts'
 type Write = (text: string) => void
 const STANDARD_ERROR: Write = (text) => void process.stderr.write(text)
 
-/** Each line of it under the one prefix. */
+/** Prints an error message, prefixing each line with the program name. */
 export function complain(text: string, write = STANDARD_ERROR, program = 'skep'): void {
   for (const line of text.trimEnd().split('\n')) write(`${program}: ${line}\n`)
 }
 
-/** Says why a command ends by an error, and with which exit code. `named`: whose `--help` tells more. */
-export function explain(error: unknown, named: string, write = STANDARD_ERROR): number {
+/**
+ * Prints the error that ended a command and returns the exit code. `commandName` is used in the `--help`
+ * hint.
+ */
+export function reportError(error: unknown, commandName: string, write = STANDARD_ERROR): number {
   if (error instanceof CommanderError && error.exitCode === 0) return OK
   if (error instanceof UsageError) {
     complain(error.message, write)
     return error.exitCode
   }
-  if (error instanceof CommanderError || isOfArguments(error)) {
-    complain(`${usageText(error as Error)}; ${named} --help says what there is`, write)
+  if (error instanceof CommanderError || isParseArgsError(error)) {
+    complain(`${usageText(error as Error)}; ${commandName} --help says what there is`, write)
     return USAGE
   }
   complain(error instanceof Error ? (error.stack ?? error.message) : String(error), write)
   return INTERNAL
 }
 
-/** Parses, or says why not; null: it is parsed. */
+/** Parses the arguments. Returns null on success, or prints the error and returns the exit code. */
 export function parseOr(command: Command, args: string[]): number | null {
   try {
     command.parse(args, { from: 'user' })
     return null
   } catch (error) {
-    return explain(error, command.name())
+    return reportError(error, command.name())
   }
 }
 
-/** Of `parseArgs` and commander, in one line without its full stop. */
+/** Formats a `parseArgs` or commander error as one line without a final period. */
 export function usageText({ message }: Error): string {
   const [first = '', ...more] = message.replace(/^error: /, '').split('\n')
   return [first.replace(/\.$/, ''), ...more.map((line) => line.replace(/^\(Did/, '(did'))].join(' ').trim()
 }
 
-const isOfArguments = (error: unknown): boolean =>
+const isParseArgsError = (error: unknown): boolean =>
   String((error as NodeJS.ErrnoException | null)?.code).startsWith('ERR_PARSE_ARGS')
 
-/** Why a file that a person named cannot be had. */
-export function fileFault(error: unknown): string {
+/** Returns a user-facing description of a file read error. */
+export function describeFileError(error: unknown): string {
   const { code } = error as NodeJS.ErrnoException
   if (code === 'ENOENT') return 'the file is not there'
   if (code === 'EACCES') return 'this user may not read it'

@@ -1,5 +1,4 @@
-// Completion scripts for bash, zsh and fish, made from a program's commands and its table of options.
-// Refuses: asking anything that runs; completion works without it.
+// Generates static completion scripts for bash, zsh and fish from a program's commands and option table.
 
 import { type Command, newCommand, UsageError } from './command.ts'
 import { OK } from './exit-codes.ts'
@@ -9,28 +8,28 @@ import { keysOf, type OptionTable, optionOf } from './options.ts'
 const SHELLS = ['bash', 'zsh', 'fish'] as const
 
 export type Program<C> = {
-  /** Commands with what each is for. */
+  /** Command names with their descriptions. */
   readonly commands: readonly (readonly [name: string, note: string])[]
-  /** Commands that take the options of `table`. */
+  /** Commands that accept the options in `table`. */
   readonly configured: readonly string[]
   readonly table: OptionTable<C>
-  /** Flags that one of those has beside the table's. */
+  /** Additional flags of those commands, by command name. */
   readonly own?: Readonly<Record<string, readonly OwnFlag[]>>
-  /** What may come after each of the other commands: words and flags; only flags: files, too. */
+  /** Subcommands and flags of the other commands. A command with only flags also completes file names. */
   readonly words: Readonly<Record<string, readonly string[]>>
 }
 
 export type OwnFlag = {
-  /** Without dashes. */
+  /** Flag name without the leading dashes. */
   readonly flag: string
   readonly note: string
 }
 
-/** Those of `command`, which has them only, and takes a value for each. */
+/** Returns the flags of `command`, all of which must be long flags that take a value. */
 export const ownFlags = (command: Command): readonly OwnFlag[] =>
   command.options.map(({ long, description }) => ({ flag: long!.slice(2), note: description }))
 
-/** `skep completion SHELL`. */
+/** Implements `skep completion SHELL`. */
 export async function completionCommand<C>(args: string[], program: Program<C>): Promise<number> {
   const command = newCommand('skep completion', 'Print completions: source <(skep completion bash)')
   command.argument('<shell>', SHELLS.join(', '))
@@ -39,7 +38,7 @@ export async function completionCommand<C>(args: string[], program: Program<C>):
   return OK
 }
 
-/** The script for `shell`. Throws `UsageError` for any other shell. */
+/** Returns the script for `shell`. Throws `UsageError` for an unsupported shell. */
 export function completion<C>(shell: string, program: Program<C>): string {
   if (shell === 'bash') return bash(program)
   if (shell === 'zsh') return zsh(program)
@@ -47,18 +46,19 @@ export function completion<C>(shell: string, program: Program<C>): string {
   throw new UsageError(`completion is there for ${SHELLS.join(', ')}, not for ${shell}`)
 }
 
-/** What may come after each command that does not take the table's options. */
+/** Returns the completions of the commands that do not use the option table. */
 const wordsOf = <C>({ words }: Program<C>): [string, readonly string[]][] =>
   Object.entries({ ...words, completion: SHELLS })
 
 const ownOf = <C>({ own }: Program<C>): [string, readonly OwnFlag[]][] => Object.entries(own ?? {})
 
-/** Without flags; '': files are meant. */
-const calls = (words: readonly string[]): string => words.filter((word) => !word.startsWith('-')).join(' ')
+/** Returns the subcommands, separated by spaces. An empty result means that files are completed. */
+const subcommandsOf = (words: readonly string[]): string =>
+  words.filter((word) => !word.startsWith('-')).join(' ')
 
 type Row = { flag: string; note: string; choices: readonly string[]; path: boolean; bare: boolean }
 
-/** Flag, what it takes and its default, of every option. */
+/** Returns the flag, description and value kind of every option. */
 const rows = <C>({ table }: Program<C>): Row[] => [
   ...keysOf(table).map((key) => {
     const { flag, type, sentence } = optionOf(table, key)
@@ -83,7 +83,7 @@ function bash<C>(program: Program<C>): string {
   )
   const words = wordsOf(program).map(
     ([name, next]) =>
-      `    ${name}) COMPREPLY=($(compgen ${calls(next) === '' ? '-f ' : ''}-W '${next.join(' ')}' -- "$word"));;`,
+      `    ${name}) COMPREPLY=($(compgen ${subcommandsOf(next) === '' ? '-f ' : ''}-W '${next.join(' ')}' -- "$word"));;`,
   )
   const paths = flags.filter((row) => row.path).map((row) => `--${row.flag}`)
   return `# bash completion of skep: source <(skep completion bash)
@@ -107,7 +107,7 @@ complete -F _skep skep
 `
 }
 
-/** Text inside zsh's `[...]` within single quotes. */
+/** Escapes text for zsh's `[...]` inside single quotes. */
 const zshText = (text: string): string => text.replaceAll("'", "'\\''").replaceAll(/[[\]:]/g, '\\$&')
 
 function zsh<C>(program: Program<C>): string {
@@ -127,7 +127,8 @@ function zsh<C>(program: Program<C>): string {
     return `  [[ $words[2] == ${name} ]] && own=(${specs.join(' ')})`
   })
   const words = wordsOf(program).map(
-    ([name, next]) => `    ${name}) ${calls(next) === '' ? '_files' : `_values word ${calls(next)}`} ;;`,
+    ([name, next]) =>
+      `    ${name}) ${subcommandsOf(next) === '' ? '_files' : `_values word ${subcommandsOf(next)}`} ;;`,
   )
   return `#compdef skep
 # zsh completion of skep: source <(skep completion zsh)
@@ -177,7 +178,7 @@ function fish<C>(program: Program<C>): string {
       )
   for (const [name, next] of wordsOf(program))
     lines.push(
-      `complete -c skep -n '__fish_seen_subcommand_from ${name}' ${calls(next) === '' ? '-F' : `-a ${fishText(calls(next))}`}`,
+      `complete -c skep -n '__fish_seen_subcommand_from ${name}' ${subcommandsOf(next) === '' ? '-F' : `-a ${fishText(subcommandsOf(next))}`}`,
     )
   return `${lines.join('\n')}\n`
 }

@@ -1,29 +1,28 @@
-// How a command ends, in the numbers of BSD's sysexits, so that scripts and supervisors can tell causes
-// apart.
+// Exit codes, following BSD's sysexits, so that scripts and supervisors can distinguish causes.
 
 export const OK = 0
-/** A command could not do what it was told; the reason is on stderr. */
+/** The command failed. The reason is on stderr. */
 export const FAILURE = 1
-/** A wrong flag, variable or file: starting again is useless. */
+/** Invalid flag, environment variable or file. Restarting will not help. */
 export const USAGE = 64
 /**
- * The data folder is a copy: older than what this replica has acknowledged, or of another one that runs. The
- * cluster goes on without it, and starting again is useless.
+ * The data directory is a copy: it is older than what this replica has acknowledged, or belongs to another
+ * running replica. The cluster continues without it, and restarting will not help.
  */
 export const COPY = 65
-/** Something that is needed is not there: a port is taken, the control API does not answer. */
+/** A resource is unavailable, such as a port in use or an unreachable control API. */
 export const UNAVAILABLE = 69
-/** A bug, or a panic in the Raft core: nothing of that step was stored or sent. */
+/** A bug, or a panic in the Raft core. Nothing from the failed step was stored or sent. */
 export const INTERNAL = 70
-/** The disk failed, the log is damaged, or another process holds the data folder. */
+/** A disk error, a corrupt log, or a data directory locked by another process. */
 export const IO = 74
-/** Try again later: the disk is full, or a change may or may not have been committed. */
+/** A temporary failure: the disk is full, or it is unknown whether a change was committed. */
 export const TEMPORARY = 75
-/** This user may not write the data folder: starting again is useless. */
+/** The user cannot write to the data directory. Restarting will not help. */
 export const NO_PERMISSION = 77
 
 /**
- * This replica was removed from its cluster: it comes back as a new member only, with an empty data folder.
+ * This replica was removed from its cluster. It can rejoin only as a new member with an empty data directory.
  */
 export const REMOVED = 78
 
@@ -40,6 +39,6 @@ const EXIT_CODES: readonly (readonly [number, string])[] = [
   [REMOVED, 'the replica was removed from its cluster'],
 ]
 
-/** A paragraph for help texts. */
+/** Returns the exit code section for help texts. */
 export const exitCodesText = (): string =>
   `\nExit codes:\n${EXIT_CODES.map(([code, text]) => `  ${String(code).padEnd(4)}${text}`).join('\n')}`

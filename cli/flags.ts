@@ -1,15 +1,15 @@
-// Flags on the command line, made from a table of options, and what comes of them.
-// Refuses: deciding what a value means (layers.ts does), and ending the process.
+// Creates command-line flags from an option table and collects their values. layers.ts validates and merges
+// them.
 
 import { readFileSync } from 'node:fs'
 import { addFlagAliases, flagWarnings } from './aliases.ts'
 import { addHelpAll, type Command, Flag, UsageError } from './command.ts'
-import { fileFault } from './complain.ts'
+import { describeFileError } from './complain.ts'
 import { CONFIG_FILE_BYTES, type Layered, layer, type NamedText, type Sources } from './layers.ts'
 import { defaultText, printConfig } from './manual.ts'
 import { type Key, keysOf, type OptionTable, optionOf, variableOf } from './options.ts'
 
-/** Adds the flags of `keys`, and `--config` and `--print-config` where all are there. */
+/** Adds the flags for `keys` and `--config`. Also adds `--print-config` if `keys` covers all options. */
 export function addFlags<C>(
   command: Command,
   table: OptionTable<C>,
@@ -56,21 +56,21 @@ export type Configured<C> = {
   readonly file: string | null
   /** One message for each deprecated flag, variable, key or value. The caller logs or prints them. */
   readonly warnings: readonly string[]
-  /** `--print-config` was given: this is what to print. */
+  /** The text to print if `--print-config` was given, otherwise null. */
   readonly print: string | null
-  /** The same, below what was changed since. */
+  /** Recomputes the configuration with the given runtime overrides on top. */
   readonly below: (changed: NamedText) => Layered<C>
 }
 
 /**
- * The configuration of a parsed command. Throws `UsageError` with every fault that was found. `changedOf`:
- * finds what was changed since, as it may lie in a folder that an option names.
+ * Returns the configuration of a parsed command. Throws `UsageError` listing all errors. `overridesOf` loads
+ * the runtime overrides, and gets the base configuration because an option may determine their location.
  */
 export function configOf<C>(
   command: Command,
   table: OptionTable<C>,
   environment: NodeJS.ProcessEnv,
-  changedOf: (config: C) => NamedText | null = () => null,
+  overridesOf: (config: C) => NamedText | null = () => null,
 ): Configured<C> {
   const flags = new Map<Key<C>, unknown>()
   for (const key of keysOf(table)) {
@@ -82,7 +82,7 @@ export function configOf<C>(
   const file =
     path === undefined || path === '' ? null : { path, text: readConfigFile(path, `--config ${path}`) }
   const below = (changed: NamedText | null): Layered<C> => layer(table, { flags, environment, file, changed })
-  const { config, sources, warnings } = told(below(changedOf(told(below(null)).config)))
+  const { config, sources, warnings } = unwrapOrThrow(below(overridesOf(unwrapOrThrow(below(null)).config)))
   const wanted = command.getOptionValue('printConfig') === true
   return {
     config,
@@ -94,7 +94,7 @@ export function configOf<C>(
   }
 }
 
-function told<C>(layered: Layered<C>): Extract<Layered<C>, { ok: true }> {
+function unwrapOrThrow<C>(layered: Layered<C>): Extract<Layered<C>, { ok: true }> {
   if (layered.ok) return layered
   throw new UsageError(layered.faults.join('\n'))
 }
@@ -102,13 +102,13 @@ function told<C>(layered: Layered<C>): Extract<Layered<C>, { ok: true }> {
 const attributeOf = (flag: string): string =>
   flag.replaceAll(/-(\w)/g, (_, letter: string) => letter.toUpperCase())
 
-/** `name`: what people call it. Throws UsageError. */
+/** Reads a configuration file. `name` is used in error messages. Throws `UsageError`. */
 export function readConfigFile(path: string, name = path): string {
   try {
     const text = readFileSync(path, 'utf8')
     if (text.length > CONFIG_FILE_BYTES) throw new Error(`it has more than ${CONFIG_FILE_BYTES} bytes`)
     return text
   } catch (cause) {
-    throw new UsageError(`${name}: ${fileFault(cause)}`, { cause })
+    throw new UsageError(`${name}: ${describeFileError(cause)}`, { cause })
   }
 }

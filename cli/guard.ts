@@ -1,44 +1,44 @@
-// What every program of this project does before anything else, imported first: no signal opens a debugger, a
-// reader of its output that goes away is no crash, and what it writes is for its own user. Refuses: nothing.
+// Process setup that every program imports first. It stops SIGUSR1 from opening a debugger, handles a closed
+// stdout or stderr, and makes new files private.
 
 import inspector from 'node:inspector'
 import { FAILURE, OK } from './exit-codes.ts'
 
-/** New files and folders are for the user that this process runs as. */
+/** New files and directories are accessible only to the process's user. */
 const UMASK = 0o077
-/** What is written may still be read for so long after the end, milliseconds. */
-const LAST_WORDS_MS = 1000
+/** Time that a server waits for its output to be flushed at exit, in milliseconds. */
+const FLUSH_TIMEOUT_MS = 1000
 
-let outlives = false
+let ignoresOutputErrors = false
 
-/** From now on this process goes on when nobody reads its output any more: it serves others. */
-export function outliveReaders(): void {
-  outlives = true
+/** Keeps the process running when the reader of its output goes away. Servers call this. */
+export function ignoreOutputErrors(): void {
+  ignoresOutputErrors = true
 }
 
-/** Resolves once what was written has been taken; whoever serves others does not wait long for that. */
-export async function lastWords(): Promise<void> {
-  const taken = [process.stdout, process.stderr].map(
+/** Resolves once stdout and stderr are flushed. A server waits for at most one second. */
+export async function flushOutput(): Promise<void> {
+  const flushed = [process.stdout, process.stderr].map(
     (stream) => new Promise<void>((resolve) => stream.write('', () => resolve())),
   )
-  const late = new Promise<void>((resolve) => outlives && setTimeout(resolve, LAST_WORDS_MS))
-  await Promise.race([Promise.all(taken), late])
+  const timeout = new Promise<void>((resolve) => ignoresOutputErrors && setTimeout(resolve, FLUSH_TIMEOUT_MS))
+  await Promise.race([Promise.all(flushed), timeout])
 }
 
-/** What the user lets others do with new files: for those that are made for others, too. */
+/** The user's original umask, for files that are meant to be shared. */
 export const usersUmask = process.umask(UMASK)
 
-// Node opens its inspector on SIGUSR1 for whoever may send it. A listener takes the signal's place.
+// Node opens its inspector on SIGUSR1 unless the signal has a listener.
 process.on('SIGUSR1', () => {})
-const wanted = [...process.execArgv, process.env.NODE_OPTIONS ?? ''].some((word) =>
+const inspectRequested = [...process.execArgv, process.env.NODE_OPTIONS ?? ''].some((word) =>
   word.includes('--inspect'),
 )
-// One that came before this line has opened it already.
-if (!wanted && inspector.url() !== undefined) inspector.close()
+// A signal that arrived before the listener was installed has already opened it.
+if (!inspectRequested && inspector.url() !== undefined) inspector.close()
 
-// Without a listener the error would end the process. A command whose reader has enough (`| head -1`) is
-// done.
+// An unhandled stream error would crash the process. EPIPE, as with `| head -1`, counts as success for a
+// command.
 for (const stream of [process.stdout, process.stderr])
   stream.on('error', ({ code }: NodeJS.ErrnoException) => {
-    if (!outlives) process.exit(code === 'EPIPE' ? OK : FAILURE)
+    if (!ignoresOutputErrors) process.exit(code === 'EPIPE' ? OK : FAILURE)
   })

@@ -1,5 +1,4 @@
-// The installed command and its unit: linked from anywhere, for anybody, on the Node.js that was installed
-// with it; and a unit that systemd has nothing to say against.
+// Tests the `bin/skep` launcher and the systemd unit.
 
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
@@ -26,7 +25,7 @@ function folder(t: TestContext): string {
   return path
 }
 
-test('linked and linked again, it finds its folder and its own Node.js, whatever node is in the PATH', {
+test('follows a chain of symlinks and uses the bundled Node.js instead of the one in PATH', {
   skip,
 }, (t) => {
   const at = folder(t)
@@ -42,7 +41,7 @@ test('linked and linked again, it finds its folder and its own Node.js, whatever
   assert.deepEqual([done.status, done.stdout, done.stderr], [0, `${version}\n`, ''])
 })
 
-test('an installation without its packages says what to run', { skip }, (t) => {
+test('suggests `npm ci` when the dependencies are not installed', { skip }, (t) => {
   const at = folder(t)
   mkdirSync(join(at, 'bin'))
   cpSync(join(ROOT, 'bin/skep'), join(at, 'bin/skep'))
@@ -53,11 +52,13 @@ test('an installation without its packages says what to run', { skip }, (t) => {
 
 const systemd = spawnSync('systemd-analyze', ['--version']).status === 0
 
-test('systemd takes the unit without a word', { skip: !systemd && 'there is no systemd-analyze' }, (t) => {
+test('systemd-analyze accepts the unit without warnings', {
+  skip: !systemd && 'there is no systemd-analyze',
+}, (t) => {
   const at = folder(t)
   const unit = readFileSync(join(ROOT, 'packaging/skep.service'), 'utf8')
   const path = join(at, 'skep.service')
-  // Where it is installed is this checkout here; systemd looks whether the program is there.
+  // Point the unit at this checkout, because systemd checks that the executable exists.
   writeFileSync(path, unit.replaceAll('/opt/skep', ROOT))
   const done = spawnSync('systemd-analyze', ['verify', path], { encoding: 'utf8' })
   assert.deepEqual([done.status, done.stderr], [0, ''])

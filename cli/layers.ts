@@ -1,6 +1,6 @@
-// Lays the sources of options over each other: flag over variable over file over default, over all what was
-// changed while the program ran, and remembers which won. Refuses: unknown names, with the nearest known one;
-// values outside their limits; several faults are told at once.
+// Merges option sources and records which one set each value. From highest precedence: runtime overrides,
+// flags, environment variables, the file and defaults. Rejects unknown names, with a suggestion, and invalid
+// values. All errors are reported together.
 
 import * as v from 'valibot'
 import { parse } from 'yaml'
@@ -11,12 +11,12 @@ import { type Key, keysOf, type OptionTable, optionOf, variableOf } from './opti
 export type Source = 'page' | 'flag' | 'environment' | 'file' | 'default'
 
 export type Given<C> = {
-  /** By key, as commander collected them. */
+  /** Flag values by key, as parsed by commander. */
   readonly flags: ReadonlyMap<Key<C>, unknown>
   readonly environment: Readonly<Record<string, string | undefined>>
-  /** Name and text of the file; null without one. */
+  /** Path and contents of the configuration file, or null if there is none. */
   readonly file: NamedText | null
-  /** What was changed since, by a page or a call, in the form of a file. */
+  /** Runtime overrides from the web UI or the API, in the same format as the file. */
   readonly changed?: NamedText | null
 }
 
@@ -34,7 +34,7 @@ export type Layered<C> =
     }
   | { readonly ok: false; readonly faults: readonly string[] }
 
-/** Largest configuration file, bytes. */
+/** Maximum size of a configuration file, in bytes. */
 export const CONFIG_FILE_BYTES = 1024 * 1024
 
 export function layer<C>(table: OptionTable<C>, given: Given<C>): Layered<C> {
@@ -42,12 +42,12 @@ export function layer<C>(table: OptionTable<C>, given: Given<C>): Layered<C> {
   const warnings: string[] = []
   const values = new Map<Key<C>, unknown>()
   const sources = new Map<Key<C>, Source>()
-  const set = (key: Key<C>, raw: unknown, source: Source, shown: string): void => {
+  const set = (key: Key<C>, raw: unknown, source: Source, label: string): void => {
     const { flag, type } = optionOf(table, key)
     const value = typeof raw === 'string' ? currentName(table.aliases?.values?.[flag], raw) : raw
-    if (!Object.is(value, raw)) warnings.push(`${shown}: ${deprecation(`the value ${raw}`, String(value))}`)
+    if (!Object.is(value, raw)) warnings.push(`${label}: ${deprecation(`the value ${raw}`, String(value))}`)
     const read = v.safeParse(type.schema, value)
-    if (!read.success) faults.push(`${shown} is ${JSON.stringify(raw)}: it must be ${type.limits}`)
+    if (!read.success) faults.push(`${label} is ${JSON.stringify(raw)}: it must be ${type.limits}`)
     else {
       values.set(key, read.output)
       sources.set(key, source)
@@ -66,16 +66,16 @@ export function layer<C>(table: OptionTable<C>, given: Given<C>): Layered<C> {
   if (given.changed)
     for (const [key, raw] of fileKeys(table, given.changed.path, given.changed.text, faults, warnings))
       set(key, raw, 'page', `${given.changed.path}: ${optionOf(table, key).flag}`)
-  const told = Object.fromEntries(values) as C
-  const config = table.derive(told, (key) => sources.get(key) === 'default')
+  const merged = Object.fromEntries(values) as C
+  const config = table.derive(merged, (key) => sources.get(key) === 'default')
   if (faults.length === 0) {
-    const fault = table.fault(config)
-    if (fault !== null) faults.push(fault)
+    const conflict = table.fault(config)
+    if (conflict !== null) faults.push(conflict)
   }
   return faults.length > 0 ? { ok: false, faults } : { ok: true, config, sources, warnings }
 }
 
-/** One value of an option from its text; undefined if it is out of its limits. */
+/** Parses one option value. Returns undefined if it is invalid. */
 export function optionValue<C>(table: OptionTable<C>, key: Key<C>, raw: string): unknown {
   const read = v.safeParse(optionOf(table, key).type.schema, raw)
   return read.success ? read.output : undefined
@@ -104,24 +104,27 @@ function fileKeys<C>(
     faults.push(`${path} must hold keys and values, such as "udp-port: 6969"`)
     return []
   }
-  const members = membersOf(table, path, document, faults)
+  const entries = entriesOf(table, path, document, faults)
   const byFlag = new Map(keysOf(table).map((key) => [optionOf(table, key).flag, key]))
   const found: [Key<C>, unknown][] = []
-  for (const [name, raw] of members) {
+  for (const [name, raw] of entries) {
     const current = currentName(table.aliases?.options, name)
     if (current !== name) warnings.push(`${path}: ${deprecation(name, current)}`)
     // If the file has both names, the current one wins.
-    if (current !== name && members.some(([other, value]) => other === current && value !== null)) continue
+    if (current !== name && entries.some(([other, value]) => other === current && value !== null)) continue
     const key = byFlag.get(current)
     if (key === undefined) faults.push(`${path}: unknown key ${name}${suggestion(name, [...byFlag.keys()])}`)
-    // A key without a value says nothing: templates write them so.
+    // Ignore a key without a value, which templates often produce.
     else if (raw !== null) found.push([key, raw])
   }
   return found
 }
 
-/** Those that are this program's: all but the sections of others, or what stands in its own section. */
-function membersOf<C>(
+/**
+ * Returns this program's entries: those in its own section, or all top-level entries except other programs'
+ * sections.
+ */
+function entriesOf<C>(
   { section, otherSections = [] }: OptionTable<C>,
   path: string,
   document: object,
@@ -164,8 +167,8 @@ function variables<C>(
 }
 
 /**
- * Kubernetes sets variables for each Service of the namespace in every pod: a Service called `skep-udp` gives
- * `SKEP_UDP_PORT=udp://10.0.0.1:6969`, which is no option of ours although it is named like one.
+ * True for a Kubernetes service link variable. A Service named `skep-udp` sets
+ * `SKEP_UDP_PORT=udp://10.0.0.1:6969` in every pod of the namespace, which looks like one of our options.
  */
 function isServiceLink(name: string, value: string): boolean {
   if (/_SERVICE_(HOST|PORT(_\w+)?)$|_PORT_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?$/.test(name)) return true

@@ -1,17 +1,17 @@
-// Lines drawn over and over on a terminal, in a screen of its own, so that what stood there comes back.
-// Refuses: anything but a terminal.
+// A repeatedly redrawn view on the terminal's alternate screen. The previous contents return on close. It
+// requires a TTY.
 
 type Terminal = Pick<NodeJS.WriteStream, 'write' | 'columns' | 'rows' | 'on' | 'off'>
 
 const ENTER = '\x1b[?1049h\x1b[?25l'
 const LEAVE = '\x1b[?25h\x1b[?1049l'
 const HOME = '\x1b[H'
-const REST_OF_LINE = '\x1b[K'
-const REST = '\x1b[J'
-/** Where a terminal does not say how large it is. */
-const USUAL = { columns: 80, rows: 24 }
+const CLEAR_TO_LINE_END = '\x1b[K'
+const CLEAR_TO_END = '\x1b[J'
+/** Fallback for a terminal that does not report its size. */
+const DEFAULT_SIZE = { columns: 80, rows: 24 }
 
-/** `lines`: none longer than the columns; what is more than the rows is not shown. */
+/** `lines` must return lines that fit the width. Lines beyond the height are cut off. */
 export class LiveScreen {
   private readonly terminal: Terminal
   private readonly lines: (columns: number, rows: number) => readonly string[]
@@ -25,8 +25,13 @@ export class LiveScreen {
 
   readonly draw = (): void => {
     const { columns, rows } = this.terminal
-    const lines = this.lines(columns || USUAL.columns, rows || USUAL.rows).slice(0, rows || USUAL.rows)
-    this.terminal.write(`${HOME}${lines.map((line) => `${line}${REST_OF_LINE}`).join('\r\n')}${REST}`)
+    const lines = this.lines(columns || DEFAULT_SIZE.columns, rows || DEFAULT_SIZE.rows).slice(
+      0,
+      rows || DEFAULT_SIZE.rows,
+    )
+    this.terminal.write(
+      `${HOME}${lines.map((line) => `${line}${CLEAR_TO_LINE_END}`).join('\r\n')}${CLEAR_TO_END}`,
+    )
   }
 
   close(): void {

@@ -1,12 +1,12 @@
-// What the log writes, for machines and for people.
+// Tests the JSON and pretty log formats.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type LogOptions, openLogger } from './log.ts'
 
-function lines(options: Partial<LogOptions>, say: (log: ReturnType<typeof openLogger>) => void): string[] {
+function lines(options: Partial<LogOptions>, emit: (log: ReturnType<typeof openLogger>) => void): string[] {
   const out: string[] = []
-  say(
+  emit(
     openLogger(
       { level: 'info', format: 'json', name: 'r0', ...options },
       { write: (text) => out.push(text) },
@@ -15,7 +15,7 @@ function lines(options: Partial<LogOptions>, say: (log: ReturnType<typeof openLo
   return out
 }
 
-test('JSON lines carry level, name, an ISO time and the fields', () => {
+test('JSON lines include the level, name, ISO time and fields', () => {
   const [line] = lines({}, (log) => log.warn({ freeBytes: 12 }, 'the disk is full'))
   const record = JSON.parse(line!)
   assert.deepEqual(
@@ -25,7 +25,7 @@ test('JSON lines carry level, name, an ISO time and the fields', () => {
   assert.ok(!Number.isNaN(Date.parse(record.time)))
 })
 
-test('secrets are left out, at the top and one level down, in both formats', () => {
+test('redacts secrets at the top level and one level down, in both formats', () => {
   for (const format of ['json', 'pretty'] as const) {
     const text = lines({ format }, (log) =>
       log.info({ token: 'hunter2', control: { authorization: 'hunter2' } }, 'hello'),
@@ -35,14 +35,14 @@ test('secrets are left out, at the top and one level down, in both formats', () 
   }
 })
 
-test('pretty lines are for people, with fields and the stack of an error', () => {
+test("pretty lines include the fields and an error's stack trace", () => {
   const text = lines({ format: 'pretty' }, (log) =>
     log.error({ err: new Error('no such disk'), at: 3 }, 'cannot write'),
   ).join('')
   assert.match(text, /^\d\d:\d\d:\d\d error r0 cannot write at=3\n {2}Error: no such disk/)
 })
 
-test('lines below the level are not written', () => {
+test('drops lines below the configured level', () => {
   assert.deepEqual(
     lines({ level: 'warn' }, (log) => log.info('hello')),
     [],

@@ -1,5 +1,5 @@
-// The log of a process: JSON lines for machines, one short line for people. The one door to pino.
-// Refuses: lines a request, and secrets.
+// The process logger, and the only module that imports pino. It writes JSON lines or a short human-readable
+// format, and redacts secrets. It is not meant for per-request logging.
 
 import { type Logger, pino, stdSerializers } from 'pino'
 import { STANDARD_OUTPUT } from './output.ts'
@@ -9,14 +9,14 @@ export type { Logger }
 export type LogOptions = {
   readonly level: 'trace' | 'debug' | 'info' | 'warn' | 'error' | 'fatal' | 'silent'
   readonly format: 'auto' | 'json' | 'pretty'
-  /** Name of the replica or agent, on each line. */
+  /** Name of the replica or agent, included in every line. */
   readonly name: string
 }
 
-/** Where lines go: stdout, or a test's array. */
+/** The log destination: stdout, or a buffer in tests. */
 export type LogOutput = { write(text: string): void; readonly isTTY?: boolean }
 
-/** Keys whose values are never written, at the top and one level down. */
+/** Keys whose values are redacted, at the top level and one level down. */
 const SECRET = ['token', 'key', 'networkKey', 'authorization', 'secret', 'password']
 
 export function openLogger(options: LogOptions, output: LogOutput = STANDARD_OUTPUT): Logger {
@@ -48,7 +48,7 @@ const COLOURS: Readonly<Record<string, number>> = {
   fatal: 31,
 }
 
-/** `12:34:56 warn  r0  the disk is full  free=0`: a JSON line for people. */
+/** Formats a JSON log line for humans: `12:34:56 warn  r0 the disk is full free=0`. */
 function prettyLine(line: string, colour: boolean): string {
   let record: Record<string, unknown>
   try {

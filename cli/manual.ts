@@ -1,12 +1,12 @@
-// The manual of a table of options: as commented YAML with the values in force (--print-config), and as
-// tables for a document. Refuses: any fact about an option that is not in the table.
+// Generates documentation from an option table: commented YAML with the effective values (`--print-config`),
+// and Markdown tables.
 
 import { stringify } from 'yaml'
 import type { Sources } from './layers.ts'
 import { type Key, keysOf, type OptionTable, optionOf, variableOf } from './options.ts'
 import type { Plain } from './values.ts'
 
-/** The value in force, in the form a file holds it. */
+/** Returns an option's effective value in configuration file form. */
 export function shownValue<C>(table: OptionTable<C>, config: C, key: Key<C>): Plain {
   return optionOf(table, key).type.show(config[key])
 }
@@ -19,7 +19,7 @@ export function defaultText<C>(table: OptionTable<C>, key: Key<C>): string {
   return Array.isArray(shown) ? shown.join(',') : String(shown)
 }
 
-/** A configuration file that says what is in force, with the manual as its comments. */
+/** Returns a configuration file with the effective values and their documentation as comments. */
 export function printConfig<C>(
   table: OptionTable<C>,
   config: C,
@@ -64,7 +64,7 @@ export function printConfig<C>(
   return `${lines.join('\n')}\n`
 }
 
-/** A heading and a table for each group, as lines of Markdown. */
+/** Returns Markdown lines with a heading and a table for each option group. */
 export function manualTables<C>(table: OptionTable<C>): string[] {
   const lines: string[] = []
   for (const [group, title] of Object.entries(table.groups)) {

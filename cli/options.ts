@@ -1,19 +1,22 @@
-// A table of options: everything a program can be told, from which flags, variables, files, help, manual and
-// completion are made. Refuses: any option of its own; each program brings its table.
+// Types for a program's option table, from which its flags, environment variables, file keys, help, manual
+// and completions are generated.
 
 import type { Aliases } from './aliases.ts'
 import type { OptionType } from './values.ts'
 
 export type Option<T> = {
-  /** `udp-port`: the flag without its hyphens, and the key in a file; `SKEP_UDP_PORT` is made from it. */
+  /**
+   * The flag name without leading dashes, such as `udp-port`. It is also the file key and determines the
+   * variable (`SKEP_UDP_PORT`).
+   */
   readonly flag: string
-  /** Key of the table's `groups`. */
+  /** A key of the table's `groups`. */
   readonly group: string
   readonly type: OptionType<T>
   readonly default: T
-  /** Where the default depends on the machine: what it is, in words. */
+  /** Describes the default if it depends on the machine. */
   readonly defaultText?: string
-  /** What it does and who would set it otherwise; no full stop at the end of the first sentence alone. */
+  /** The description for help and the manual: what the option does and when to change it. */
   readonly sentence: string
 }
 
@@ -21,25 +24,27 @@ export type Key<C> = keyof C & string
 
 export type OptionTable<C> = {
   readonly options: { readonly [K in keyof C]: Option<C[K]> }
-  /** Headings of help and manual, in this order. */
+  /** Group headings for help and the manual, in order. */
   readonly groups: Readonly<Record<string, string>>
-  /** Variables are called `SKEP_UDP_PORT` where this is `SKEP`. */
+  /** Prefix of the environment variables, such as `SKEP`. */
   readonly prefix: string
-  /** Variables of the same prefix that are no options. */
+  /** Variables with the same prefix that are not options. */
   readonly otherVariables: readonly string[]
-  /** Where several programs share a file: the key below which these options stand in it. */
+  /** The top-level key for these options in a file that several programs share. */
   readonly section?: string
-  /** Sections of other programs in the same file; `agent` has variables of its own, `SKEP_AGENT_*`. */
+  /**
+   * Sections of other programs in the same file. Their variables, such as `SKEP_AGENT_*`, are ignored too.
+   */
   readonly otherSections?: readonly string[]
-  /** The programs that take these options, as in `skep tracker and skep start`. */
+  /** The programs that accept these options, such as `skep tracker and skep start`. */
   readonly programs: string
   /** The options that `--help` shows; `--help-all` shows the rest. If absent, `--help` shows every option. */
   readonly common?: readonly Key<C>[]
   /** Deprecated option names and values that are still accepted: an entry of `ALIASES`. */
   readonly aliases?: Aliases
-  /** Fills in what follows from other options and was not said. */
+  /** Fills in unset values that depend on other options. */
   readonly derive: (config: C, isDefault: (key: Key<C>) => boolean) => C
-  /** The first thing in which options contradict each other, as a sentence; null: nothing does. */
+  /** Returns an error message for the first conflict between options, or null if there is none. */
   readonly fault: (config: C) => string | null
 }
 
@@ -48,6 +53,6 @@ export const keysOf = <C>(table: OptionTable<C>): readonly Key<C>[] => Object.ke
 export const optionOf = <C>(table: OptionTable<C>, key: Key<C>): Option<unknown> =>
   table.options[key] as Option<unknown>
 
-/** The variable of a flag: `udp-port` is `SKEP_UDP_PORT`. */
+/** Returns a flag's environment variable: `udp-port` becomes `SKEP_UDP_PORT`. */
 export const variableOf = (table: { readonly prefix: string }, flag: string): string =>
   `${table.prefix}_${flag.toUpperCase().replaceAll('-', '_')}`

@@ -1,11 +1,11 @@
-// Output whose reader is slow: bounded, counted, and said.
+// Tests log output with a stalled reader.
 
 import assert from 'node:assert/strict'
 import { Writable } from 'node:stream'
 import { test } from 'node:test'
 import { Output } from './output.ts'
 
-test('the reader of the log stands still: memory is bounded, and it is told how many lines are missing', async () => {
+test('bounds memory while the reader is stalled, and reports the number of dropped lines afterwards', async () => {
   const lines: string[] = []
   let take = (): void => {}
   const stream = new Writable({
@@ -17,8 +17,8 @@ test('the reader of the log stands still: memory is bounded, and it is told how 
     },
   })
   const output = new Output(stream as unknown as NodeJS.WriteStream)
-  const told: number[] = []
-  output.again = (count) => told.push(count)
+  const reported: number[] = []
+  output.again = (count) => reported.push(count)
   const line = 'x'.repeat(64 * 1024)
   for (let i = 0; i < 100; i++) output.write(line)
   assert.ok(stream.writableLength <= 1024 * 1024 + 2 * line.length, `${stream.writableLength} wait`)
@@ -27,5 +27,5 @@ test('the reader of the log stands still: memory is bounded, and it is told how 
     take()
     await new Promise(setImmediate)
   }
-  assert.deepEqual(told, [output.lost])
+  assert.deepEqual(reported, [output.lost])
 })

@@ -1,20 +1,20 @@
-// Standard output of a process that serves others: a reader that goes away, stops reading, or a disk that is
-// full costs lines, never the process or its memory. What is lost is counted, and said once a line gets
-// through again. Refuses: to wait.
+// Standard output for servers. If the reader stalls or exits, or the disk is full, lines are dropped instead
+// of crashing the process or growing its memory. Dropped lines are counted and reported once output works
+// again.
 
-/** Waiting for a reader that is slow; what comes on top is lost, bytes. */
-const WAITING_BYTES_MOST = 1024 * 1024
+/** Lines are dropped while more than this many bytes are buffered. */
+const MAX_BUFFERED_BYTES = 1024 * 1024
 
 type Stream = Pick<NodeJS.WriteStream, 'write' | 'writableLength'> & { readonly isTTY?: boolean }
 
 export class Output {
   private readonly stream: Stream
-  private untold = 0
-  private why = ''
-  /** Lines lost since the start. */
+  private unreported = 0
+  private reason = ''
+  /** Total number of dropped lines. */
   lost = 0
-  /** A line got through again after `lines` had not: `why`. */
-  again: (lines: number, why: string) => void = () => {}
+  /** Called when output recovers, with the number of dropped lines and the reason. */
+  again: (lines: number, reason: string) => void = () => {}
 
   constructor(stream: Stream) {
     this.stream = stream
@@ -25,25 +25,25 @@ export class Output {
   }
 
   write(text: string): void {
-    if (this.stream.writableLength > WAITING_BYTES_MOST) this.lose('its reader does not read')
+    if (this.stream.writableLength > MAX_BUFFERED_BYTES) this.drop('its reader does not read')
     else
       this.stream.write(text, (error) => {
-        if (error == null) this.through()
-        else this.lose(reasonOf(error))
+        if (error == null) this.onWritten()
+        else this.drop(reasonOf(error))
       })
   }
 
-  private lose(why: string): void {
+  private drop(reason: string): void {
     this.lost++
-    this.untold++
-    this.why = why
+    this.unreported++
+    this.reason = reason
   }
 
-  private through(): void {
-    if (this.untold === 0 || this.stream.writableLength > 0) return
-    const lines = this.untold
-    this.untold = 0
-    this.again(lines, this.why)
+  private onWritten(): void {
+    if (this.unreported === 0 || this.stream.writableLength > 0) return
+    const lines = this.unreported
+    this.unreported = 0
+    this.again(lines, this.reason)
   }
 }
 

@@ -1,4 +1,4 @@
-// What is printed to be pasted comes back from a shell as the same words.
+// Tests shell quoting of printed commands.
 
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
@@ -10,7 +10,7 @@ const WORDS = [
   ...['a\\b', '*', '~', '[::1]:5560', '!x', 'a;b|c&d', '<in>', '#no', 'ümlaut', '\t'],
 ]
 
-test('a shell reads back the words that were printed, blanks and quotes included', {
+test('a shell parses the quoted words back unchanged, including spaces and quotes', {
   skip: process.platform === 'win32' && 'no POSIX shell',
 }, () => {
   const script = `for w in ${shellWords(WORDS)}; do printf '%s\\0' "$w"; done`
@@ -18,11 +18,11 @@ test('a shell reads back the words that were printed, blanks and quotes included
   assert.deepEqual(stdout.split('\0').slice(0, -1), WORDS)
 })
 
-test('what needs no quotes has none', () => {
+test('leaves safe words unquoted', () => {
   assert.equal(shellWord('--join=10.0.0.1:5560,r1.example:5560'), '--join=10.0.0.1:5560,r1.example:5560')
 })
 
-test('under npm the command is npx skep, else it was installed', () => {
+test('uses `npx skep` under npm and `skep` otherwise', () => {
   assert.equal(skepCommand({ npm_command: 'run-script' }), 'npx skep')
   assert.equal(skepCommand({}), 'skep')
 })

@@ -1,22 +1,22 @@
-// A server is known by its certificate alone, and another one does not even learn what would have been sent.
+// Tests certificate pinning.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { createServer, get } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
-import { type KeyPair, makeAuthority } from './authority.ts'
+import { createCertificateAuthority, type KeyPair } from './authority.ts'
 import { pinnedAgent } from './pinned.ts'
 
-test('the known certificate is taken whatever it says, another one of the same authority is not', async (t) => {
-  const authority = makeAuthority('test', 2)
+test('accepts the pinned certificate despite wrong name and expiry, and sends nothing to another from the same CA', async (t) => {
+  const authority = createCertificateAuthority('test', 2)
   const year = 365 * 86_400_000
   const known = authority.issue({ names: ['elsewhere.example'], days: 1, from: Date.now() - year })
   const other = authority.issue({ names: ['127.0.0.1'], days: 1 })
-  let heard = 0
+  let requestCount = 0
   const serve = async (pair: KeyPair): Promise<number> => {
     const server = createServer(pair, (request, response) => {
-      heard++
+      requestCount++
       response.end(request.headers.authorization)
     })
     server.on('connection', (socket) => socket.unref())
@@ -27,7 +27,7 @@ test('the known certificate is taken whatever it says, another one of the same a
   }
   const agent = pinnedAgent(() => [`${known.cert}${authority.pair.cert}`], { keepAlive: true })
   t.after(() => agent.destroy())
-  const ask = (port: number): Promise<string> =>
+  const fetchText = (port: number): Promise<string> =>
     new Promise((resolve, reject) => {
       const headers = { authorization: 'secret' }
       get({ host: '127.0.0.1', port, agent, headers }, async (response) => {
@@ -35,8 +35,8 @@ test('the known certificate is taken whatever it says, another one of the same a
       }).on('error', reject)
     })
   const port = await serve(known)
-  assert.equal(await ask(port), 'secret')
-  assert.equal(await ask(port), 'secret')
-  await assert.rejects(ask(await serve(other)), /shows another certificate/)
-  assert.equal(heard, 2)
+  assert.equal(await fetchText(port), 'secret')
+  assert.equal(await fetchText(port), 'secret')
+  await assert.rejects(fetchText(await serve(other)), /shows another certificate/)
+  assert.equal(requestCount, 2)
 })

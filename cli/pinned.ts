@@ -1,13 +1,15 @@
-// Connections to servers that are known by their certificate itself, as a file or a Secret holds it: whatever
-// names are in it, and whether it has ended or not. Refuses: every other certificate, also one of the same
-// authority; nothing is sent before it was compared.
+// An HTTPS agent with certificate pinning. It accepts exactly the pinned certificates, regardless of names
+// and expiry. Rejects any other, even from the same CA, before sending any data.
 
 import { X509Certificate } from 'node:crypto'
 import { Agent, type AgentOptions, type RequestOptions } from 'node:https'
 import type { Duplex } from 'node:stream'
 import { connect, type TLSSocket } from 'node:tls'
 
-/** `known`: PEM texts, asked at each connection; of a chain only the first certificate counts. */
+/**
+ * `known` returns the pinned PEM certificates and is called for each connection. Only the first certificate
+ * of a chain counts.
+ */
 export const pinnedAgent = (known: () => readonly string[], options: AgentOptions): Agent =>
   new PinnedAgent(known, options)
 
@@ -19,7 +21,10 @@ class PinnedAgent extends Agent {
     this.known = known
   }
 
-  /** By its second argument alone: a socket that is returned would be written to at once. */
+  /**
+   * Delivers the socket only through the callback. A returned socket would be written to before it is
+   * verified.
+   */
   override createConnection(
     options: RequestOptions,
     done?: (error: Error | null, stream: Duplex) => void,
@@ -28,15 +33,15 @@ class PinnedAgent extends Agent {
     const socket: TLSSocket = connect({
       host: host ?? 'localhost',
       port: Number(port),
-      // Compared below, which says more than any authority.
+      // The pin check below replaces CA verification.
       rejectUnauthorized: false,
       ...(timeout === undefined ? {} : { timeout }),
     })
     const failed = (error: Error): void => done?.(error, socket)
     socket.once('error', failed)
     socket.once('secureConnect', () => {
-      const shown = socket.getPeerX509Certificate()
-      if (shown !== undefined && this.known().some((pem) => isSame(pem, shown))) {
+      const presented = socket.getPeerX509Certificate()
+      if (presented !== undefined && this.known().some((pem) => isSame(pem, presented))) {
         socket.off('error', failed)
         done?.(null, socket)
       } else socket.destroy(new Error(`${host}:${port} shows another certificate than the one that is known`))
@@ -45,9 +50,9 @@ class PinnedAgent extends Agent {
   }
 }
 
-const isSame = (pem: string, shown: X509Certificate): boolean => {
+const isSame = (pem: string, presented: X509Certificate): boolean => {
   try {
-    return new X509Certificate(pem).raw.equals(shown.raw)
+    return new X509Certificate(pem).raw.equals(presented.raw)
   } catch {
     return false
   }

@@ -1,17 +1,17 @@
-// Web Push against a push service of our own that speaks TLS: it takes what is sent, proves who sent it, and
-// opens it as a browser would (RFC 8188, 8291, 8292).
+// Tests Web Push against a fake TLS push service that decrypts messages as a browser would (RFC 8188, 8291,
+// 8292).
 
 import assert from 'node:assert/strict'
 import { createPublicKey, verify } from 'node:crypto'
 import { type TestContext, test } from 'node:test'
 import { getCACertificates, setDefaultCACertificates } from 'node:tls'
-import { type Heard, startPushService } from '@skep/testing/push-service.ts'
-import { makeAuthority } from './authority.ts'
+import { type PushMessage, startPushService } from '@skep/testing/push-service.ts'
+import { createCertificateAuthority } from './authority.ts'
 import { newPushKeys, type PushOptions, push } from './push.ts'
 
-/** Its certificate is believed for as long as the test runs. */
+/** Starts a push service whose certificate is trusted for the duration of the test. */
 async function service(t: TestContext, status: number, said = '') {
-  const authority = makeAuthority('push test', 2)
+  const authority = createCertificateAuthority('push test', 2)
   const before = getCACertificates('default')
   setDefaultCACertificates([...before, authority.pair.cert])
   t.after(() => setDefaultCACertificates(before))
@@ -25,12 +25,12 @@ const allowed = (): PushOptions => ({
   ...{ keys: newPushKeys(), contact: 'mailto:admin@skep.example', refusal: () => null },
 })
 
-test('a browser can open what came, and its push service sees who sent it', async (t) => {
+test('sends a message that the browser can decrypt, with a valid VAPID signature', async (t) => {
   const { heard, place, port } = await service(t, 201)
   const options = allowed()
   const text = JSON.stringify({ kind: 'done', name: 'Película 🎬' })
   assert.deepEqual(await push(place('127.0.0.1'), text, 'topic', options), { kind: 'sent' })
-  const [{ headers, body, text: read }] = heard as [Heard]
+  const [{ headers, body, text: read }] = heard as [PushMessage]
   assert.equal(read, text)
   assert.ok(!body.includes('done'))
   assert.equal(headers.topic, 'topic')
@@ -54,7 +54,7 @@ test('a browser can open what came, and its push service sees who sent it', asyn
   assert.equal(said.sub, options.contact)
 })
 
-test('browsers that are gone, push services in trouble and those that refuse are told apart', async (t) => {
+test('classifies responses as expired subscription, temporary failure or permanent failure', async (t) => {
   for (const [status, kind] of [
     [410, 'gone'],
     [404, 'gone'],
@@ -71,12 +71,12 @@ test('browsers that are gone, push services in trouble and those that refuse are
   }
 })
 
-test('no name and no address leads where it may not, and nothing goes without TLS', async (t) => {
+test('rejects forbidden addresses, names that resolve to them, and plain HTTP', async (t) => {
   const { heard, place } = await service(t, 201)
   const options = { ...allowed(), refusal: () => 'is a private address' }
   for (const [host, reason] of [
     ['127.0.0.1', /^127\.0\.0\.1 is a private address$/],
-    // Known only once it was looked up.
+    // This is detected only after DNS resolution.
     ['localhost', /localhost leads to (127\.0\.0\.1|::1), which is a private address/],
   ] as const) {
     const pushed = await push(place(host), 'text', 'topic', options)

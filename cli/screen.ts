@@ -1,24 +1,23 @@
-// Text of strangers on a terminal: made harmless, and cut to the columns there are. The one door to
-// string-width. Refuses: colours, and to draw.
+// Sanitizes and truncates untrusted text for a terminal. This is the only module that imports string-width.
 
 import stringWidth from 'string-width'
 
-/** What steers a terminal, hides, or turns the direction of text; joiners of emoji and of Persian stay. */
-const HARM = /(?![\u200c\u200d])[\p{C}\p{Zl}\p{Zp}]/gu
+/** Control, invisible and bidirectional characters. The joiners used in emoji and Persian are allowed. */
+const UNSAFE_CHARACTERS = /(?![\u200c\u200d])[\p{C}\p{Zl}\p{Zp}]/gu
 const graphemes = new Intl.Segmenter('en', { granularity: 'grapheme' })
 
-/** One line in which nothing is obeyed by a terminal; what was taken out shows as U+FFFD. */
-export const harmless = (text: string): string => text.replaceAll(HARM, '\ufffd')
+/** Replaces line breaks and control characters with U+FFFD. */
+export const sanitizeForTerminal = (text: string): string => text.replaceAll(UNSAFE_CHARACTERS, '\ufffd')
 
-/** At most so many columns; what does not fit ends in an ellipsis. */
-export function fitted(text: string, columns: number): string {
+/** Truncates text to `columns` terminal columns, with an ellipsis. */
+export function truncateToColumns(text: string, columns: number): string {
   if (stringWidth(text) <= columns) return text
-  let kept = ''
+  let prefix = ''
   let used = 0
   for (const { segment } of graphemes.segment(text)) {
     used += stringWidth(segment)
     if (used >= columns) break
-    kept += segment
+    prefix += segment
   }
-  return columns < 1 ? '' : `${kept}…`
+  return columns < 1 ? '' : `${prefix}…`
 }

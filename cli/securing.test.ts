@@ -1,4 +1,4 @@
-// One port with and without TLS, by real connections.
+// Tests TLS and plain HTTP on one port over real connections.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -9,13 +9,13 @@ import { type AddressInfo, connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { makeAuthority } from './authority.ts'
+import { createCertificateAuthority } from './authority.ts'
 import { openCertificate } from './certificates.ts'
-import { takeTls } from './securing.ts'
+import { enableTls } from './securing.ts'
 
-const ca = makeAuthority('Test authority', 30)
+const ca = createCertificateAuthority('Test authority', 30)
 
-test('both are answered on one port, a new certificate counts for the next, and nobody holds up the end', async (t) => {
+test('serves TLS and plaintext on one port, reloads the certificate and closes stalled handshakes on stop', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-securing-'))
   t.after(() => rmSync(folder, { recursive: true }))
   const files = { cert: join(folder, 'cert'), key: join(folder, 'key') }
@@ -28,7 +28,7 @@ test('both are answered on one port, a new certificate counts for the next, and 
   const certificate = await openCertificate(files)
   t.after(() => certificate.stop())
   const server = createServer(({ socket }, response) => response.end(`${'encrypted' in socket}`))
-  const stop = takeTls(server, certificate)
+  const stop = enableTls(server, certificate)
   server.listen(0, '127.0.0.1')
   await once(server, 'listening')
   const { port } = server.address() as AddressInfo

@@ -1,49 +1,52 @@
-// The server's side of TLS on ports that speak plain HTTP, too: whoever listens looks at the first byte, and
-// hands over what is TLS; `takeTls` does so for a server of node:http. Refuses: handshakes that do not end;
-// to decide who may go on without TLS.
+// Server-side TLS for ports that also serve plain HTTP. The listener inspects the first byte and passes TLS
+// connections here. `enableTls` does this for a node:http server. Whether plaintext is allowed is up to the
+// caller.
 
 import type { Server as HttpServer } from 'node:http'
 import type { Socket } from 'node:net'
 import { createServer, type Server, type TLSSocket } from 'node:tls'
 import type { Certificate } from './certificates.ts'
 
-/** The first byte of each TLS connection: a record of the handshake (RFC 8446, 5.1). */
-export const TLS_FIRST = 0x16
-/** From the first byte to the end of the handshake, milliseconds. */
-const HANDSHAKE_MS = 10_000
-/** For the first byte, milliseconds. */
-const SILENT_MS = 10_000
+/** The first byte of a TLS connection: the handshake record type (RFC 8446, section 5.1). */
+export const TLS_HANDSHAKE_BYTE = 0x16
+/** Handshake timeout in milliseconds. */
+const HANDSHAKE_TIMEOUT_MS = 10_000
+/** Timeout for the first byte, in milliseconds. */
+const FIRST_BYTE_TIMEOUT_MS = 10_000
 
 type Done = (secured: TLSSocket | null) => void
 
-export class Securing {
+export class TlsAcceptor {
   private readonly protocols: string[]
-  /** What is in force is shown to whoever comes; connections keep what they were shown. */
+  /** New connections get the active certificate. Existing ones are unaffected by a reload. */
   private readonly certificate: { readonly value: Certificate }
-  private shown: Certificate | null = null
+  private serverCertificate: Certificate | null = null
   private server: Server | null = null
-  /** By both ends of the connection. */
-  private readonly begun = new Map<string, Done>()
+  /** Handshakes in progress, keyed by the connection's 4-tuple. */
+  private readonly pending = new Map<string, Done>()
 
-  /** `protocols`: what may be spoken inside, as TLS names it (RFC 7301). */
+  /** `protocols` are the ALPN protocols (RFC 7301). */
   constructor(certificate: { readonly value: Certificate }, protocols = ['h2', 'http/1.1']) {
     this.certificate = certificate
     this.protocols = protocols
   }
 
-  /** `hello`: what was read of it. `done` is called once; null: it has ended before it was secured. */
+  /**
+   * Performs the handshake. `hello` holds the bytes already read. `done` is called once, with null if the
+   * connection closed first.
+   */
   accept(socket: Socket, hello: Buffer, done: Done): void {
     const ends = endsOf(socket)
     const once = (secured: TLSSocket | null): void => {
-      if (this.begun.get(ends) !== once) return
-      this.begun.delete(ends)
+      if (this.pending.get(ends) !== once) return
+      this.pending.delete(ends)
       if (secured !== null) secured.allowHalfOpen = allowHalfOpen
       done(secured)
     }
-    this.begun.set(ends, once)
+    this.pending.set(ends, once)
     socket.on('error', () => socket.destroy())
     socket.once('close', () => once(null))
-    // Who leaves during the handshake is gone; afterwards it may still read when it has said all.
+    // Treat a FIN during the handshake as a disconnect. Half-open connections are allowed again afterwards.
     const { allowHalfOpen } = socket
     socket.allowHalfOpen = false
     socket.unshift(hello)
@@ -52,12 +55,12 @@ export class Securing {
 
   private current(): Server {
     const { value } = this.certificate
-    if (this.server !== null && this.shown === value) return this.server
+    if (this.server !== null && this.serverCertificate === value) return this.server
     const options = { ...value.pem, minVersion: 'TLSv1.2', ALPNProtocols: this.protocols } as const
-    this.server = createServer({ ...options, handshakeTimeout: HANDSHAKE_MS })
-    this.server.on('secureConnection', (secured) => this.begun.get(endsOf(secured))?.(secured))
+    this.server = createServer({ ...options, handshakeTimeout: HANDSHAKE_TIMEOUT_MS })
+    this.server.on('secureConnection', (secured) => this.pending.get(endsOf(secured))?.(secured))
     this.server.on('tlsClientError', (_, secured) => secured.destroy())
-    this.shown = value
+    this.serverCertificate = value
     return this.server
   }
 }
@@ -66,33 +69,33 @@ const endsOf = ({ remoteAddress, remotePort, localAddress, localPort }: Socket):
   `${remoteAddress} ${remotePort} ${localAddress} ${localPort}`
 
 /**
- * To be called before the server listens: it is asked with and without TLS from then on, and `encrypted` of a
- * request's socket says which it is. What is returned ends all connections, also those that
+ * Makes an HTTP server accept both TLS and plaintext. Call it before `listen`. A request's `socket.encrypted`
+ * tells them apart. Returns a function that closes all connections, including those that
  * `closeAllConnections` does not know yet.
  */
-export function takeTls(server: HttpServer, certificate: { readonly value: Certificate }): () => void {
-  const [speak] = server.listeners('connection') as [(socket: Socket) => void]
-  const securing = new Securing(certificate, ['http/1.1'])
+export function enableTls(server: HttpServer, certificate: { readonly value: Certificate }): () => void {
+  const [serveHttp] = server.listeners('connection') as [(socket: Socket) => void]
+  const acceptor = new TlsAcceptor(certificate, ['http/1.1'])
   const connected = new Set<Socket>()
-  server.removeListener('connection', speak)
+  server.removeListener('connection', serveHttp)
   server.on('connection', (socket) => {
     const end = (): void => void socket.destroy()
     connected.add(socket)
     socket.once('close', () => connected.delete(socket))
     socket.on('error', end)
-    socket.setTimeout(SILENT_MS, end)
+    socket.setTimeout(FIRST_BYTE_TIMEOUT_MS, end)
     socket.once('readable', () => {
       const first = socket.read() as Buffer | null
       if (first === null) return end()
       socket.setTimeout(0)
       socket.removeListener('timeout', end)
-      if (first[0] === TLS_FIRST)
-        securing.accept(socket, first, (secured) => {
-          if (secured !== null) speak.call(server, secured)
+      if (first[0] === TLS_HANDSHAKE_BYTE)
+        acceptor.accept(socket, first, (secured) => {
+          if (secured !== null) serveHttp.call(server, secured)
         })
       else {
         socket.unshift(first)
-        speak.call(server, socket)
+        serveHttp.call(server, socket)
       }
     })
   })

@@ -1,34 +1,34 @@
-// The port for probes and Prometheus: /livez, /readyz, /metrics.
-// Refuses: everything else.
+// An HTTP server for probes and Prometheus: /livez, /readyz and /metrics.
 
 import { createServer, type Server } from 'node:http'
 
-export type Answers = {
-  /** '' : fine; else what is wrong. */
+export type ProbeHandlers = {
+  /** Each probe returns an empty string if healthy, otherwise the reason. */
   live(): string
   ready(): string
   metrics(): Promise<string>
   readonly metricsType: string
 }
 
-/** Resolves when it listens; rejects when the port is taken. */
-export const serve = (host: string, port: number, answers: Answers): Promise<Server> => {
+/** Resolves once the server is listening, or rejects if binding fails. */
+export const serve = (host: string, port: number, handlers: ProbeHandlers): Promise<Server> => {
   const server = createServer((request, response) => {
-    const say = (code: number, text: string, type = 'text/plain; charset=utf-8'): void => {
+    const respond = (code: number, text: string, type = 'text/plain; charset=utf-8'): void => {
       response.writeHead(code, { 'content-type': type })
       response.end(text)
     }
-    const probe = (wrong: string): void => (wrong === '' ? say(200, 'ok\n') : say(503, `${wrong}\n`))
+    const probe = (problem: string): void =>
+      problem === '' ? respond(200, 'ok\n') : respond(503, `${problem}\n`)
     const path = (request.url ?? '').split('?')[0]
-    if (request.method !== 'GET' && request.method !== 'HEAD') say(405, 'GET only\n')
-    else if (path === '/livez') probe(answers.live())
-    else if (path === '/readyz') probe(answers.ready())
+    if (request.method !== 'GET' && request.method !== 'HEAD') respond(405, 'GET only\n')
+    else if (path === '/livez') probe(handlers.live())
+    else if (path === '/readyz') probe(handlers.ready())
     else if (path === '/metrics')
-      answers.metrics().then(
-        (text) => say(200, text, answers.metricsType),
-        (error: unknown) => say(500, `${String(error)}\n`),
+      handlers.metrics().then(
+        (text) => respond(200, text, handlers.metricsType),
+        (error: unknown) => respond(500, `${String(error)}\n`),
       )
-    else say(404, 'there are /livez, /readyz and /metrics\n')
+    else respond(404, 'there are /livez, /readyz and /metrics\n')
   })
   server.requestTimeout = 10_000
   return new Promise((resolve, reject) => {

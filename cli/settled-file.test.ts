@@ -1,5 +1,4 @@
-// Where a file that is watched really lies: a link that is turned leads the watch along, and one that leads
-// nowhere does not stop it.
+// Tests which directory is watched for a symlinked file.
 
 import assert from 'node:assert/strict'
 import { mkdirSync, mkdtempSync, realpathSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -8,7 +7,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { SettledFile } from './settled-file.ts'
 
-test('the folder of a link is that of what it leads to, or its own where that is not there', async (t) => {
+test("watches the directory of a symlink's target, or the link's own directory if it is dangling", async (t) => {
   const folder = realpathSync(mkdtempSync(join(tmpdir(), 'skep-settled-')))
   t.after(() => rmSync(folder, { recursive: true }))
   const signal = new AbortController().signal

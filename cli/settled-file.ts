@@ -1,153 +1,165 @@
-// Reads a file that somebody may be writing, or that may never answer: whole, once it has been left alone,
-// and bounded in time and bytes. Refuses: what is no file (pipes, devices, folders), and to be waited for.
+// Reads a file that may be in the middle of a write or on a hung file system. It waits until the file has
+// stopped changing, and limits time and size. Rejects anything but regular files.
 
 import { type BigIntStats, constants } from 'node:fs'
 import { type FileHandle, open, realpath, stat } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { setTimeout as wait } from 'node:timers/promises'
 
-/** Largest list, bytes. */
-const LIST_BYTES = 64 * 1024 * 1024
-/** A file counts as written when two looks so far apart see the same, milliseconds. */
+/** Default size limit in bytes. */
+const DEFAULT_MAX_BYTES = 64 * 1024 * 1024
+/** A file has settled if two stat calls this many milliseconds apart give the same result. */
 const SETTLE_MS = 100
-/** And when nobody has written it for so long, milliseconds. */
+/** Its modification time must also be at least this many milliseconds old. */
 const QUIET_MS = 1000
-/** A file that is written for longer is no list, milliseconds. */
-const BUSY_MS = 30_000
-/** One look takes no longer, or its file system is not there, milliseconds. */
-const READ_MS = 10_000
-const PIECE_BYTES = 1024 * 1024
+/** Give up on a file that keeps changing for this long, in milliseconds. */
+const SETTLE_TIMEOUT_MS = 30_000
+/** Timeout for one file system operation, in milliseconds. */
+const READ_TIMEOUT_MS = 10_000
+const CHUNK_BYTES = 1024 * 1024
 
 export type ReadText =
-  | { readonly kind: 'text'; readonly text: string; readonly stamp: string; readonly found: Found }
-  /** Nobody has touched it since the stamp that was named. */
+  | { readonly kind: 'text'; readonly text: string; readonly stamp: string; readonly found: FileOwnership }
+  /** The file has not changed since the given stamp. */
   | { readonly kind: 'same' }
-  /** `passes`: it may be well again by itself. */
+  /** An error. `passes` is true if it may be transient. */
   | { readonly kind: 'fault'; readonly fault: string; readonly passes: boolean }
   | { readonly kind: 'stopped' }
 
-/** Whose it is, and who may read it. */
-type Found = { readonly mode: number; readonly uid: number }
-type Seen = { readonly stamp: string; readonly mtimeMs: number; readonly found: Found }
+/** The file's permissions and owner. */
+type FileOwnership = { readonly mode: number; readonly uid: number }
+type FileStamp = { readonly stamp: string; readonly mtimeMs: number; readonly found: FileOwnership }
 
 let hung = 0
-/** Reads that no file system has answered yet: a process with such a one cannot end in the usual way. */
+/**
+ * Returns the number of abandoned reads that are still blocked. While there are any, the process cannot exit
+ * normally.
+ */
 export const hungReads = (): number => hung
 
-const fault = (text: string, passes = false): ReadText => ({ kind: 'fault', fault: text, passes })
+const errorResult = (text: string, passes = false): ReadText => ({ kind: 'fault', fault: text, passes })
 
 export class SettledFile {
   private readonly path: string
-  private readonly most: number
-  private silent = false
+  private readonly maxBytes: number
+  private isHung = false
 
-  /** `most`: bytes. */
-  constructor(path: string, most = LIST_BYTES) {
+  /** The second argument is the size limit in bytes. */
+  constructor(path: string, maxBytes = DEFAULT_MAX_BYTES) {
     this.path = path
-    this.most = most
+    this.maxBytes = maxBytes
   }
 
-  /** Its text once it is whole, unless it is still what `seen` stands for; never rejects. */
+  /**
+   * Returns the contents once the file has settled, or `same` if its stamp still equals `seen`. Never
+   * rejects.
+   */
   text(signal: AbortSignal, seen = ''): Promise<ReadText> {
     return this.guarded(signal, async () => {
-      const until = performance.now() + BUSY_MS
+      const until = performance.now() + SETTLE_TIMEOUT_MS
       for (let before = await this.stamp(signal); ; ) {
         if (before.stamp === seen) return { kind: 'same' }
         await wait(SETTLE_MS, undefined, { signal })
         const now = await this.stamp(signal)
         if (now.stamp === before.stamp && isQuiet(now.mtimeMs)) {
-          const read = await this.bounded(readWhole(this.path, this.most), signal)
+          const read = await this.bounded(readWhole(this.path, this.maxBytes), signal)
           if (read.whole && read.stamp === now.stamp) return { kind: 'text', ...read }
         }
-        if (performance.now() > until) return fault('it is being written all the time', true)
+        if (performance.now() > until) return errorResult('it is being written all the time', true)
         before = now
       }
     })
   }
 
-  /** Its text as it is now, for whoever looks once; never rejects. */
+  /** Returns the current contents without waiting for the file to settle. Never rejects. */
   now(signal: AbortSignal): Promise<ReadText> {
     return this.guarded(signal, async () => {
-      // A pipe is not even opened: whoever writes to it would take that for a reader.
+      // Stat first, because merely opening a FIFO would unblock its writer.
       await this.stamp(signal)
-      return { kind: 'text', ...(await this.bounded(readWhole(this.path, this.most), signal)) }
+      return { kind: 'text', ...(await this.bounded(readWhole(this.path, this.maxBytes), signal)) }
     })
   }
 
-  /** The folder of what the path leads to; its own, where that is not there or does not answer. */
+  /**
+   * Returns the directory of the path's symlink target. Falls back to the path's own directory if resolving
+   * fails or hangs.
+   */
   async folder(signal: AbortSignal): Promise<string> {
     const own = dirname(resolve(this.path))
-    if (this.silent) return own
+    if (this.isHung) return own
     return await this.bounded(realpath(this.path), signal).then(dirname, () => own)
   }
 
   private async guarded(signal: AbortSignal, read: () => Promise<ReadText>): Promise<ReadText> {
-    // One that does not answer occupies a thread: no second one.
-    if (this.silent) return fault(SILENT, true)
+    // A hung read occupies a thread pool thread, so do not start another.
+    if (this.isHung) return errorResult(TIMEOUT_MESSAGE, true)
     try {
       return await read()
     } catch (error) {
       if (signal.aborted) return { kind: 'stopped' }
-      if (error instanceof Silent) return fault(SILENT, true)
-      if (error instanceof NoFile) return fault(error.message)
+      if (error instanceof ReadTimeoutError) return errorResult(TIMEOUT_MESSAGE, true)
+      if (error instanceof UnsupportedFileError) return errorResult(error.message)
       const { code, message } = error as NodeJS.ErrnoException
-      if (code === 'EACCES') return fault('this user may not read it')
-      return fault(code === 'ENOENT' ? 'the file is not there' : message)
+      if (code === 'EACCES') return errorResult('this user may not read it')
+      return errorResult(code === 'ENOENT' ? 'the file is not there' : message)
     }
   }
 
-  private stamp(signal: AbortSignal): Promise<Seen> {
-    return this.bounded(stampOf(this.path, this.most), signal)
+  private stamp(signal: AbortSignal): Promise<FileStamp> {
+    return this.bounded(stampOf(this.path, this.maxBytes), signal)
   }
 
   private async bounded<T>(reading: Promise<T>, signal: AbortSignal): Promise<T> {
     const ended = new AbortController()
-    const late = wait(READ_MS, undefined, { signal: AbortSignal.any([signal, ended.signal]) }).then(() => {
-      throw new Silent()
+    const timeout = wait(READ_TIMEOUT_MS, undefined, {
+      signal: AbortSignal.any([signal, ended.signal]),
+    }).then(() => {
+      throw new ReadTimeoutError()
     })
-    // Told to stop or out of patience while it reads: it is left to itself, and counted until it answers.
-    let answered = false
+    // A read cannot be cancelled. After an abort or timeout it is counted as hung until it returns.
+    let settled = false
     reading.then(
-      () => (answered = true),
-      () => (answered = true),
+      () => (settled = true),
+      () => (settled = true),
     )
     try {
-      return await Promise.race([reading, late])
+      return await Promise.race([reading, timeout])
     } catch (error) {
-      if (!answered) {
+      if (!settled) {
         hung++
-        this.silent = true
+        this.isHung = true
         const back = (): void => {
           hung--
-          this.silent = false
+          this.isHung = false
         }
         reading.then(back, back)
       }
       throw error
     } finally {
       ended.abort()
-      late.catch(() => {})
+      timeout.catch(() => {})
     }
   }
 }
 
-class Silent extends Error {}
-class NoFile extends Error {}
-const SILENT = `its file system has not answered for ${READ_MS / 1000} s`
+class ReadTimeoutError extends Error {}
+class UnsupportedFileError extends Error {}
+const TIMEOUT_MESSAGE = `its file system has not answered for ${READ_TIMEOUT_MS / 1000} s`
 
-/** A file from the future has a clock of its own. */
+/** True if the modification time is not recent. A future time indicates clock skew and also counts. */
 const isQuiet = (mtimeMs: number): boolean => Math.abs(Date.now() - mtimeMs) >= QUIET_MS
 
-async function stampOf(path: string, most: number): Promise<Seen> {
-  return describe(await stat(path, { bigint: true }), most)
+async function stampOf(path: string, maxBytes: number): Promise<FileStamp> {
+  return describe(await stat(path, { bigint: true }), maxBytes)
 }
 
-function describe(found: BigIntStats, most: number): Seen {
+function describe(found: BigIntStats, maxBytes: number): FileStamp {
   if (!found.isFile())
-    throw new NoFile(
+    throw new UnsupportedFileError(
       `it is ${found.isDirectory() ? 'a folder' : found.isFIFO() ? 'a named pipe' : 'a device'}, and only files are read`,
     )
-  if (found.size > most) throw new NoFile(`the file has ${found.size} bytes, at most ${most} are read`)
+  if (found.size > maxBytes)
+    throw new UnsupportedFileError(`the file has ${found.size} bytes, at most ${maxBytes} are read`)
   const { ino, size, mtimeNs, ctimeNs, mode, uid } = found
   return {
     stamp: `${ino} ${size} ${mtimeNs} ${ctimeNs}`,
@@ -156,30 +168,38 @@ function describe(found: BigIntStats, most: number): Seen {
   }
 }
 
-type Read = { readonly stamp: string; readonly found: Found; readonly text: string; readonly whole: boolean }
+type Read = {
+  readonly stamp: string
+  readonly found: FileOwnership
+  readonly text: string
+  readonly whole: boolean
+}
 
-/** Not by its size: some files say 0 and never end. `whole`: nobody wrote meanwhile. */
-async function readWhole(path: string, most: number): Promise<Read> {
-  // A pipe that took the file's place meanwhile must not be waited for.
+/**
+ * Reads until EOF, because some special files report size 0 and never end. `whole` is true if the file did
+ * not change meanwhile.
+ */
+async function readWhole(path: string, maxBytes: number): Promise<Read> {
+  // O_NONBLOCK avoids blocking on a FIFO that has replaced the file since the stat.
   const file = await open(path, constants.O_RDONLY | (constants.O_NONBLOCK ?? 0))
   try {
-    const { stamp } = describe(await file.stat({ bigint: true }), most)
-    const text = await bytesOf(file, most)
-    const after = describe(await file.stat({ bigint: true }), most)
+    const { stamp } = describe(await file.stat({ bigint: true }), maxBytes)
+    const text = await bytesOf(file, maxBytes)
+    const after = describe(await file.stat({ bigint: true }), maxBytes)
     return { stamp, text, whole: after.stamp === stamp, found: after.found }
   } finally {
     await file.close()
   }
 }
 
-async function bytesOf(file: FileHandle, most: number): Promise<string> {
-  const pieces: Buffer[] = []
+async function bytesOf(file: FileHandle, maxBytes: number): Promise<string> {
+  const chunks: Buffer[] = []
   for (let bytes = 0; ; ) {
-    const piece = Buffer.allocUnsafe(Math.min(PIECE_BYTES, most + 1))
-    const { bytesRead } = await file.read(piece, 0, piece.length)
-    if (bytesRead === 0) return Buffer.concat(pieces).toString()
+    const chunk = Buffer.allocUnsafe(Math.min(CHUNK_BYTES, maxBytes + 1))
+    const { bytesRead } = await file.read(chunk, 0, chunk.length)
+    if (bytesRead === 0) return Buffer.concat(chunks).toString()
     bytes += bytesRead
-    if (bytes > most) throw new NoFile(`the file has more than ${most} bytes`)
-    pieces.push(piece.subarray(0, bytesRead))
+    if (bytes > maxBytes) throw new UnsupportedFileError(`the file has more than ${maxBytes} bytes`)
+    chunks.push(chunk.subarray(0, bytesRead))
   }
 }

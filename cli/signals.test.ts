@@ -1,20 +1,20 @@
-// When a second signal is meant: an order to end at once, or the first request by another way.
+// Tests when a second signal forces an immediate exit.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { isOrder } from './signals.ts'
+import { forcesExit } from './signals.ts'
 
-test('a second signal is an order only when somebody can have meant it', () => {
-  for (const [signal, sinceMs, terminal, order] of [
-    // A process group and a process that are signalled together.
+test('a second signal forces an exit only if it is too late to be a duplicate of the first', () => {
+  for (const [signal, sinceMs, terminal, expected] of [
+    // A supervisor signals both the process group and the process.
     ['SIGTERM', 3, false, false],
     ['SIGTERM', 999, true, false],
     ['SIGTERM', 1000, false, true],
     ['SIGINT', 500, false, false],
-    // Ctrl-C reaches the group, and npm passes it on; then a person presses it again.
+    // Ctrl-C reaches the process group and npm forwards it. Then the user presses it again.
     ['SIGINT', 5, true, false],
     ['SIGINT', 300, true, true],
     ['SIGHUP', 5000, false, true],
   ] as const)
-    assert.equal(isOrder(signal, sinceMs, terminal), order, `${signal} after ${sinceMs} ms`)
+    assert.equal(forcesExit(signal, sinceMs, terminal), expected, `${signal} after ${sinceMs} ms`)
 })

@@ -1,31 +1,33 @@
-// How a running command is told to stop: once is a request, twice an order. Refuses: deciding what a stop
-// means; and to take for an order what is only the same request by two ways (a supervisor that signals the
-// process group, then the process).
+// Signal handling: the first signal requests a graceful shutdown, and a second forces an exit. A duplicate
+// that follows immediately is ignored, as when a supervisor signals both the process group and the process.
 
 /**
- * A second signal within this is the same request, milliseconds; at a terminal, where a person presses a key,
- * sooner.
+ * A second signal within this many milliseconds is a duplicate. The window is shorter for Ctrl-C at a
+ * terminal.
  */
-const SAME_MS = 1000
-const SAME_KEY_MS = 150
+const DUPLICATE_WINDOW_MS = 1000
+const TERMINAL_DUPLICATE_WINDOW_MS = 150
 
-/** Is `signal`, so long after the first one, an order to end at once? */
-export const isOrder = (signal: string, sinceMs: number, terminal: boolean): boolean =>
-  sinceMs >= (signal === 'SIGINT' && terminal ? SAME_KEY_MS : SAME_MS)
+/** True if a signal that arrives `sinceMs` after the first should force an exit. */
+export const forcesExit = (signal: string, sinceMs: number, terminal: boolean): boolean =>
+  sinceMs >= (signal === 'SIGINT' && terminal ? TERMINAL_DUPLICATE_WINDOW_MS : DUPLICATE_WINDOW_MS)
 
 export type Signals = {
   readonly first: Promise<string>
-  /** Rejects at a second signal that is an order: stop at once. */
+  /** Rejects when a second signal forces an exit. */
   readonly second: Promise<never>
-  /** Aborts with the first: a replica may wait long for others before it runs. */
+  /**
+   * Aborts on the first signal. It cancels startup, during which a replica may wait a long time for its
+   * peers.
+   */
   readonly opening: AbortSignal
 }
 
-export class Forced extends Error {}
+export class ForcedExitError extends Error {}
 
 let caught: Signals | undefined
 
-/** From the first call on signals are requests; every call gives the same. */
+/** Installs the signal handlers on the first call. Later calls return the same object. */
 export function catchSignals(): Signals {
   caught ??= listen()
   return caught
@@ -37,17 +39,17 @@ function listen(): Signals {
   second.promise.catch(() => {})
   const opening = new AbortController()
   let firstMs: number | null = null
-  const take = (signal: string): void => {
+  const onSignal = (signal: string): void => {
     const nowMs = performance.now()
     if (firstMs === null) {
       firstMs = nowMs
       first.resolve(signal)
       opening.abort()
-    } else if (isOrder(signal, nowMs - firstMs, process.stdin.isTTY === true))
-      second.reject(new Forced(`${signal} for the second time: ended at once`))
+    } else if (forcesExit(signal, nowMs - firstMs, process.stdin.isTTY === true))
+      second.reject(new ForcedExitError(`${signal} for the second time: ended at once`))
   }
-  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => take(signal))
-  // Whoever started this process with a channel to it has ended, and its replicas end with it.
-  process.once('disconnect', () => take('the process that started it has ended'))
+  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => onSignal(signal))
+  // Also shut down when the parent's IPC channel closes, so that child replicas exit with their parent.
+  process.once('disconnect', () => onSignal('the process that started it has ended'))
   return { first: first.promise, second: second.promise, opening: opening.signal }
 }

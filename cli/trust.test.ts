@@ -1,4 +1,4 @@
-// Who signs the certificates that this process believes, by real connections.
+// Tests adding a trusted CA, over real connections.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -8,24 +8,25 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { makeAuthority } from './authority.ts'
-import { believe } from './trust.ts'
+import { createCertificateAuthority } from './authority.ts'
+import { trustCaFile } from './trust.ts'
 
-test('an authority that was named is believed from then on, and what is none is refused by name', async (t) => {
+test('trusts a CA once it is added, and names the file in errors for a missing or invalid one', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-trust-'))
   t.after(() => rmSync(folder, { recursive: true }))
-  const ca = makeAuthority('Test authority', 30)
+  const ca = createCertificateAuthority('Test authority', 30)
   const server = createServer(ca.issue({ names: ['127.0.0.1'], days: 30 }), (_, response) => response.end())
   server.listen(0, '127.0.0.1')
   await once(server, 'listening')
   t.after(() => server.close())
-  const ask = (): Promise<Response> => fetch(`https://127.0.0.1:${(server.address() as AddressInfo).port}/`)
-  await assert.rejects(ask())
+  const request = (): Promise<Response> =>
+    fetch(`https://127.0.0.1:${(server.address() as AddressInfo).port}/`)
+  await assert.rejects(request())
   const path = join(folder, 'ca.pem')
-  await assert.rejects(believe(path), /--ca .*ca\.pem: the file is not there/)
+  await assert.rejects(trustCaFile(path), /--ca .*ca\.pem: the file is not there/)
   writeFileSync(path, ca.pair.key)
-  await assert.rejects(believe(path), /ca\.pem: there is no certificate in it/)
+  await assert.rejects(trustCaFile(path), /ca\.pem: there is no certificate in it/)
   writeFileSync(path, ca.pair.cert)
-  await believe(path)
-  assert.equal((await ask()).status, 200)
+  await trustCaFile(path)
+  assert.equal((await request()).status, 200)
 })

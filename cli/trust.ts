@@ -1,17 +1,19 @@
-// Authorities whose certificates this process believes beside those that Node.js knows. Refuses: to believe
-// fewer than before.
+// Adds CAs to the process's default trust store. The built-in CAs stay trusted.
 
 import { readFile } from 'node:fs/promises'
 import { getCACertificates, setDefaultCACertificates } from 'node:tls'
 import { certificatesOf } from './certificates.ts'
 import { UsageError } from './command.ts'
-import { fileFault } from './complain.ts'
+import { describeFileError } from './complain.ts'
 
-/** `path`: of a PEM file, as `--ca` has it; null: none. Rejects: UsageError, CertificateError. */
-export async function believe(path: string | null): Promise<void> {
+/**
+ * Trusts the certificates in the PEM file given by `--ca`. Does nothing if `path` is null. Rejects with
+ * `UsageError` or `CertificateError`.
+ */
+export async function trustCaFile(path: string | null): Promise<void> {
   if (path === null) return
   const text = await readFile(path, 'utf8').catch((error: unknown) => {
-    throw new UsageError(`--ca ${path}: ${fileFault(error)}`)
+    throw new UsageError(`--ca ${path}: ${describeFileError(error)}`)
   })
   const certificates = certificatesOf(path, text).map((certificate) => certificate.toString())
   setDefaultCACertificates([...getCACertificates('default'), ...certificates])

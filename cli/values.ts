@@ -1,77 +1,73 @@
-// What an option's value may be: parsed from a flag, a variable or a file, shown again as a file would hold
-// it. Refuses: knowing any option; a value outside its limits is an error here and never later.
+// Value types for options. Each parses and validates a value from a flag, environment variable or file, and
+// formats it back for a configuration file.
 
 import { isIP } from 'node:net'
 import * as v from 'valibot'
 
-/** A value as YAML and JSON hold it. */
+/** A value as represented in YAML or JSON. */
 export type Plain = string | number | boolean | null | readonly string[]
 
-/** One type of value. `schema` takes the text of a flag or the plain value of a file. */
+/** An option's value type. `schema` accepts a flag's text or a file's value. */
 export type OptionType<T> = {
-  /** Stands for the value in the help: `port` is printed as `<port>`. */
+  /** Name of the value in help: `port` is printed as `<port>`. */
   readonly placeholder: string
-  /** What may be given, as the end of the sentence "it must be ...". */
+  /** Describes the valid values, completing the sentence "it must be ...". */
   readonly limits: string
   readonly schema: v.GenericSchema<unknown, T>
-  /** The value as a configuration file holds it; parsing it again gives the same value. */
+  /** Formats a value for a configuration file. Parsing the result gives the same value. */
   readonly show: (value: T) => Plain
-  /** Every value, where there are few: for completion. */
+  /** All valid values, for shell completion. */
   readonly choices?: readonly string[]
-  /** A flag of this type may stand without a value, and be turned off by `--no-...`. */
+  /** True if the flag may be given without a value and negated with `--no-...`. */
   readonly bare?: boolean
-  /** A flag of this type may be repeated. */
+  /** True if the flag may be repeated. */
   readonly list?: boolean
-  /** The value names a file or folder: for completion. */
+  /** True if the value is a path, for shell completion. */
   readonly path?: boolean
 }
 
-const range = (least: number, most: number, show: (n: number) => string): string =>
-  `from ${show(least)} to ${show(most)}`
+const range = (min: number, max: number, show: (n: number) => string): string =>
+  `from ${show(min)} to ${show(max)}`
 
-/** Numbers from text through `read` (null: not one), within limits that are part of the type. */
+/** Creates an integer type with a range. `read` parses the text and returns null if it is invalid. */
 function numeric(
   placeholder: string,
   what: string,
-  least: number,
-  most: number,
+  min: number,
+  max: number,
   read: (text: string) => number | null,
   show: (value: number) => Plain,
 ): OptionType<number> {
   return {
     placeholder,
-    limits: `${what} ${range(least, most, (n) => String(show(n)))}`,
+    limits: `${what} ${range(min, max, (n) => String(show(n)))}`,
     schema: v.pipe(
       v.union([v.number(), v.string()]),
       v.transform((raw) => read(String(raw).trim()) ?? Number.NaN),
-      v.check((n) => Number.isInteger(n) && n >= least && n <= most),
+      v.check((n) => Number.isInteger(n) && n >= min && n <= max),
     ),
     show,
   }
 }
 
-/** Whole numbers; `placeholder` says of what. */
-export const count = (placeholder: string, least: number, most: number): OptionType<number> =>
-  numeric(placeholder, 'a whole number', least, most, parseWhole, (n) => n)
+/** An integer. `placeholder` names the unit. */
+export const count = (placeholder: string, min: number, max: number): OptionType<number> =>
+  numeric(placeholder, 'a whole number', min, max, parseWhole, (n) => n)
 
-/** The same, or nothing at all. */
-export const optionalCount = (
-  placeholder: string,
-  least: number,
-  most: number,
-): OptionType<number | null> => {
-  const type = count(placeholder, least, most)
+/** An integer or null. */
+export const optionalCount = (placeholder: string, min: number, max: number): OptionType<number | null> => {
+  const type = count(placeholder, min, max)
   return { ...type, schema: v.nullable(type.schema), show: (value) => value }
 }
 
-/** TCP or UDP ports; 0 lets the system choose. */
+/** A TCP or UDP port. 0 selects an ephemeral port. */
 export const PORT: OptionType<number> = numeric('port', 'a port', 0, 65_535, parseWhole, (n) => n)
 
-/** Sizes such as `512MiB`, in bytes. */
-export const bytes = (least: number, most: number): OptionType<number> =>
-  numeric('size', 'a size such as 64KiB or 512MiB,', least, most, parseBytes, showBytes)
+/** A size such as `512MiB`, parsed to bytes. */
+export const bytes = (min: number, max: number): OptionType<number> =>
+  numeric('size', 'a size such as 64KiB or 512MiB,', min, max, parseBytes, showBytes)
 
-/** Bytes a second, or `none`: null. */
+/** A rate in bytes per second. `none` parses to null. */
 export const RATE: OptionType<number | null> = (() => {
   const { schema, show } = bytes(1024, 2 ** 40)
   const none = v.pipe(
@@ -86,20 +82,20 @@ export const RATE: OptionType<number | null> = (() => {
   }
 })()
 
-/** Durations such as `30s` or `1h30m`, in milliseconds. */
-export const milliseconds = (least: number, most: number): OptionType<number> =>
+/** A duration such as `30s` or `1h30m`, parsed to milliseconds. */
+export const milliseconds = (min: number, max: number): OptionType<number> =>
   numeric(
     'duration',
     'a duration such as 100ms, 30s or 1h30m,',
-    least,
-    most,
+    min,
+    max,
     parseMilliseconds,
     showMilliseconds,
   )
 
-/** Durations, or `never`: Infinity. */
-export function millisecondsOrNever(least: number, most: number): OptionType<number> {
-  const { schema, limits, show, placeholder } = milliseconds(least, most)
+/** A duration in milliseconds. `never` parses to Infinity. */
+export function millisecondsOrNever(min: number, max: number): OptionType<number> {
+  const { schema, limits, show, placeholder } = milliseconds(min, max)
   const never = v.pipe(
     v.literal('never'),
     v.transform(() => Number.POSITIVE_INFINITY),
@@ -112,13 +108,13 @@ export function millisecondsOrNever(least: number, most: number): OptionType<num
   }
 }
 
-/** Durations of whole seconds. */
-export const seconds = (least: number, most: number): OptionType<number> =>
+/** A duration in whole seconds. */
+export const seconds = (min: number, max: number): OptionType<number> =>
   numeric(
     'duration',
     'a duration such as 30s, 5m or 1h30m, in whole seconds,',
-    least,
-    most,
+    min,
+    max,
     (text) => {
       const ms = parseMilliseconds(text)
       return ms === null ? null : ms / 1000
@@ -130,7 +126,7 @@ export function choice<const C extends string>(...choices: readonly C[]): Option
   return {
     placeholder: choices.join('|'),
     limits: `one of ${choices.join(', ')}`,
-    // YAML 1.1 files say `on` and mean true: taken back here, so that `auto|on|off` can be written unquoted.
+    // YAML 1.1 parses an unquoted `on` or `off` as a boolean, so convert it back.
     schema: v.pipe(
       v.unknown(),
       v.transform((raw) => (raw === true ? 'on' : raw === false ? 'off' : raw)),
@@ -144,7 +140,7 @@ export function choice<const C extends string>(...choices: readonly C[]): Option
 const YES = ['on', 'yes', 'true', '1']
 const NO = ['off', 'no', 'false', '0']
 
-/** Switches: on or off. */
+/** A boolean, written `on` or `off`. */
 export const SWITCH: OptionType<boolean> = {
   placeholder: 'on|off',
   limits: 'on or off',
@@ -157,7 +153,7 @@ export const SWITCH: OptionType<boolean> = {
   bare: true,
 }
 
-/** A file or folder; relative to where the command is run. */
+/** A path, relative to the working directory. */
 export const FOLDER: OptionType<string> = {
   placeholder: 'folder',
   limits: 'a path of at most 4096 bytes',
@@ -180,7 +176,7 @@ export const OPTIONAL_FILE: OptionType<string | null> = {
 
 export const OPTIONAL_FOLDER: OptionType<string | null> = { ...OPTIONAL_FILE, placeholder: 'folder' }
 
-/** A replica's name: what a DNS label may be. */
+/** A replica name, which must be a valid DNS label. */
 export const NAME: OptionType<string> = {
   placeholder: 'name',
   limits: 'at most 63 letters, digits and inner hyphens',
@@ -194,7 +190,7 @@ export const OPTIONAL_NAME: OptionType<string | null> = {
   show: (value) => value,
 }
 
-/** One address or host name to listen on. */
+/** An IP address or host name to listen on. */
 export const HOST: OptionType<string> = {
   placeholder: 'host',
   limits: 'an IP address or a host name',
@@ -205,7 +201,7 @@ export const HOST: OptionType<string> = {
   show: (value) => value,
 }
 
-/** One IP address to listen on. */
+/** An IP address to listen on. */
 export const ADDRESS: OptionType<string> = {
   placeholder: 'address',
   limits: 'an IP address',
@@ -216,22 +212,22 @@ export const ADDRESS: OptionType<string> = {
   show: (value) => value,
 }
 
-/** Most items of one list option. */
-const LIST_MOST = 64
+/** Maximum number of items in a list option. */
+const MAX_LIST_ITEMS = 64
 
 const list = (
   placeholder: string,
   what: string,
-  least: number,
-  fits: (item: string) => boolean,
+  min: number,
+  isValid: (item: string) => boolean,
 ): OptionType<readonly string[]> => ({
   placeholder,
-  limits: `${least} to ${LIST_MOST} ${what}, with commas between them`,
+  limits: `${min} to ${MAX_LIST_ITEMS} ${what}, with commas between them`,
   schema: v.pipe(
     v.union([v.array(v.string()), v.string()]),
     v.transform((raw) => (typeof raw === 'string' ? raw.split(',') : raw.flatMap((item) => item.split(',')))),
     v.transform((items) => items.map((item) => item.trim()).filter((item) => item !== '')),
-    v.check((items) => items.length >= least && items.length <= LIST_MOST && items.every(fits)),
+    v.check((items) => items.length >= min && items.length <= MAX_LIST_ITEMS && items.every(isValid)),
   ),
   show: (value) => value,
   list: true,
@@ -247,11 +243,11 @@ export const HOST_NAMES = list(
   (text) => isIP(text) === 0 && v.is(HOST.schema, text),
 )
 
-/** Networks such as `10.0.0.0/8`; a bare address is a network of one. */
+/** CIDR networks such as `10.0.0.0/8`. A bare address means a single host. */
 export const NETWORKS = list('network,...', 'networks such as 10.0.0.0/8 or fd00::/8', 0, isNetwork)
 
 const INTERFACE_NAME = /^[^\s/:]{1,15}$/
-/** A network interface of this machine, as the kernel names it. */
+/** A network interface name, or null. */
 export const OPTIONAL_INTERFACE: OptionType<string | null> = {
   placeholder: 'interface',
   limits: 'a network interface such as eth0',
@@ -259,12 +255,12 @@ export const OPTIONAL_INTERFACE: OptionType<string | null> = {
   show: (value) => value,
 }
 
-/** Network interfaces of this machine, as the kernel names them. */
+/** Network interface names. */
 export const INTERFACES = list('interface,...', 'network interfaces such as eth0', 0, (item) =>
   INTERFACE_NAME.test(item),
 )
 
-/** Announce URLs of trackers. */
+/** Tracker announce URLs. */
 export const TRACKERS = list(
   'url,...',
   'announce URLs of trackers by UDP, HTTP or HTTPS',
@@ -272,7 +268,7 @@ export const TRACKERS = list(
   (item) => /^(udp|https?):\/\/[^\s/]+/.test(item) && URL.canParse(item),
 )
 
-/** HTTP ports of tracker clusters, or personal announce URLs there. */
+/** HTTP(S) URLs of tracker clusters, optionally announce URLs with a passkey. */
 export const RELAYS = list(
   'url,...',
   'URLs of trackers by HTTP or HTTPS',
@@ -280,7 +276,7 @@ export const RELAYS = list(
   (item) => /^https?:\/\/[^\s/]+/.test(item) && URL.canParse(item),
 )
 
-/** Programs that are asked by HTTPS: their protocol, host and port. */
+/** HTTPS origins: scheme, host and port. */
 export const ORIGINS = list(
   'url,...',
   'URLs of https:// with a host and no path',
@@ -288,7 +284,7 @@ export const ORIGINS = list(
   (item) => URL.parse(item)?.origin === item.replace(/\/$/, '') && /^https:/i.test(item),
 )
 
-/** Where somebody is reached. */
+/** A contact URL: `mailto:` or `https://`. */
 export const CONTACT: OptionType<string> = {
   placeholder: 'mailto:address',
   limits: 'mailto: with a mail address, or a URL of https://',
@@ -303,7 +299,7 @@ export const FOLDERS: OptionType<readonly string[]> = {
 
 export type Endpoint = { readonly host: string; readonly port: number }
 
-/** Where programs of this machine may ask; `endpointOf` reads them. */
+/** Loopback endpoints. Parse the items with `endpointOf`. */
 export const LOOPBACKS = list(
   'address:port,...',
   'loopback addresses with ports, such as 127.0.0.1:6969 or [::1]:6969',
@@ -311,9 +307,9 @@ export const LOOPBACKS = list(
   (item) => /^(127\..*|::1)$/.test(endpointOf(item)?.host ?? ''),
 )
 
-/** An IP address and a port; null: it is none. */
+/** Parses `address:port` or `[address]:port`. Returns null if it is not an IP address with a port. */
 export function endpointOf(text: string): Endpoint | null {
-  const [, v6, v4, port] = /^(?:\[(.+)\]|([^:]+)):(\d+)$/.exec(isPlace(text) ? text : '') ?? []
+  const [, v6, v4, port] = /^(?:\[(.+)\]|([^:]+)):(\d+)$/.exec(isHostPort(text) ? text : '') ?? []
   const host = v6 ?? v4 ?? ''
   return isIP(host) === (v6 === undefined ? 4 : 6) ? { host, port: Number(port) } : null
 }
@@ -341,41 +337,41 @@ export const ENDPOINT: OptionType<Endpoint> = endpoint(
   (text) => endpointOf(text) ?? undefined,
 )
 
-/** A multicast address of a family and a port; `off`: null. */
+/** A multicast endpoint of the given address family. `off` parses to null. */
 export const group = (family: 4 | 6): OptionType<Endpoint | null> =>
   endpoint(`a multicast address of IPv${family} and a port, or off`, (text) => {
     const found = endpointOf(text)
-    const fits = (family === 4 ? /^(22[4-9]|23\d)\./ : /^ff/i).test(found?.host ?? '')
-    return text === 'off' ? null : fits ? found : undefined
+    const isValid = (family === 4 ? /^(22[4-9]|23\d)\./ : /^ff/i).test(found?.host ?? '')
+    return text === 'off' ? null : isValid ? found : undefined
   })
 
-/** `host:port`, `[v6]:port` where a replica listens for others. */
-const isPlace = (text: string): boolean => {
+/** True for a valid `host:port` or `[v6]:port`. */
+const isHostPort = (text: string): boolean => {
   const found = /^(?:\[([0-9a-f:.]+)\]|([a-z0-9][a-z0-9._-]{0,252})):(\d{1,5})$/i.exec(text)
   if (found === null || (found[1] !== undefined && isIP(found[1]) !== 6)) return false
   return Number(found[3]) >= 1 && Number(found[3]) <= 65_535
 }
 
-export const OPTIONAL_PLACE: OptionType<string | null> = {
+export const OPTIONAL_HOST_PORT: OptionType<string | null> = {
   placeholder: 'host:port',
   limits: 'a host and a port, such as r0.example:5560 or [fd00::1]:5560',
-  schema: v.nullable(v.pipe(v.string(), v.check(isPlace))),
+  schema: v.nullable(v.pipe(v.string(), v.check(isHostPort))),
   show: (value) => value,
 }
 
-export const PLACES = list('host:port,...', 'hosts with ports', 0, isPlace)
+export const HOST_PORTS = list('host:port,...', 'hosts with ports', 0, isHostPort)
 
-/** A replica's name and where the others reach it. */
-export type MemberPlace = { readonly name: string; readonly address: string }
+/** A replica's name and the address at which its peers reach it. */
+export type NamedMemberAddress = { readonly name: string; readonly address: string }
 
 const isMember = (text: string): boolean => {
   const at = text.indexOf('=')
-  return v.is(NAME.schema, text.slice(0, Math.max(0, at))) && isPlace(text.slice(at + 1))
+  return v.is(NAME.schema, text.slice(0, Math.max(0, at))) && isHostPort(text.slice(at + 1))
 }
 
 const NAMED = list('name=host:port,...', 'replicas such as r0=10.0.0.1:5560', 0, isMember)
 
-export const MEMBERS: OptionType<readonly MemberPlace[]> = {
+export const MEMBERS: OptionType<readonly NamedMemberAddress[]> = {
   placeholder: NAMED.placeholder,
   limits: NAMED.limits,
   schema: v.pipe(
@@ -414,14 +410,14 @@ const BYTE_UNITS: Readonly<Record<string, number>> = {
   tb: 1e12,
 }
 
-/** Bytes of `512MiB`, `1.5Gi`, `100kB` or `4096`; null if it is none of them. */
+/** Parses `512MiB`, `1.5Gi`, `100kB` or `4096` to bytes. Returns null if the text is invalid. */
 export function parseBytes(text: string): number | null {
   const match = /^(\d{1,15}(?:\.\d{1,6})?)\s*([a-z]{0,3})$/i.exec(text)
   const unit = BYTE_UNITS[match?.[2]?.toLowerCase() ?? 'none']
   return match === null || unit === undefined ? null : Math.round(Number(match[1]) * unit)
 }
 
-/** The shortest exact way to write a size. */
+/** Formats a size with the largest binary unit that is exact. */
 export function showBytes(value: number): string {
   for (const [unit, size] of [
     ['TiB', 1024 ** 4],
@@ -441,7 +437,10 @@ const TIME_UNITS: readonly (readonly [string, number])[] = [
   ['ms', 1],
 ]
 
-/** Milliseconds of `100ms`, `30s`, `1.5h` or `1h30m`; a bare number has no unit and is refused, but for 0. */
+/**
+ * Parses `100ms`, `30s`, `1.5h` or `1h30m` to milliseconds. Returns null if the text is invalid. Only 0 may
+ * omit the unit.
+ */
 export function parseMilliseconds(text: string): number | null {
   if (text === '0') return 0
   let total = 0
@@ -455,7 +454,7 @@ export function parseMilliseconds(text: string): number | null {
   return text === '' ? null : Math.round(total * 1000) / 1000
 }
 
-/** The shortest exact way to write a duration. */
+/** Formats a duration in a short, exact form. */
 export function showMilliseconds(value: number): string {
   if (value > 1000 && value < 60_000) return `${value / 1000}s`
   let text = ''

@@ -1,24 +1,26 @@
-// A small file that somebody may change at any time, or several that belong together: what was made of them
-// stays in force until there is something better. Refuses: half of a file, and to wait for one that does not
-// answer (settled-file.ts).
+// Polls a small file, or a group of related files, and keeps the last value that parsed successfully.
+// settled-file.ts guards against partial writes and hung file systems.
 
 import { type ReadText, SettledFile } from './settled-file.ts'
 
-/** Between two looks at the file, milliseconds. */
-const LOOK_MS = 250
+/** Default polling interval in milliseconds. */
+const POLL_MS = 250
 
 export type WatchedOptions<T> = {
-  /** What the file is, at the beginning of a fault: `network key`. */
+  /** Describes the file at the start of error messages, such as `network key`. */
   readonly what: string
   readonly paths: readonly string[]
-  /** Of each. */
+  /** Maximum size of each file. */
   readonly mostBytes: number
-  /** Of the texts, in the order of `paths`; throws an error that says what is wrong, with the file's name. */
+  /** Parses the contents, in the order of `paths`. Throws an error that names the file and the problem. */
   readonly read: (...texts: string[]) => T
-  /** What was read of them at the start, and their stamps then; '': it was not read. */
+  /**
+   * The initial value. `stamps` has the files' stamps at that time, with an empty string for a file that was
+   * not read.
+   */
   readonly value: T
   readonly stamps: readonly string[]
-  /** Between two looks, milliseconds; unsaid: so that a change counts within two seconds. */
+  /** Polling interval in milliseconds. With the default, a change applies within two seconds. */
   readonly everyMs?: number | undefined
 }
 
@@ -26,51 +28,54 @@ export class WatchedFile<T> {
   private readonly o: WatchedOptions<T>
   private readonly files: readonly SettledFile[]
   private readonly stopping = new AbortController()
-  private readonly followers = new Set<(value: T) => void>()
+  private readonly listeners = new Set<(value: T) => void>()
   private readonly timer: NodeJS.Timeout
   private running: Promise<void> = Promise.resolve()
   private waiting: Promise<void> | null = null
   private seen: readonly string[]
-  /** In force. */
+  /** The active value. */
   value: T
-  /** Why the files, as they are now, cannot be used; '' when they can. The last value stays in force. */
+  /** The reason why the current files are unusable, or empty. The last good value stays active. */
   fault = ''
 
-  /** A change counts within two seconds, also where links are turned (a mounted Secret or ConfigMap). */
+  /** Starts polling. This also detects the symlink swap of a mounted Secret or ConfigMap. */
   constructor(options: WatchedOptions<T>) {
     this.o = options
     this.value = options.value
     this.seen = options.stamps
     this.files = options.paths.map((path) => new SettledFile(path, options.mostBytes))
-    this.timer = setInterval(() => void this.look(), options.everyMs ?? LOOK_MS)
+    this.timer = setInterval(() => void this.look(), options.everyMs ?? POLL_MS)
     this.timer.unref()
   }
 
-  /** Told of each change from now on. */
-  follow(take: (value: T) => void): void {
-    this.followers.add(take)
+  /** Calls the listener on each later change. */
+  follow(listener: (value: T) => void): void {
+    this.listeners.add(listener)
   }
 
-  /** One look at a time; resolves when what is there now has been dealt with. */
+  /**
+   * Checks the files now, serialized with other checks. Resolves when the current contents have been
+   * processed.
+   */
   look(): Promise<void> {
     this.waiting ??= this.running.then(() => {
       this.waiting = null
-      this.running = this.lookOnce()
+      this.running = this.poll()
       return this.running
     })
     return this.waiting
   }
 
-  /** Waits for nothing: a file may never answer. */
+  /** Stops polling without waiting for a read in progress, which may hang. */
   stop(): void {
     clearInterval(this.timer)
     this.stopping.abort()
   }
 
-  private async lookOnce(): Promise<void> {
+  private async poll(): Promise<void> {
     let reads = await this.readAll(this.seen)
     if (reads.every(({ kind }) => kind === 'same')) return
-    // The others go with the one that has changed.
+    // If one file has changed, reread all of them.
     if (reads.some(({ kind }) => kind === 'same')) reads = await this.readAll([])
     const texts: string[] = []
     const stamps: string[] = []
@@ -87,7 +92,7 @@ export class WatchedFile<T> {
     try {
       this.value = this.o.read(...texts)
       this.fault = ''
-      for (const take of this.followers) take(this.value)
+      for (const listener of this.listeners) listener(this.value)
     } catch (error) {
       this.fault = (error as Error).message
     }

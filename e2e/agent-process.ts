@@ -1,5 +1,5 @@
-// Agents as their users start them, on loopback, without the DHT and the local network: they find each other
-// by trackers alone. Refuses: to look inside; they are asked by their control ports.
+// Starts agents as child processes on loopback and drives them through their control ports. The DHT and local
+// service discovery are off, so the agents find each other only through trackers.
 
 import assert from 'node:assert/strict'
 import { mkdirSync, readFileSync } from 'node:fs'
@@ -12,7 +12,7 @@ import { environment } from './tracker-process.ts'
 
 const SKEP = fileURLToPath(new URL('../skep.ts', import.meta.url))
 const HOST = '127.0.0.1'
-export const AGENT_PATIENCE_MS = 45_000
+export const AGENT_TIMEOUT_MS = 45_000
 
 export type Agent = {
   readonly program: Program
@@ -21,18 +21,29 @@ export type Agent = {
   readonly downloads: string
 }
 
-/** `more`: options. On loopback no torrent leads an agent to trackers that `--tracker` does not name. */
-export async function startAgent(folder: string, name: string, more: readonly string[]): Promise<Agent> {
+/**
+ * Starts an agent with `extraArgs` as additional flags and connects to its control port. The agent contacts a
+ * loopback tracker only if `--tracker` lists it.
+ */
+export async function startAgent(folder: string, name: string, extraArgs: readonly string[]): Promise<Agent> {
   const [control, listen] = await freePorts(2)
   const [dataDir, downloads] = [join(folder, name), join(folder, `${name}-downloads`)]
   mkdirSync(downloads)
   const args = [
     ...['--name', name, '--data-dir', dataDir, '--download-dir', downloads, '--dht', 'off', '--lsd', 'off'],
-    ...['--control-port', String(control), '--listen-host', HOST, '--listen-port', String(listen), ...more],
+    ...[
+      '--control-port',
+      String(control),
+      '--listen-host',
+      HOST,
+      '--listen-port',
+      String(listen),
+      ...extraArgs,
+    ],
   ]
   const log = join(folder, `${name}.log`)
   const program = startProgram([process.execPath, SKEP, 'agent', ...args], { log, env: environment() })
-  const link = await until(`${name} runs`, AGENT_PATIENCE_MS, async () => {
+  const link = await until(`${name} runs`, AGENT_TIMEOUT_MS, async () => {
     assert.equal(program.ended(), undefined, readFileSync(log, 'utf8'))
     try {
       const token = readFileSync(join(dataDir, 'control-token'), 'utf8').trim()
@@ -44,13 +55,13 @@ export async function startAgent(folder: string, name: string, more: readonly st
   return { program, link, dataDir, downloads }
 }
 
-/** Its info-hash. `path`: of a .torrent file. */
+/** Adds the .torrent file at `path` and returns its info hash. */
 export const addTorrent = async ({ link }: Agent, path: string): Promise<string> =>
   (await link.ask({ command: 'add', source: { kind: 'torrent', torrent: readFileSync(path, 'base64') } }))
     .infoHash
 
-export const complete = ({ link }: Agent): Promise<true> =>
-  until('a download', AGENT_PATIENCE_MS, async () =>
+export const waitUntilSeeding = ({ link }: Agent): Promise<true> =>
+  until('a download', AGENT_TIMEOUT_MS, async () =>
     (await link.ask({ command: 'list' })).torrents.every(({ state }) => state === 'seeding')
       ? true
       : undefined,

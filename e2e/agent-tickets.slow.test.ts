@@ -1,4 +1,5 @@
-// A private tracker and agents: one signs, one has a ticket, one has nothing; what is revoked is refused.
+// Tests a private tracker with three agents: one signs its announces, one has a passkey and one has no
+// credentials.
 
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
@@ -9,12 +10,12 @@ import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import {
-  AGENT_PATIENCE_MS,
+  AGENT_TIMEOUT_MS,
   type Agent,
   addTorrent,
-  complete,
   startAgent,
   trackersOf,
+  waitUntilSeeding,
 } from './agent-process.ts'
 import { freePorts, type Program, until } from './processes.ts'
 import { makeContent, writeTorrent } from './torrent.ts'
@@ -41,9 +42,9 @@ test('who signs or has a passkey is served, everybody else hears why not, and re
   })
   started.push(tracker.program)
   await trackerReady(tracker)
-  const ctl = async (...words: string[]): Promise<Record<string, string>> => {
+  const ctl = async (...command: string[]): Promise<Record<string, string>> => {
     const where = ['--data-dir', dataDir, '--control-port', `${control}`, '--json']
-    const args = [SKEP, 'ctl', ...words, ...where]
+    const args = [SKEP, 'ctl', ...command, ...where]
     const { stdout } = await promisify(execFile)(process.execPath, args, { env: environment() })
     return JSON.parse(stdout || '{}')
   }
@@ -58,34 +59,37 @@ test('who signs or has a passkey is served, everybody else hears why not, and re
     started.push(agent.program)
     return agent
   }
-  const [signer, guest, stranger] = await Promise.all([
+  const [signer, guest, anonymous] = await Promise.all([
     start('signer', '--tracker', urls.join(), '--client-key-file', keyFile),
     start('guest', '--tracker', announce!),
     start('stranger', '--tracker', urls.join()),
   ])
   const content = await makeContent(join(signer!.downloads, 'file'), 'file', 1 << 20, 7)
   const torrent = join(folder, 'file.torrent')
-  // Signed by UDP in one and by HTTP in the other; the guest's ticket is that of the HTTP URL.
+  // The torrent lists an HTTP and a UDP URL, and the signer signs both. The guest's passkey is in the HTTP
+  // URL.
   writeTorrent(torrent, content, urls as unknown as [string, ...string[]])
   const infoHash = await addTorrent(signer!, torrent)
-  await complete(signer!)
-  const works = (agent: Agent, so: boolean): Promise<true> =>
-    until('word of the trackers', AGENT_PATIENCE_MS, async () => {
+  await waitUntilSeeding(signer!)
+  const waitForTrackerState = (agent: Agent, expectWorking: boolean): Promise<true> =>
+    until('word of the trackers', AGENT_TIMEOUT_MS, async () => {
       const rows = await trackersOf(agent, infoHash)
       const refused = rows.some(({ problem }) => /passkey|signature/.test(problem ?? ''))
-      return (so ? rows.some(({ state }) => state === 'working') && !refused : refused) || undefined
+      return (
+        (expectWorking ? rows.some(({ state }) => state === 'working') && !refused : refused) || undefined
+      )
     })
-  await works(signer!, true)
-  await Promise.all([guest!, stranger!].map((agent) => addTorrent(agent, torrent)))
-  await complete(guest!)
-  await works(stranger!, false)
+  await waitForTrackerState(signer!, true)
+  await Promise.all([guest!, anonymous!].map((agent) => addTorrent(agent, torrent)))
+  await waitUntilSeeding(guest!)
+  await waitForTrackerState(anonymous!, false)
   const file = readFileSync(join(guest!.downloads, 'file'))
   assert.ok(file.equals(readFileSync(join(signer!.downloads, 'file'))))
-  assert.equal((await stranger!.link.ask({ command: 'list' })).torrents[0]!.peers, 0)
+  assert.equal((await anonymous!.link.ask({ command: 'list' })).torrents[0]!.peers, 0)
 
   await ctl('keys', 'revoke', 'signer')
   await ctl('passkeys', 'revoke', 'guest')
-  await Promise.all([signer!, guest!].map((agent) => works(agent, false)))
-  for (const { dataDir: at } of [signer!, guest!, stranger!])
+  await Promise.all([signer!, guest!].map((agent) => waitForTrackerState(agent, false)))
+  for (const { dataDir: at } of [signer!, guest!, anonymous!])
     assert.doesNotMatch(readFileSync(`${at}.log`, 'utf8'), new RegExp(`${passkey}|${key}`))
 })

@@ -1,5 +1,5 @@
-// Agents at a real cluster of three replicas, each a process: they find each other by it, whichever replica
-// is gone, its leader too; and it knows nobody any more once they have ended.
+// Tests agents against a cluster of three replica processes. The agents must find each other while any one
+// replica is down, including the leader, and must leave the swarm when they stop.
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { scrapeQuery } from '@skep/wire/http-tracker.ts'
-import { AGENT_PATIENCE_MS, addTorrent, complete, startAgent, trackersOf } from './agent-process.ts'
+import { AGENT_TIMEOUT_MS, addTorrent, startAgent, trackersOf, waitUntilSeeding } from './agent-process.ts'
 import { freePorts, logTail, type Program, until } from './processes.ts'
 import { makeContent, writeTorrent } from './torrent.ts'
 import { startTracker, type Tracker, trackerReady, trackerStats } from './tracker-process.ts'
@@ -16,7 +16,7 @@ import { startTracker, type Tracker, trackerReady, trackerStats } from './tracke
 const HOST = '127.0.0.1'
 const BYTES = 1 << 20
 
-/** All are to end, also where the test fails. */
+/** All started processes, so that they are stopped even if the test fails. */
 const started: Program[] = []
 
 type Replica = { tracker: Tracker; readonly start: () => Tracker }
@@ -35,7 +35,7 @@ async function startCluster(folder: string): Promise<Replica[]> {
           ...['--name', `r${i}`, '--initial-members', members, '--replica-host', HOST],
           ...['--replica-port', String(ports[i]), '--network-key-file', keyFile],
           ...['--proxied-udp-port', '0', '--health-port', '0', '--memory', '16MiB', '--udp-workers', '1'],
-          // So that everybody comes again within the test.
+          // A short interval makes every agent re-announce during the test.
           ...['--interval', '10s', '--allow-private-ips', 'on'],
         ],
       })
@@ -50,7 +50,7 @@ async function startCluster(folder: string): Promise<Replica[]> {
   return replicas
 }
 
-test('agents find each other whichever replica is gone, and leave none of theirs behind', async (t) => {
+test('agents find each other while any one replica is down, and leave the swarm on shutdown', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-agents-'))
   t.after(async () => {
     await Promise.all(started.map((program) => program.stop()))
@@ -66,40 +66,40 @@ test('agents find each other whichever replica is gone, and leave none of theirs
   const torrent = join(folder, 'file.torrent')
   writeTorrent(torrent, content, urls as [string, ...string[]])
   const infoHash = await addTorrent(seeder, torrent)
-  await complete(seeder)
+  await waitUntilSeeding(seeder)
 
   const agents = [seeder]
-  for (const turn of ['leader', 'first']) {
+  for (const round of ['leader', 'first']) {
     const roles = await Promise.all(replicas.map(({ tracker }) => trackerStats(tracker)))
-    const gone = replicas[turn === 'first' ? 0 : roles.findIndex((stats) => stats?.role === 'leader')]!
-    gone.tracker.program.kill('SIGKILL')
+    const victim = replicas[round === 'first' ? 0 : roles.findIndex((stats) => stats?.role === 'leader')]!
+    victim.tracker.program.kill('SIGKILL')
     const killedMs = Date.now()
-    const next = await startAgent(folder, `agent-${turn}`, ['--tracker', urls.join()])
+    const next = await startAgent(folder, `agent-${round}`, ['--tracker', urls.join()])
     started.push(next.program)
     agents.push(next)
     await addTorrent(next, torrent)
-    await complete(next)
+    await waitUntilSeeding(next)
     assert.ok(readFileSync(join(next.downloads, 'file')).equals(readFileSync(join(seeder.downloads, 'file'))))
     const { mode } = statSync(join(next.downloads, 'file'))
     assert.equal((mode & 0o777).toString(8), '644', 'as open as the umask says')
-    // Those that were here before are answered again, too: what is planned now was said after the kill.
+    // The earlier agents must get responses too. A next announce this late was scheduled after the kill.
     for (const agent of agents)
-      await until('an answer of a living replica', AGENT_PATIENCE_MS, async () =>
+      await until('an answer of a living replica', AGENT_TIMEOUT_MS, async () =>
         (await trackersOf(agent, infoHash)).some(
           ({ state, nextAt }) => state === 'working' && nextAt !== null && nextAt > killedMs + 12_000,
         )
           ? true
           : undefined,
       )
-    await gone.tracker.program.stop()
-    gone.tracker = gone.start()
-    await trackerReady(gone.tracker)
+    await victim.tracker.program.stop()
+    victim.tracker = victim.start()
+    await trackerReady(victim.tracker)
   }
 
   await Promise.all(agents.map(({ program }) => program.stop()))
-  // A replica that does not lead hears a moment later of what was answered.
+  // Poll, because a follower applies an announce shortly after the leader has responded to it.
   const { httpPort } = replicas[1]!.tracker
-  await until('nobody is left in the swarm', AGENT_PATIENCE_MS, async () => {
+  await until('nobody is left in the swarm', AGENT_TIMEOUT_MS, async () => {
     const scraped = await fetch(`http://${HOST}:${httpPort}/scrape?${scrapeQuery([content.infoHash])}`)
     return /8:completei0e.*10:incompletei0e/s.test(await scraped.text()) || undefined
   })

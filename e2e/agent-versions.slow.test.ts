@@ -1,5 +1,5 @@
-// Torrents of version 2, alone and beside version 1, between an agent and libtorrent: by file and by magnet
-// link, each as seeder and as leecher.
+// Transfers v2 and hybrid torrents (BEP 52) between the agent and libtorrent, in both directions, from a
+// .torrent file and from a magnet link.
 
 import assert from 'node:assert/strict'
 import { type ChildProcess, spawn } from 'node:child_process'
@@ -13,16 +13,21 @@ import { libtorrentPackage } from '@skep/testing/tools/packages.ts'
 import { magnetLink } from '@skep/wire/magnet.ts'
 import { swarmHashes } from '@skep/wire/metainfo.ts'
 import { Disk } from '../agent/disk/disk.ts'
-import { type Made, makeTorrent } from '../agent/making/make.ts'
+import { type CreatedTorrent, makeTorrent } from '../agent/making/make.ts'
 import { openPeers, type Peers } from '../agent/peers.ts'
 import { freePorts } from './processes.ts'
 
 const SCRIPT = new URL('clients/libtorrent-near.py', import.meta.url).pathname
 const FILES = { a: 3_000_001, b: 16_384, 'c/d': 5, 'c/e': 100_000, f: 1_048_576 }
 
-type World = { readonly source: string; readonly target: string; readonly peers: Peers; readonly made: Made }
+type Fixture = {
+  readonly source: string
+  readonly target: string
+  readonly peers: Peers
+  readonly made: CreatedTorrent
+}
 
-async function world(t: TestContext, version: 'v2' | 'hybrid'): Promise<World> {
+async function createFixture(t: TestContext, version: 'v2' | 'hybrid'): Promise<Fixture> {
   const folder = mkdtempSync(join(tmpdir(), 'skep-versions-'))
   const [source, target] = [join(folder, 'source'), join(folder, 'target')]
   mkdirSync(join(source, 'files/c'), { recursive: true })
@@ -43,7 +48,7 @@ async function world(t: TestContext, version: 'v2' | 'hybrid'): Promise<World> {
   return { source, target, peers, made }
 }
 
-/** Resolves once it has all. */
+/** Starts libtorrent and resolves once it has the complete torrent. */
 async function libtorrent(t: TestContext, args: readonly string[]): Promise<void> {
   const PYTHONPATH = await libtorrentPackage()
   const child: ChildProcess = spawn('python3', [SCRIPT, ...args], {
@@ -55,50 +60,50 @@ async function libtorrent(t: TestContext, args: readonly string[]): Promise<void
   assert.fail('libtorrent has ended')
 }
 
-function same({ source, target }: World): void {
+function assertSameFiles({ source, target }: Fixture): void {
   for (const name of Object.keys(FILES))
     assert(readFileSync(join(source, 'files', name)).equals(readFileSync(join(target, 'files', name))), name)
 }
 
 for (const version of ['v2', 'hybrid'] as const)
   for (const by of ['file', 'magnet'] as const) {
-    test(`${version} by ${by}: from libtorrent`, { timeout: 60_000 }, async (t) => {
-      const here = await world(t, version)
-      const { metainfo } = here.made
+    test(`downloads a ${version} torrent from libtorrent, added by ${by}`, { timeout: 60_000 }, async (t) => {
+      const fixture = await createFixture(t, version)
+      const { metainfo } = fixture.made
       const [port] = await freePorts(1)
-      await libtorrent(t, [here.source, String(port), join(here.source, '../it.torrent')])
+      await libtorrent(t, [fixture.source, String(port), join(fixture.source, '../it.torrent')])
       const complete = Promise.withResolvers<void>()
       const { infoHashV1, infoHashV2, pieceLayers } = metainfo
       const peer = [{ address: '127.0.0.1', port: port! }]
       const on = { complete: complete.resolve }
-      const options = { infoHashes: swarmHashes(metainfo), folder: here.target, on }
+      const options = { infoHashes: swarmHashes(metainfo), folder: fixture.target, on }
       if (by === 'file') {
-        const run = await here.peers.open({ ...options, contents: metainfo, pieceLayers })
+        const run = await fixture.peers.open({ ...options, contents: metainfo, pieceLayers })
         run.found('manual', peer)
       } else {
         const failed = (reason: string): void => complete.reject(new Error(reason))
-        const magnet = here.peers.openMagnet({
+        const magnet = fixture.peers.openMagnet({
           ...{ infoHashV1, infoHashV2 },
-          on: { failed, learnt: (contents) => void here.peers.open({ ...options, contents, magnet }) },
+          on: { failed, learnt: (contents) => void fixture.peers.open({ ...options, contents, magnet }) },
         })
         magnet.found('manual', peer)
       }
       await complete.promise
-      same(here)
+      assertSameFiles(fixture)
     })
 
-    test(`${version} by ${by}: to libtorrent`, { timeout: 60_000 }, async (t) => {
-      const here = await world(t, version)
-      const { metainfo } = here.made
+    test(`seeds a ${version} torrent to libtorrent, added by ${by}`, { timeout: 60_000 }, async (t) => {
+      const fixture = await createFixture(t, version)
+      const { metainfo } = fixture.made
       const [port] = await freePorts(1)
-      await here.peers.open({
+      await fixture.peers.open({
         ...{ infoHashes: swarmHashes(metainfo), contents: metainfo, pieceLayers: metainfo.pieceLayers },
-        ...{ folder: here.source, published: true, on: { complete: () => {} } },
+        ...{ folder: fixture.source, published: true, on: { complete: () => {} } },
       })
       const { infoHashV1, infoHashV2 } = metainfo
       const torrent =
-        by === 'file' ? join(here.source, '../it.torrent') : magnetLink({ infoHashV1, infoHashV2 })
-      await libtorrent(t, [here.target, String(port), torrent, String(here.peers.port)])
-      same(here)
+        by === 'file' ? join(fixture.source, '../it.torrent') : magnetLink({ infoHashV1, infoHashV2 })
+      await libtorrent(t, [fixture.target, String(port), torrent, String(fixture.peers.port)])
+      assertSameFiles(fixture)
     })
   }

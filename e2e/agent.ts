@@ -1,18 +1,18 @@
-// `npm run e2e:agent`: our agent beside other people's clients, at a real tracker, each on a host of its own;
-// found by trackers, by the DHT, on the local network; killed, limited, and told what to do. One scenario
-// after the other. Refuses: to hide a client that is not here.
+// Entry point of `npm run e2e:agent`. Runs the agent against third-party clients and a real tracker, each in
+// its own network namespace. The scenarios run sequentially and cover peer discovery (trackers, DHT, LSD),
+// crashes, rate limits and control commands. Clients that are not installed are reported as skipped.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
-import { canNamespace, enterWorld } from '@skep/testing/tools/world.ts'
+import { canNamespace, runInNamespaces } from '@skep/testing/tools/world.ts'
 import { type Scenario, scenariosWith } from './agent/scenarios.ts'
 import { HTTP_PORT, Scene, UDP_PORT } from './agent/scene.ts'
-import { installWebTorrent, webTorrentHere } from './agent/webtorrent.ts'
+import { availableWebTorrent, installWebTorrent } from './agent/webtorrent.ts'
 import { installClients } from './clients/install.ts'
-import { clientsHere } from './clients/programs.ts'
+import { detectClients } from './clients/programs.ts'
 import { buildNetwork } from './network.ts'
 import { startTracker, trackerReady } from './tracker-process.ts'
 
@@ -34,30 +34,32 @@ Exit codes: 0 all passed, 1 some failed, 64 usage.`
 
 type Values = { only?: string; quick?: boolean; list?: boolean; keep?: boolean }
 
-const say = (line: string): void => void process.stdout.write(`${line}\n`)
+const print = (line: string): void => void process.stdout.write(`${line}\n`)
 
-/** Undefined: it passed. */
-async function play(scenario: Scenario, scene: Scene): Promise<string | undefined> {
-  const begun = performance.now()
+/** Runs a scenario and prints the result. Returns its name if it failed, or undefined if it passed. */
+async function runScenario(scenario: Scenario, scene: Scene): Promise<string | undefined> {
+  const startMs = performance.now()
   try {
-    const seen = await scenario.play(scene)
-    say(`ok      ${scenario.name}: ${seen} (${((performance.now() - begun) / 1000).toFixed(0)} s in all)`)
+    const summary = await scenario.play(scene)
+    print(
+      `ok      ${scenario.name}: ${summary} (${((performance.now() - startMs) / 1000).toFixed(0)} s in all)`,
+    )
     return undefined
   } catch (error) {
-    say(`FAILED  ${scenario.name}\n${(error as Error).message}\n${scene.lastWords()}`)
-    say(`again:  npm run e2e:agent -- --only '${scenario.name}'`)
+    print(`FAILED  ${scenario.name}\n${(error as Error).message}\n${scene.lastWords()}`)
+    print(`again:  npm run e2e:agent -- --only '${scenario.name}'`)
     return scenario.name
   } finally {
     await scene.end()
   }
 }
 
-async function all({ only = '', quick, keep }: Values): Promise<number> {
-  const begun = performance.now()
-  const { here, missing } = clientsHere()
-  for (const { client, why } of missing) say(`left out: ${client.name} (${why})`)
+async function runAll({ only = '', quick, keep }: Values): Promise<number> {
+  const startMs = performance.now()
+  const { here, missing } = detectClients()
+  for (const { client, why } of missing) print(`left out: ${client.name} (${why})`)
   const hasLibtorrent = here.some(({ name }) => name === 'libtorrent')
-  const scenarios = scenariosWith([...here, ...webTorrentHere()]).filter(
+  const scenarios = scenariosWith([...here, ...availableWebTorrent()]).filter(
     (one) =>
       one.name.includes(only) && (quick !== true || one.quick) && (hasLibtorrent || one.libtorrent !== true),
   )
@@ -72,19 +74,19 @@ async function all({ only = '', quick, keep }: Values): Promise<number> {
   try {
     await trackerReady(tracker)
     for (const [i, scenario] of scenarios.entries()) {
-      const place = join(folder, String(i))
-      const name = await play(scenario, new Scene(place, hosts, 1000 * (i + 1)))
+      const scenarioDir = join(folder, String(i))
+      const name = await runScenario(scenario, new Scene(scenarioDir, hosts, 1000 * (i + 1)))
       if (name !== undefined) failed.push(name)
-      if (keep !== true) rmSync(place, { recursive: true, force: true })
+      if (keep !== true) rmSync(scenarioDir, { recursive: true, force: true })
     }
   } finally {
     await tracker.program.stop()
-    if (keep === true) say(`kept: ${folder}`)
+    if (keep === true) print(`kept: ${folder}`)
     else rmSync(folder, { recursive: true, force: true })
   }
-  const minutes = ((performance.now() - begun) / 60_000).toFixed(1)
-  say(`e2e:agent: ${scenarios.length - failed.length} passed, ${failed.length} failed, ${minutes} min`)
-  for (const name of failed) say(`failed: ${name}`)
+  const minutes = ((performance.now() - startMs) / 60_000).toFixed(1)
+  print(`e2e:agent: ${scenarios.length - failed.length} passed, ${failed.length} failed, ${minutes} min`)
+  for (const name of failed) print(`failed: ${name}`)
   return failed.length === 0 && scenarios.length > 0 ? 0 : 1
 }
 
@@ -99,21 +101,21 @@ async function main(args: string[]): Promise<number> {
     return 64
   }
   if (values.help === true) {
-    say(HELP)
+    print(HELP)
     return 0
   }
-  if (values.inside === true) return all(values)
-  if (values['no-install'] !== true) await installClients(say)
-  if (values['no-install'] !== true && values.quick !== true) await installWebTorrent(say)
+  if (values.inside === true) return runAll(values)
+  if (values['no-install'] !== true) await installClients(print)
+  if (values['no-install'] !== true && values.quick !== true) await installWebTorrent(print)
   if (values.list === true) {
-    for (const { name } of scenariosWith([...clientsHere().here, ...webTorrentHere()])) say(name)
+    for (const { name } of scenariosWith([...detectClients().here, ...availableWebTorrent()])) print(name)
     return 0
   }
   if (!canNamespace()) {
-    say('not run: this needs Linux and root, for hosts of their own')
+    print('not run: this needs Linux and root, for hosts of their own')
     return 0
   }
-  return enterWorld(fileURLToPath(import.meta.url), [...args, '--inside'])
+  return runInNamespaces(fileURLToPath(import.meta.url), [...args, '--inside'])
 }
 
 process.exit(await main(process.argv.slice(2)))

@@ -1,5 +1,5 @@
-// `npm run e2e:clients`: real clients seed and download real files through the tracker, by UDP and HTTP, over
-// IPv4 and IPv6, and the files are compared. Refuses: to find peers any other way than through the tracker.
+// Entry point of `npm run e2e:clients`. Real clients seed and download files through the tracker, over UDP
+// and HTTP and over IPv4 and IPv6, and the files are compared. The tracker is their only peer source.
 
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -7,23 +7,23 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
-import { canNamespace, enterWorld } from '@skep/testing/tools/world.ts'
-import { clusterRounds, hostsNeeded, playCluster } from './clients/cluster.ts'
+import { canNamespace, runInNamespaces } from '@skep/testing/tools/world.ts'
+import { clusterRounds, hostsNeeded, runClusterRounds } from './clients/cluster.ts'
 import { installClients, installPackages } from './clients/install.ts'
-import { matrixHosts, playMatrix } from './clients/matrix.ts'
-import { HTTP_PORT, NAME_6, pairName, planPairs, playPair, type Run, UDP_PORT } from './clients/pairs.ts'
-import { type Client, clientsHere } from './clients/programs.ts'
+import { matrixHosts, runMatrix } from './clients/matrix.ts'
+import { HTTP_PORT, NAME_6, pairName, planPairs, type Run, runPair, UDP_PORT } from './clients/pairs.ts'
+import { type Client, detectClients } from './clients/programs.ts'
 import { passkeyHosts, playPasskeys, wantsPasskeys } from './clients/tickets.ts'
 import { AVAHI, hasAvahi } from './lan/avahi.ts'
-import { NEAR_HOSTS, playNear, wantsNear } from './lan/near.ts'
+import { LAN_HOSTS, runLanTests, wantsLanTests } from './lan/near.ts'
 import { buildNetwork, type Host, HUB_6, loopback } from './network.ts'
 import { logTail, type Program, startProgram, until } from './processes.ts'
 import { scrape } from './scrape.ts'
 import { startTracker, trackerReady } from './tracker-process.ts'
 
-const OTHER_MS = 120_000
-/** Pairs at once; clients wait more than they work. */
-const LANES = 4
+const EXTERNAL_TRACKER_TIMEOUT_MS = 120_000
+/** Number of client pairs that run concurrently. The clients are mostly idle. */
+const CONCURRENCY = 4
 const HELP = `npm run e2e:clients -- [--only TEXT] [--keep] [--no-install] [--tracker COMMAND]
 
 Real clients (aria2, transmission, qBittorrent, rtorrent, libtorrent's binding) seed and download through the tracker;
@@ -40,12 +40,14 @@ told an address (docs/operations/lan-discovery.md). Otherwise all run on loopbac
 
 Exit codes: 0 all passed, 1 some failed, 64 usage.`
 
-/** Ours, or the one a person named to compare with. */
+/** Starts Skep's tracker, or the `--tracker` command if one was given for comparison. */
 async function openTracker(other: string | undefined, folder: string): Promise<Program> {
   const log = join(folder, 'tracker.log')
   if (other !== undefined) {
     const program = startProgram(other.split(' '), { log })
-    await until('the tracker answers', OTHER_MS, () => scrape('127.0.0.1', UDP_PORT, new Uint8Array(20)))
+    await until('the tracker answers', EXTERNAL_TRACKER_TIMEOUT_MS, () =>
+      scrape('127.0.0.1', UDP_PORT, new Uint8Array(20)),
+    )
     return program
   }
   const tracker = startTracker({
@@ -60,18 +62,20 @@ async function openTracker(other: string | undefined, folder: string): Promise<P
   return tracker.program
 }
 
-/** What the tracker says of itself, for a run that failed. */
+/** Returns the tracker's exit status or statistics, for a failure report. */
 async function describeTracker(tracker: Program, log: string): Promise<string> {
   const end = tracker.ended()
   if (end !== undefined) return `the tracker ended: ${end}\n${logTail(log)}`
-  const answer = await fetch(`http://127.0.0.1:${HTTP_PORT}/stats`).catch(() => undefined)
-  if (answer?.ok !== true) return `the tracker's /stats does not answer\n${logTail(log)}`
-  const { peers, udp } = (await answer.json()) as { peers: number; udp: Record<string, number> }
-  const moved = Object.entries(udp).filter(([, count]) => count > 0)
-  return `the tracker has ${peers} peers; ${moved.map(([name, count]) => `${name} ${count}`).join(', ')}`
+  const response = await fetch(`http://127.0.0.1:${HTTP_PORT}/stats`).catch(() => undefined)
+  if (response?.ok !== true) return `the tracker's /stats does not answer\n${logTail(log)}`
+  const { peers, udp } = (await response.json()) as { peers: number; udp: Record<string, number> }
+  const nonZero = Object.entries(udp).filter(([, count]) => count > 0)
+  return `the tracker has ${peers} peers; ${nonZero.map(([name, count]) => `${name} ${count}`).join(', ')}`
 }
 
-/** In our own world the name is known to all programs. */
+/**
+ * Bind-mounts an /etc/hosts with the tracker's IPv6 host name. This affects only the test's mount namespace.
+ */
 function nameTracker(path: string): void {
   writeFileSync(path, `127.0.0.1 localhost\n::1 localhost\n${HUB_6} ${NAME_6}\n`)
   const done = spawnSync('mount', ['--bind', path, '/etc/hosts'], { encoding: 'utf8' })
@@ -86,55 +90,74 @@ type Options = {
 }
 type Outcome = { readonly name: string; readonly failure: string | undefined }
 
-const say = (line: string): void => void process.stdout.write(`${line}\n`)
+const print = (line: string): void => void process.stdout.write(`${line}\n`)
 
-/** Each part on hosts of its own. The failures, which mostly wait, go on beside all others. */
-async function all(options: Options): Promise<number> {
-  const begun = performance.now()
-  const { here: clients, missing } = clientsHere()
-  for (const { client, why } of missing) say(`left out: ${client.name} (${why})`)
+/**
+ * Runs each suite on its own hosts and returns the exit code. The failure matrix mostly waits, so it runs
+ * concurrently with everything else.
+ */
+async function runAll(options: Options): Promise<number> {
+  const startMs = performance.now()
+  const { here: clients, missing } = detectClients()
+  for (const { client, why } of missing) print(`left out: ${client.name} (${why})`)
   const { only } = options
   const runs = planPairs(clients, options.hosts).filter((run) => pairName(run).includes(only ?? ''))
   const ours = options.hosts && options.tracker === undefined
   const cluster = ours && clusterRounds(only).length > 0 ? hostsNeeded(clients.length) : 0
   const matrix = ours ? matrixHosts(only) : 0
   const folder = mkdtempSync(join(tmpdir(), 'skep-clients-'))
-  const near = ours && wantsNear(only) ? NEAR_HOSTS : 0
+  const lanHostCount = ours && wantsLanTests(only) ? LAN_HOSTS : 0
   const passkeys = ours && wantsPasskeys(only) ? passkeyHosts(clients.length) : 0
-  const names = Array.from({ length: 2 * LANES + cluster + matrix + passkeys + near }, (_, i) => `host ${i}`)
+  const names = Array.from(
+    { length: 2 * CONCURRENCY + cluster + matrix + passkeys + lanHostCount },
+    (_, i) => `host ${i}`,
+  )
   const hosts = options.hosts ? await buildNetwork(names) : names.map(() => loopback)
   if (options.hosts) nameTracker(join(folder, 'hosts'))
   const parts: Promise<Outcome[]>[] = []
   if (matrix > 0) {
-    const given = { only, say, hosts: hosts.slice(2 * LANES + cluster), folder: join(folder, 'failures') }
-    parts.push(playMatrix({ ...given, clients: clients.map(({ name }) => name) }))
+    const given = {
+      only,
+      say: print,
+      hosts: hosts.slice(2 * CONCURRENCY + cluster),
+      folder: join(folder, 'failures'),
+    }
+    parts.push(runMatrix({ ...given, clients: clients.map(({ name }) => name) }))
   }
-  // Two dozen trackers that start at once are more than two slow cores can do in time.
-  const pairs = runs.length > 0 ? await playPairs(runs, options, folder, hosts) : []
+  // Finish the pairs before starting more suites: two slow cores cannot start two dozen trackers in time.
+  const pairs = runs.length > 0 ? await runPairs(runs, options, folder, hosts) : []
   if (cluster > 0) {
-    const given = { clients, only, say, folder: join(folder, 'cluster') }
-    parts.push(playCluster({ ...given, hosts: hosts.slice(2 * LANES, 2 * LANES + cluster) }))
+    const given = { clients, only, say: print, folder: join(folder, 'cluster') }
+    parts.push(runClusterRounds({ ...given, hosts: hosts.slice(2 * CONCURRENCY, 2 * CONCURRENCY + cluster) }))
   }
   if (passkeys > 0) {
-    const theirs = hosts.slice(2 * LANES + cluster + matrix)
-    parts.push(playPasskeys({ clients, say, hosts: theirs, folder: join(folder, 'passkeys') }))
+    const theirs = hosts.slice(2 * CONCURRENCY + cluster + matrix)
+    parts.push(playPasskeys({ clients, say: print, hosts: theirs, folder: join(folder, 'passkeys') }))
   }
-  if (near > 0)
-    parts.push(playNear({ clients, only, say, hosts: hosts.slice(-near), folder: join(folder, 'near') }))
+  if (lanHostCount > 0)
+    parts.push(
+      runLanTests({
+        clients,
+        only,
+        say: print,
+        hosts: hosts.slice(-lanHostCount),
+        folder: join(folder, 'near'),
+      }),
+    )
   const outcomes = [...pairs, ...(await Promise.all(parts)).flat()]
   const failed = outcomes.filter(({ failure }) => failure !== undefined)
   for (const { name, failure } of failed)
-    say(`FAILED  ${name}\n${failure}\nagain:  npm run e2e:clients -- --only '${name}'`)
+    print(`FAILED  ${name}\n${failure}\nagain:  npm run e2e:clients -- --only '${name}'`)
   if (!options.keep) rmSync(folder, { recursive: true, force: true })
-  else say(`kept: ${folder}`)
-  sayNotRun(clients, options.hosts)
-  const minutes = ((performance.now() - begun) / 60_000).toFixed(1)
-  say(`e2e: ${outcomes.length - failed.length} passed, ${failed.length} failed, ${minutes} min`)
+  else print(`kept: ${folder}`)
+  printSkipped(clients, options.hosts)
+  const minutes = ((performance.now() - startMs) / 60_000).toFixed(1)
+  print(`e2e: ${outcomes.length - failed.length} passed, ${failed.length} failed, ${minutes} min`)
   return failed.length === 0 && outcomes.length > 0 ? 0 : 1
 }
 
-/** Pairs at one tracker, each lane with a seeder's and a downloader's host. */
-async function playPairs(
+/** Runs client pairs against one tracker. Each concurrent worker has a seeder host and a downloader host. */
+async function runPairs(
   runs: readonly Run[],
   options: Options,
   folder: string,
@@ -144,24 +167,24 @@ async function playPairs(
   const outcomes: Outcome[] = []
   let tracker: Program | undefined
   let next = 0
-  const lane = async (number: number): Promise<void> => {
+  const worker = async (number: number): Promise<void> => {
     for (let i = next++; i < runs.length; i = next++) {
       const run = runs[i]!
       const name = pairName(run)
       try {
-        const seconds = await playPair(run, i, folder, hosts.slice(2 * number, 2 * number + 2))
-        say(`ok      ${name} (${seconds.toFixed(1)} s)`)
+        const seconds = await runPair(run, i, folder, hosts.slice(2 * number, 2 * number + 2))
+        print(`ok      ${name} (${seconds.toFixed(1)} s)`)
         outcomes.push({ name, failure: undefined })
       } catch (error) {
-        const told = await describeTracker(tracker!, log)
-        outcomes.push({ name, failure: `${(error as Error).message}\n${told}` })
+        const description = await describeTracker(tracker!, log)
+        outcomes.push({ name, failure: `${(error as Error).message}\n${description}` })
       }
       if (!options.keep) rmSync(join(folder, `run-${i}`), { recursive: true, force: true })
     }
   }
   try {
     tracker = await openTracker(options.tracker, folder)
-    await Promise.all(Array.from({ length: LANES }, (_, number) => lane(number)))
+    await Promise.all(Array.from({ length: CONCURRENCY }, (_, number) => worker(number)))
   } catch (error) {
     outcomes.push({ name: 'the tracker', failure: `${(error as Error).message}\n${logTail(log, 10)}` })
   } finally {
@@ -170,12 +193,12 @@ async function playPairs(
   return outcomes
 }
 
-function sayNotRun(clients: readonly Client[], hosts: boolean): void {
+function printSkipped(clients: readonly Client[], hosts: boolean): void {
   for (const { name, lacks, deaf } of clients)
     for (const [transport, why] of [...Object.entries(lacks), ...Object.entries(deaf ?? {})])
-      say(`not run: ${name} ${transport}: ${why}`)
+      print(`not run: ${name} ${transport}: ${why}`)
   if (!hosts)
-    say('not run: hosts of their own, a cluster, failures (need root), transmission (ignores loopback)')
+    print('not run: hosts of their own, a cluster, failures (need root), transmission (ignores loopback)')
 }
 
 async function main(): Promise<number> {
@@ -201,12 +224,12 @@ async function main(): Promise<number> {
     return 0
   }
   if (!inside && values['no-install'] !== true) {
-    await installClients(say)
-    if (!hasAvahi()) installPackages(AVAHI, say)
+    await installClients(print)
+    if (!hasAvahi()) installPackages(AVAHI, print)
   }
   if (!inside && canNamespace())
-    return enterWorld(fileURLToPath(import.meta.url), [...process.argv.slice(2), '--inside'])
-  return all({
+    return runInNamespaces(fileURLToPath(import.meta.url), [...process.argv.slice(2), '--inside'])
+  return runAll({
     only: values.only as string | undefined,
     tracker: values.tracker as string | undefined,
     keep: values.keep === true,

@@ -1,46 +1,54 @@
-// Clients of a whole cluster, by UDP and HTTP: many sources, each asking any replica, every answer kept with
-// its time, however late. Refuses: retransmission, and to forget a request before an answer to it can no
-// longer come.
+// Client for cluster tests. Sends announces and scrapes from many source addresses to any replica, over UDP
+// or HTTP, and passes every response to the history checker with its arrival time. Requests are never
+// retransmitted. They are remembered after they time out, so that late responses are checked too.
 
 import { createSocket, type Socket } from 'node:dgram'
 import { EventEmitter, once } from 'node:events'
 import type { Agent } from 'node:http'
-import { type AnnounceRequest, decodeAnswer, encodeRequest, type Request } from '@skep/wire/udp-tracker.ts'
-import type { Ask, History, Told } from './cluster-history.ts'
+import {
+  type AnnounceRequest,
+  decodeUdpResponse,
+  encodeRequest,
+  type Request,
+} from '@skep/wire/udp-tracker.ts'
+import type { ClientRequest, ClientResponse, History } from './cluster-history.ts'
 import { agentFrom, announceByHttp } from './cluster-http.ts'
 
-/** BEP 15: a client may use a connection ID for a minute. */
-const ID_LIFE_MS = 45_000
-/** Without an answer for so long a request counts as unanswered: longer than a tracker lets any wait. */
-export const ANSWER_MS = 6000
-/** Answers may come so late and still be recognised. */
-const LATE_MS = 90_000
+/** Age at which a connection ID is renewed. BEP 15 lets a client use one for a minute. */
+const ID_RENEW_MS = 45_000
+/**
+ * A request without a response for this long counts as unanswered. The tracker never holds a request this
+ * long.
+ */
+export const RESPONSE_TIMEOUT_MS = 6000
+/** How long a request is remembered, so that a late response can still be matched to it. */
+const LATE_RESPONSE_MS = 90_000
 const SWEEP_MS = 250
-const CONNECT_AGAIN_MS = 200
+const CONNECT_RETRY_MS = 200
 const BUFFER_BYTES = 8 << 20
-/** Requests and answers kept for whoever looks into a failure. */
-const KEPT = 200_000
-const ANSWERED_KEPT = 50_000
-/** By BEP 15's number of an event. */
+/** Number of requests and responses kept for diagnosing a failure. */
+const MAX_LOG_ENTRIES = 200_000
+const MAX_ANSWERED_IDS = 50_000
+/** HTTP event names, indexed by BEP 15 event number. */
 const EVENTS = ['', 'completed', 'started', 'stopped'] as const
 
-export type Place = {
+export type ReplicaEndpoint = {
   readonly name: string
   readonly address: string
   readonly port: number
-  /** Where it takes announces by HTTP, if it is to be asked so, too. */
+  /** HTTP announce port. If absent, the replica is contacted over UDP only. */
   readonly httpPort?: number
-  /** Something was being done to it: silence is no news. */
+  /** True while a fault is injected into this replica, so missing responses are expected. */
   readonly disturbed: boolean
 }
-type Flight = {
+type PendingRequest = {
   source: string
-  ask: Ask | undefined
-  place: Place
+  ask: ClientRequest | undefined
+  place: ReplicaEndpoint
   sentMs: number
   given: boolean
-  /** The answer, or undefined when it counts as unanswered. Absent: a request for a connection ID. */
-  fate?: PromiseWithResolvers<Told | undefined>
+  /** Resolves to the response, or to undefined on timeout. Absent for connect requests. */
+  fate?: PromiseWithResolvers<ClientResponse | undefined>
 }
 type Source = {
   readonly address: string
@@ -51,13 +59,13 @@ type Source = {
   askedIdMs: number
 }
 
-/** Stands for all replicas together in `heard`. */
-export const ANYBODY = 'anybody'
-/** What one replica did for clients: for the report. */
-export type Heard = { lastMs: number; longestMs: number; answers: number; unanswered: number }
+/** Key in `heard` for the totals over all replicas. */
+export const ALL_REPLICAS = 'anybody'
+/** Response statistics of one replica, for the report. `longestMs` is the longest gap between responses. */
+export type ResponseStats = { lastMs: number; longestMs: number; answers: number; unanswered: number }
 
 export type Outcome = {
-  /** Address of the source. */
+  /** Source address of the request. */
   readonly source: string
   readonly replica: string
   readonly change: boolean
@@ -68,12 +76,12 @@ export type Outcome = {
 export class ClusterClient {
   readonly history: History
   readonly infoHash: (torrent: number) => Uint8Array
-  readonly heard = new Map<string, Heard>()
+  readonly heard = new Map<string, ResponseStats>()
   private readonly sources: Source[] = []
-  private readonly flights = new Map<number, Flight>()
-  /** When the last requests were answered, by transaction. */
+  private readonly inFlight = new Map<number, PendingRequest>()
+  /** Arrival times of recent responses by transaction ID, for detecting duplicates. */
   private readonly answered = new Map<number, number>()
-  private readonly kept: object[] = []
+  private readonly log: object[] = []
   private readonly answers = new EventEmitter()
   private transaction = 1
   private countedSinceMs = 0
@@ -81,13 +89,13 @@ export class ClusterClient {
   private sweptMs = performance.now()
 
   /**
-   * Addresses whose answers count as never come, as for a client whose socket is connected to whom it asked.
-   * Behind a NodePort that is a pod's own: when the node forgets the way of a request (its pod is to go), the
-   * answer is not translated.
+   * Returns true for addresses whose responses are dropped, as a connected UDP socket would drop them. Behind
+   * a NodePort these are pod addresses: when a pod is terminating, the node can delete a request's conntrack
+   * entry, and the response then arrives without address translation.
    */
   private readonly stray: (address: string) => boolean
   strays = 0
-  /** Hears of each request once: its answer, or that none came in time (`answeredMs` undefined). */
+  /** Called once per request, on its response or on its timeout (`answeredMs` is then undefined). */
   outcome: (done: Outcome) => void = () => {}
 
   constructor(history: History, seed: number, stray: (address: string) => boolean = () => false) {
@@ -110,7 +118,7 @@ export class ClusterClient {
       socket.on('error', () => {})
       const agent = agentFrom(address)
       const source: Source = { address, socket, agent, id: 0n, idAtMs: -Infinity, askedIdMs: -Infinity }
-      socket.on('message', (bytes, from) => this.take(source, bytes, from.address))
+      socket.on('message', (bytes, from) => this.onDatagram(source, bytes, from.address))
       this.sources.push(source)
     }
     this.sweeper = setInterval(() => this.sweep(), SWEEP_MS)
@@ -130,49 +138,63 @@ export class ClusterClient {
 
   outstanding(): number {
     let waiting = 0
-    for (const { given, ask } of this.flights.values()) if (!given && ask !== undefined) waiting++
+    for (const { given, ask } of this.inFlight.values()) if (!given && ask !== undefined) waiting++
     return waiting
   }
 
-  /** Sends; resolves to the answer, or undefined when none came in time or there is no connection ID yet. */
-  ask(make: (sentMs: number) => Ask, place: Place, address: string): Promise<Told | undefined> {
+  /**
+   * Sends a UDP request. Resolves to the response, or to undefined on timeout or if there is no valid
+   * connection ID yet.
+   */
+  ask(
+    make: (sentMs: number) => ClientRequest,
+    place: ReplicaEndpoint,
+    address: string,
+  ): Promise<ClientResponse | undefined> {
     const source = this.sources.find((each) => each.address === address)!
     const now = performance.now()
-    if (now - source.idAtMs > ID_LIFE_MS) {
+    if (now - source.idAtMs > ID_RENEW_MS) {
       this.connect(source, place, now)
-      if (now - source.idAtMs > ID_LIFE_MS * 1.3) return Promise.resolve(undefined)
+      if (now - source.idAtMs > ID_RENEW_MS * 1.3) return Promise.resolve(undefined)
     }
     const ask = make(now)
     this.history.asked(ask)
-    const number = this.take31()
-    const fate = Promise.withResolvers<Told | undefined>()
-    this.flights.set(number, { source: address, ask, place, sentMs: now, given: false, fate })
+    const number = this.nextTransactionId()
+    const fate = Promise.withResolvers<ClientResponse | undefined>()
+    this.inFlight.set(number, { source: address, ask, place, sentMs: now, given: false, fate })
     source.socket.send(encodeRequest(this.requestOf(ask, source.id, number)), place.port, place.address)
     return fate.promise
   }
 
-  /** The same by HTTP, for an announce; also undefined when it was answered that nobody knows. */
-  askByHttp(make: (sentMs: number) => Ask, place: Place, address: string): Promise<Told | undefined> {
+  /**
+   * Sends an HTTP announce. Resolves to the response, or to undefined if the outcome is unknown (timeout,
+   * reset or 503).
+   */
+  askByHttp(
+    make: (sentMs: number) => ClientRequest,
+    place: ReplicaEndpoint,
+    address: string,
+  ): Promise<ClientResponse | undefined> {
     const { agent } = this.sources.find((each) => each.address === address)!
     const now = performance.now()
     const ask = make(now)
     this.history.asked(ask)
-    const number = this.take31()
-    const fate = Promise.withResolvers<Told | undefined>()
-    const flight: Flight = { source: address, ask, place, sentMs: now, given: false, fate }
-    this.flights.set(number, flight)
+    const number = this.nextTransactionId()
+    const fate = Promise.withResolvers<ClientResponse | undefined>()
+    const pending: PendingRequest = { source: address, ask, place, sentMs: now, given: false, fate }
+    this.inFlight.set(number, pending)
     const { numWant, event, left, ...request } = this.requestOf(ask, 0n, number) as AnnounceRequest
     const query = { ...request, left, numwant: numWant, event: EVENTS[event]! }
     const to = { address: place.address, httpPort: place.httpPort! }
-    void announceByHttp(agent, to, query, 2 * ANSWER_MS).then((told) => {
-      if (!this.flights.delete(number)) return
-      if (told !== undefined) return this.settle(flight, told, performance.now())
-      if (!flight.given) this.giveUp(flight, performance.now())
+    void announceByHttp(agent, to, query, 2 * RESPONSE_TIMEOUT_MS).then((result) => {
+      if (!this.inFlight.delete(number)) return
+      if (result !== undefined) return this.settle(pending, result, performance.now())
+      if (!pending.given) this.giveUp(pending, performance.now())
     })
     return fate.promise
   }
 
-  /** Begins a new count of silences and requests without answers. */
+  /** Resets the response statistics of all replicas. */
   resetHeard(): void {
     const now = performance.now()
     this.countedSinceMs = now
@@ -180,67 +202,67 @@ export class ClusterClient {
       Object.assign(one, { lastMs: now, longestMs: 0, answers: 0, unanswered: 0 })
   }
 
-  /** Until all that these replicas were asked before has been answered or counts as unanswered. */
+  /** Waits until every request already sent to these replicas has a response or has timed out. */
   async settled(names: readonly string[]): Promise<void> {
-    const asked = [...this.flights.values()].filter(({ place }) => names.includes(place.name))
+    const asked = [...this.inFlight.values()].filter(({ place }) => names.includes(place.name))
     await Promise.all(asked.map(({ fate }) => fate?.promise))
   }
 
-  /** Until so many more were acknowledged, by whomever. Rejects when that takes longer than `mostMs`. */
-  async acknowledged(more: number, mostMs: number): Promise<void> {
-    const goal = this.history.acknowledged + more
-    const signal = AbortSignal.timeout(mostMs)
+  /** Waits until any replicas have acknowledged `count` more announces. Rejects after `timeoutMs`. */
+  async acknowledged(count: number, timeoutMs: number): Promise<void> {
+    const goal = this.history.acknowledged + count
+    const signal = AbortSignal.timeout(timeoutMs)
     while (this.history.acknowledged < goal)
       await once(this.answers, 'answer', { signal }).catch(() => {
         throw new Error(
-          `${goal - this.history.acknowledged} of ${more} were not acknowledged in ${mostMs / 1000} s`,
+          `${goal - this.history.acknowledged} of ${count} were not acknowledged in ${timeoutMs / 1000} s`,
         )
       })
   }
 
-  /** The next request of each source asks for a connection ID first. */
+  /** Discards all connection IDs, so that each source has to connect again. */
   forgetIds(): void {
     for (const source of this.sources) source.idAtMs = source.askedIdMs = -Infinity
   }
 
-  /** Begins a new count of how long our own event loop was away. */
+  /** Resets the measured event loop lag of this process. */
   resetLag(): void {
     this.history.lagMs = 0
   }
 
-  heardOf(name: string): Heard {
+  heardOf(name: string): ResponseStats {
     let one = this.heard.get(name)
     if (one === undefined)
       this.heard.set(name, (one = { lastMs: performance.now(), longestMs: 0, answers: 0, unanswered: 0 }))
     return one
   }
 
-  /** The last requests and answers, a line of JSON each. */
+  /** Returns the recent requests and responses as JSON lines. */
   lines(): string {
     const plain = (_: string, value: unknown): unknown => (typeof value === 'bigint' ? String(value) : value)
-    return this.kept.map((one) => JSON.stringify(one, plain)).join('\n')
+    return this.log.map((one) => JSON.stringify(one, plain)).join('\n')
   }
 
   note(what: object): void {
-    this.kept.push({ atMs: Math.round(performance.now() * 10) / 10, ...what })
-    if (this.kept.length > KEPT) this.kept.splice(0, KEPT / 4)
+    this.log.push({ atMs: Math.round(performance.now() * 10) / 10, ...what })
+    if (this.log.length > MAX_LOG_ENTRIES) this.log.splice(0, MAX_LOG_ENTRIES / 4)
   }
 
-  private take31(): number {
+  private nextTransactionId(): number {
     this.transaction = (this.transaction + 1) & 0x7fffffff
     return this.transaction
   }
 
-  /** Connection IDs belong to the cluster: one from anybody is good everywhere. */
-  private connect(source: Source, place: Place, now: number): void {
-    if (now - source.askedIdMs < CONNECT_AGAIN_MS) return
+  /** Requests a connection ID. An ID from any replica is valid at every replica. */
+  private connect(source: Source, place: ReplicaEndpoint, now: number): void {
+    if (now - source.askedIdMs < CONNECT_RETRY_MS) return
     source.askedIdMs = now
-    const number = this.take31()
-    this.flights.set(number, { source: source.address, ask: undefined, place, sentMs: now, given: false })
+    const number = this.nextTransactionId()
+    this.inFlight.set(number, { source: source.address, ask: undefined, place, sentMs: now, given: false })
     source.socket.send(encodeRequest({ kind: 'connect', transactionId: number }), place.port, place.address)
   }
 
-  private requestOf(ask: Ask, connectionId: bigint, transactionId: number): Request {
+  private requestOf(ask: ClientRequest, connectionId: bigint, transactionId: number): Request {
     if (ask.kind === 'scrape') {
       const infoHashes = ask.torrents.map(this.infoHash)
       return { kind: 'scrape', connectionId, transactionId, infoHashes }
@@ -258,84 +280,88 @@ export class ClusterClient {
     }
   }
 
-  private take(source: Source, bytes: Buffer, from: string): void {
+  private onDatagram(source: Source, bytes: Buffer, from: string): void {
     if (this.stray(from)) {
       this.strays++
       return
     }
     const now = performance.now()
-    const answer = decodeAnswer(bytes, 4)
-    if (answer.kind === 'refused') {
-      this.history.fail(`${from} sent ${bytes.length} bytes that are no answer: ${answer.reason}`)
+    const response = decodeUdpResponse(bytes, 4)
+    if (response.kind === 'refused') {
+      this.history.fail(`${from} sent ${bytes.length} bytes that are no answer: ${response.reason}`)
       return
     }
-    const flight = this.flights.get(answer.transactionId >>> 0)
-    if (flight === undefined) {
-      const before = this.answered.get(answer.transactionId >>> 0)
+    const pending = this.inFlight.get(response.transactionId >>> 0)
+    if (pending === undefined) {
+      const before = this.answered.get(response.transactionId >>> 0)
       const how =
         before === undefined ? 'what nobody asked' : `twice, first ${(now - before).toFixed(0)} ms ago`
-      this.note({ from, unexpected: answer, how })
-      this.history.fail(`${from} answered ${how}: ${answer.kind}`)
+      this.note({ from, unexpected: response, how })
+      this.history.fail(`${from} answered ${how}: ${response.kind}`)
       return
     }
-    this.answered.set(answer.transactionId >>> 0, now)
-    if (this.answered.size > ANSWERED_KEPT) this.answered.delete(this.answered.keys().next().value!)
-    const { ask, place } = flight
-    this.flights.delete(answer.transactionId >>> 0)
+    this.answered.set(response.transactionId >>> 0, now)
+    if (this.answered.size > MAX_ANSWERED_IDS) this.answered.delete(this.answered.keys().next().value!)
+    const { ask, place } = pending
+    this.inFlight.delete(response.transactionId >>> 0)
     if (from !== place.address) this.history.fail(`${from} answered what ${place.name} was asked`)
     if (ask === undefined) {
-      // A connect needs no lease: who is cut off may answer it, and who answers only that is silent.
-      if (answer.kind !== 'connect') return
-      source.id = answer.connectionId
+      // A connect needs no lease, so a partitioned replica may respond. It does not count as a sign of
+      // service.
+      if (response.kind !== 'connect') return
+      source.id = response.connectionId
       source.idAtMs = now
       return
     }
-    if (answer.kind !== ask.kind && answer.kind !== 'error') {
-      this.history.fail(`${place.name} answered a ${ask.kind} with a ${answer.kind}`)
-      flight.fate?.resolve(undefined)
+    if (response.kind !== ask.kind && response.kind !== 'error') {
+      this.history.fail(`${place.name} answered a ${ask.kind} with a ${response.kind}`)
+      pending.fate?.resolve(undefined)
       return
     }
-    const told: Told =
-      answer.kind === 'announce'
-        ? { kind: 'announce', counts: answer, peers: answer.peers }
-        : (answer as Exclude<Told, { kind: 'announce' }>)
-    this.settle(flight, told, now)
+    const result: ClientResponse =
+      response.kind === 'announce'
+        ? { kind: 'announce', counts: response, peers: response.peers }
+        : (response as Exclude<ClientResponse, { kind: 'announce' }>)
+    this.settle(pending, result, now)
   }
 
-  private settle(flight: Flight, told: Told, now: number): void {
-    const { ask, place, given, fate } = flight
-    if (!given) this.tell(flight, now)
-    for (const one of [this.heardOf(place.name), this.heardOf(ANYBODY)]) {
+  private settle(pending: PendingRequest, result: ClientResponse, now: number): void {
+    const { ask, place, given, fate } = pending
+    if (!given) this.reportOutcome(pending, now)
+    for (const one of [this.heardOf(place.name), this.heardOf(ALL_REPLICAS)]) {
       one.longestMs = Math.max(one.longestMs, now - one.lastMs)
       one.lastMs = now
       one.answers++
     }
-    this.record(ask!, told, now, given)
-    this.history.answered(ask!, told, now, given)
-    fate?.resolve(told)
+    this.record(ask!, result, now, given)
+    this.history.answered(ask!, result, now, given)
+    fate?.resolve(result)
     this.answers.emit('answer')
   }
 
-  /** No answer that says anything. */
-  private giveUp(flight: Flight, now: number): void {
-    flight.given = true
-    if (flight.ask !== undefined) {
-      this.tell(flight, undefined)
-      this.record(flight.ask, undefined, now, false)
-      this.history.unanswered(flight.ask)
+  /** Records a request as unanswered. */
+  private giveUp(pending: PendingRequest, now: number): void {
+    pending.given = true
+    if (pending.ask !== undefined) {
+      this.reportOutcome(pending, undefined)
+      this.record(pending.ask, undefined, now, false)
+      this.history.unanswered(pending.ask)
     }
-    flight.fate?.resolve(undefined)
+    pending.fate?.resolve(undefined)
   }
 
-  private tell({ source, place, ask, sentMs }: Flight, answeredMs: number | undefined): void {
+  private reportOutcome(
+    { source, place, ask, sentMs }: PendingRequest,
+    answeredMs: number | undefined,
+  ): void {
     const change = ask!.peer !== undefined && ask!.event !== 0
     this.outcome({ source, replica: place.name, change, sentMs, answeredMs })
   }
 
-  private record(ask: Ask, told: Told | undefined, now: number, late: boolean): void {
+  private record(ask: ClientRequest, result: ClientResponse | undefined, now: number, late: boolean): void {
     const { kind, replica, torrents, peer, event, sentMs } = ask
     const who = peer === undefined ? {} : { peer: peer.port, event }
-    const counts = told === undefined || told.kind === 'error' ? told : told.counts
+    const counts = result === undefined || result.kind === 'error' ? result : result.counts
     const ms = Math.round((now - sentMs) * 10) / 10
     this.note({ kind, replica, torrents, ...who, sentMs: Math.round(sentMs * 10) / 10, ms, late, counts })
   }
@@ -344,14 +370,14 @@ export class ClusterClient {
     const now = performance.now()
     this.history.lagMs = Math.max(this.history.lagMs, now - this.sweptMs - SWEEP_MS)
     this.sweptMs = now
-    for (const [number, flight] of this.flights) {
-      if (now - flight.sentMs < ANSWER_MS) break
-      if (!flight.given) {
-        this.giveUp(flight, now)
-        if (flight.ask !== undefined && flight.sentMs > this.countedSinceMs && !flight.place.disturbed)
-          for (const name of [flight.place.name, ANYBODY]) this.heardOf(name).unanswered++
+    for (const [number, pending] of this.inFlight) {
+      if (now - pending.sentMs < RESPONSE_TIMEOUT_MS) break
+      if (!pending.given) {
+        this.giveUp(pending, now)
+        if (pending.ask !== undefined && pending.sentMs > this.countedSinceMs && !pending.place.disturbed)
+          for (const name of [pending.place.name, ALL_REPLICAS]) this.heardOf(name).unanswered++
       }
-      if (now - flight.sentMs > LATE_MS) this.flights.delete(number)
+      if (now - pending.sentMs > LATE_RESPONSE_MS) this.inFlight.delete(number)
     }
   }
 }

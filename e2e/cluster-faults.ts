@@ -1,23 +1,23 @@
-// What happens to a cluster, drawn from a seed: replicas die, stand still, are cut off, run out of disk, lose
-// it, are replaced and restarted. Refuses: to hurt a majority at once, except when all die together and come
-// back with their disks.
+// Seeded fault injection for cluster tests: kill, pause, partition, full disk, lost disk, rolling restart,
+// leadership transfer and member replacement. At most a minority of replicas is affected at once, except when
+// all are killed and restarted with their data.
 
 import type { Random } from '@skep/testing/random.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import type { Replica, Replicas } from './cluster-replicas.ts'
 import { until } from './processes.ts'
 
-export type Field = {
+export type FaultContext = {
   readonly replicas: Replicas
   readonly client: ClusterClient
   readonly random: Random
-  /** From a cut on until a lease that was given before has run out. */
+  /** Maximum time from the start of a partition until a lease granted before it expires. */
   readonly leaseMs: number
-  /** All answer again and know the same members. */
+  /** Waits until all replicas serve again under one leader. */
   healed(): Promise<void>
 }
 
-/** Something that goes wrong: it begins, lasts, and is mended. */
+/** An injectable fault. `begin` injects it, it lasts for `holdMs`, and `end` recovers from it. */
 export type Fault = {
   readonly text: string
   readonly holdMs: number
@@ -26,24 +26,27 @@ export type Fault = {
 }
 type Kind = {
   readonly weight: number
-  /** Needs hosts of their own. */
+  /** True if the fault needs root and a network namespace per replica. */
   readonly root?: boolean
-  /** Never beside another one. */
+  /** True if the fault is never combined with another. */
   readonly alone?: boolean
-  make(field: Field, pick: Pick): Fault | undefined
+  make(context: FaultContext, pick: TargetPicker): Fault | undefined
 }
-type Pick = { take(leader: boolean): Replica | undefined; readonly leader: Replica | undefined }
+type TargetPicker = { take(leader: boolean): Replica | undefined; readonly leader: Replica | undefined }
 
-const ENOUGH_MS = 120_000
-const NEW_MS = 180_000
-/** Cut off, a replica may send what was already in its hands. */
+const TIMEOUT_MS = 120_000
+const JOIN_TIMEOUT_MS = 180_000
+/**
+ * Time after lease expiry in which a partitioned replica may still send responses that it had already
+ * prepared.
+ */
 const GRACE_MS = 500
 
-const role = (pick: Pick, replica: Replica): string =>
+const role = (pick: TargetPicker, replica: Replica): string =>
   `${replica === pick.leader ? 'leader' : 'follower'} ${replica.name}`
 
-function kill(field: Field, pick: Pick): Fault | undefined {
-  const { random, replicas } = field
+function kill(context: FaultContext, pick: TargetPicker): Fault | undefined {
+  const { random, replicas } = context
   const target = pick.take(random.chance(0.6))
   if (target === undefined) return undefined
   return {
@@ -54,8 +57,8 @@ function kill(field: Field, pick: Pick): Fault | undefined {
   }
 }
 
-function pause(field: Field, pick: Pick): Fault | undefined {
-  const { random } = field
+function pause(context: FaultContext, pick: TargetPicker): Fault | undefined {
+  const { random } = context
   const target = pick.take(random.chance(0.6))
   if (target === undefined) return undefined
   return {
@@ -72,23 +75,25 @@ function pause(field: Field, pick: Pick): Fault | undefined {
   }
 }
 
-function cut(field: Field, pick: Pick): Fault | undefined {
-  const { random, replicas, client } = field
+function cut(context: FaultContext, pick: TargetPicker): Fault | undefined {
+  const { random, replicas, client } = context
   const first = pick.take(random.chance(0.6))
   if (first === undefined) return undefined
   const second = replicas.all.length >= 5 && random.chance(0.3) ? pick.take(false) : undefined
   const group = second === undefined ? [first] : [first, second]
-  const ways = random.pick(['both', 'both', 'out', 'in'] as const)
-  const how = { both: 'from the others', out: 'so that it is not heard', in: 'so that it hears nobody' }[ways]
+  const direction = random.pick(['both', 'both', 'out', 'in'] as const)
+  const how = { both: 'from the others', out: 'so that it is not heard', in: 'so that it hears nobody' }[
+    direction
+  ]
   return {
     text: `cut ${group.map((each) => role(pick, each)).join(' and ')} off ${how}`,
     holdMs: random.between(2500, 9000),
     begin: async () => {
       for (const each of group) each.trouble = 'cut'
-      await replicas.cut(group, ways)
-      // Connections that are not made anew are no cut: without hosts of their own replicas close them
-      // themselves.
-      const fromMs = performance.now() + field.leaseMs
+      await replicas.cut(group, direction)
+      // Without network namespaces, the replicas simulate the partition themselves. In both cases the
+      // partitioned replicas must stop responding once their lease expires.
+      const fromMs = performance.now() + context.leaseMs
       client.resetLag()
       for (const each of group) client.history.silence(each.name, fromMs, GRACE_MS)
     },
@@ -100,8 +105,8 @@ function cut(field: Field, pick: Pick): Fault | undefined {
   }
 }
 
-function fullDisk(field: Field, pick: Pick): Fault | undefined {
-  const { random, replicas } = field
+function fullDisk(context: FaultContext, pick: TargetPicker): Fault | undefined {
+  const { random, replicas } = context
   const target = pick.take(random.chance(0.6))
   if (target === undefined || !target.seat.small) return undefined
   return {
@@ -118,8 +123,8 @@ function fullDisk(field: Field, pick: Pick): Fault | undefined {
   }
 }
 
-function lostDisk(field: Field, pick: Pick): Fault | undefined {
-  const { random, replicas } = field
+function lostDisk(context: FaultContext, pick: TargetPicker): Fault | undefined {
+  const { random, replicas } = context
   const target = pick.take(random.chance(0.4))
   if (target === undefined) return undefined
   let before = ''
@@ -129,25 +134,28 @@ function lostDisk(field: Field, pick: Pick): Fault | undefined {
     begin: async () => {
       before = await until(
         `the ID of ${target.name}`,
-        ENOUGH_MS,
+        TIMEOUT_MS,
         async () => (await replicas.status(target))?.raft?.memberId,
       )
       await replicas.kill(target)
     },
     end: async () => {
       replicas.restartEmpty(target)
-      await memberReady(field, target, before)
+      await memberReady(context, target, before)
     },
   }
 }
 
-/** Its name is a voter under an ID that is not the old one, and nothing is awaited of it. */
+/**
+ * Waits until `target` is a caught-up member under an ID other than `notId`, and `notId` is no longer a
+ * member.
+ */
 export async function memberReady(
   { replicas }: { readonly replicas: Replicas },
   target: Replica,
   notId: string,
 ): Promise<void> {
-  await until(`${target.name} takes its place`, NEW_MS, async () => {
+  await until(`${target.name} takes its place`, JOIN_TIMEOUT_MS, async () => {
     const leader = await replicas.leader()
     const status = leader && (await replicas.status(leader))
     const entries = status?.raft?.members?.filter(({ name }) => name === target.name) ?? []
@@ -159,8 +167,8 @@ export async function memberReady(
   })
 }
 
-function everybody(field: Field): Fault {
-  const { random, replicas } = field
+function killAll(context: FaultContext): Fault {
+  const { random, replicas } = context
   return {
     text: 'kill -9 of all at once',
     holdMs: random.between(100, 2000),
@@ -173,8 +181,8 @@ function everybody(field: Field): Fault {
   }
 }
 
-function rolling(field: Field): Fault {
-  const { replicas, random } = field
+function rolling(context: FaultContext): Fault {
+  const { replicas, random } = context
   const order = random.shuffle([...replicas.all])
   return {
     text: 'rolling restart',
@@ -183,19 +191,19 @@ function rolling(field: Field): Fault {
       for (const each of order) {
         await replicas.stopCleanly(each)
         if (each.program.ended() !== 'exit code 0')
-          field.client.history.fail(`${each.name}, told to stop, ended: ${each.program.ended()}`)
-        // It is away for as long as the others take for that.
-        await field.client.acknowledged(random.below(200), ENOUGH_MS)
+          context.client.history.fail(`${each.name}, told to stop, ended: ${each.program.ended()}`)
+        // Keep it down until the other replicas have acknowledged a random number of announces.
+        await context.client.acknowledged(random.below(200), TIMEOUT_MS)
         replicas.restart(each)
-        await field.healed()
+        await context.healed()
       }
     },
     end: async () => {},
   }
 }
 
-function transfer(field: Field, pick: Pick): Fault | undefined {
-  const { replicas } = field
+function transfer(context: FaultContext, pick: TargetPicker): Fault | undefined {
+  const { replicas } = context
   const to = pick.take(false)
   if (to === undefined || to === pick.leader || pick.leader === undefined) return undefined
   const { leader } = pick
@@ -203,86 +211,90 @@ function transfer(field: Field, pick: Pick): Fault | undefined {
     text: `leadership moved from ${leader.name} to ${to.name} and back by itself`,
     holdMs: 2000,
     begin: async () => {
-      let said = ''
-      // Under load a target may need more than one attempt to catch up.
-      await until(`leadership moves to ${to.name}`, ENOUGH_MS, async () => {
+      let lastError = ''
+      // Under load the target may need several attempts to catch up.
+      await until(`leadership moves to ${to.name}`, TIMEOUT_MS, async () => {
         const now = await replicas.leader()
         if (now === undefined || now === to) return now && true
         await replicas.control(now, 'TransferLeadership', { member: to.name }).catch((error: Error) => {
-          said = error.message
+          lastError = error.message
         })
         return undefined
       }).catch((error: Error) => {
-        throw new Error(`${error.message}; ${said}`)
+        throw new Error(`${error.message}; ${lastError}`)
       })
     },
     end: async () => {},
   }
 }
 
-function joinAndRemove(field: Field, pick: Pick): Fault | undefined {
-  const { replicas, random } = field
-  const leaves = pick.take(random.chance(0.3))
-  if (leaves === undefined) return undefined
+function joinAndRemove(context: FaultContext, pick: TargetPicker): Fault | undefined {
+  const { replicas, random } = context
+  const leaving = pick.take(random.chance(0.3))
+  if (leaving === undefined) return undefined
   const name = `n${++replicas.newcomers}`
   return {
-    text: `${name} joins, ${role(pick, leaves)} is removed`,
+    text: `${name} joins, ${role(pick, leaving)} is removed`,
     holdMs: 0,
     begin: async () => {
       const joined = replicas.join(name)
       if (joined === undefined) throw new Error('no seat is free for a newcomer')
       joined.trouble = 'leaving'
-      await memberReady(field, joined, '')
+      await memberReady(context, joined, '')
       joined.trouble = undefined
-      await remove(field, leaves)
-      await replicas.forget(leaves)
+      await remove(context, leaving)
+      await replicas.forget(leaving)
     },
     end: async () => {},
   }
 }
 
 /**
- * Asks whoever leads, until it is done: leadership may move meanwhile, and two voters are not made one by
- * force.
+ * Removes a member, retrying at the current leader until it is gone. Retries are needed because leadership
+ * can move and the removal is not forced.
  */
-export async function remove({ replicas }: { readonly replicas: Replicas }, leaves: Replica): Promise<void> {
-  leaves.trouble = 'leaving'
-  let said = ''
-  await until(`${leaves.name} is removed`, ENOUGH_MS, async () => {
-    const leader = (await replicas.leader()) ?? leaves
+export async function remove({ replicas }: { readonly replicas: Replicas }, leaving: Replica): Promise<void> {
+  leaving.trouble = 'leaving'
+  let lastError = ''
+  await until(`${leaving.name} is removed`, TIMEOUT_MS, async () => {
+    const leader = (await replicas.leader()) ?? leaving
     const status = await replicas.status(leader)
-    const entry = status?.raft?.members?.find((member) => member.name === leaves.name)
-    if (status?.raft?.role === 'ROLE_LEADER' && leader !== leaves && entry === undefined) return true
-    await replicas.control(leader, 'RemoveMember', { member: leaves.name }).catch((error: Error) => {
-      said = error.message
+    const entry = status?.raft?.members?.find((member) => member.name === leaving.name)
+    if (status?.raft?.role === 'ROLE_LEADER' && leader !== leaving && entry === undefined) return true
+    await replicas.control(leader, 'RemoveMember', { member: leaving.name }).catch((error: Error) => {
+      lastError = error.message
     })
     return undefined
   }).catch((error: Error) => {
-    throw new Error(`${error.message}; ${said}`)
+    throw new Error(`${error.message}; ${lastError}`)
   })
 }
 
-export const KINDS: Readonly<Record<string, Kind>> = {
+export const FAULT_KINDS: Readonly<Record<string, Kind>> = {
   kill: { weight: 6, make: kill },
   pause: { weight: 3, make: pause },
   cut: { weight: 5, make: cut },
   full: { weight: 2, root: true, make: fullDisk },
   lost: { weight: 2, alone: true, make: lostDisk },
-  all: { weight: 1, alone: true, make: everybody },
+  all: { weight: 1, alone: true, make: killAll },
   rolling: { weight: 1, alone: true, make: rolling },
   transfer: { weight: 2, alone: true, make: transfer },
   members: { weight: 2, alone: true, make: joinAndRemove },
 }
 
-/** One fault, or two at once where five replicas stand that; at least one. */
-export function drawFaults(field: Field, leader: Replica | undefined, only: readonly string[]): Fault[] {
-  const { random, replicas } = field
-  const bears = Math.floor((replicas.all.length - 1) / 2)
+/** Draws one fault, or sometimes two concurrent faults if the cluster has at least five replicas. */
+export function drawFaults(
+  context: FaultContext,
+  leader: Replica | undefined,
+  only: readonly string[],
+): Fault[] {
+  const { random, replicas } = context
+  const tolerated = Math.floor((replicas.all.length - 1) / 2)
   const taken: Replica[] = []
-  const pick: Pick = {
+  const pick: TargetPicker = {
     leader,
     take: (wantLeader) => {
-      if (taken.length >= bears) return undefined
+      if (taken.length >= tolerated) return undefined
       const left = replicas.all.filter((each) => !taken.includes(each))
       const followers = left.filter((each) => each !== leader)
       const chosen =
@@ -291,29 +303,32 @@ export function drawFaults(field: Field, leader: Replica | undefined, only: read
       return chosen
     },
   }
-  const names = Object.keys(KINDS).filter(
-    (name) => only.includes(name) && (replicas.hosts || KINDS[name]!.root !== true),
+  const names = Object.keys(FAULT_KINDS).filter(
+    (name) => only.includes(name) && (replicas.hosts || FAULT_KINDS[name]!.root !== true),
   )
   const faults: Fault[] = []
   for (let tries = 0; faults.length === 0 && tries < 50; tries++) {
     taken.length = 0
     const first = weighted(random, names)
-    const fault = KINDS[first]!.make(field, pick)
+    const fault = FAULT_KINDS[first]!.make(context, pick)
     if (fault === undefined) continue
     faults.push(fault)
-    if (KINDS[first]!.alone === true || bears < 2 || !random.chance(0.6)) continue
-    // Two cuts would mend each other.
-    const beside = names.filter((name) => KINDS[name]!.alone !== true && (name !== 'cut' || first !== 'cut'))
-    const second = beside.length > 0 ? KINDS[weighted(random, beside)]!.make(field, pick) : undefined
+    if (FAULT_KINDS[first]!.alone === true || tolerated < 2 || !random.chance(0.6)) continue
+    // Never combine two partitions, because healing one would also heal the other.
+    const compatible = names.filter(
+      (name) => FAULT_KINDS[name]!.alone !== true && (name !== 'cut' || first !== 'cut'),
+    )
+    const second =
+      compatible.length > 0 ? FAULT_KINDS[weighted(random, compatible)]!.make(context, pick) : undefined
     if (second !== undefined) faults.push(second)
   }
   return faults
 }
 
 function weighted(random: Random, names: readonly string[]): string {
-  let at = random.below(names.reduce((sum, name) => sum + KINDS[name]!.weight, 0))
+  let at = random.below(names.reduce((total, name) => total + FAULT_KINDS[name]!.weight, 0))
   for (const name of names) {
-    at -= KINDS[name]!.weight
+    at -= FAULT_KINDS[name]!.weight
     if (at < 0) return name
   }
   return names[0]!

@@ -1,31 +1,32 @@
-// The judge of the cluster runs: true answers pass, and each kind of untrue one is found.
+// Tests the history checker of the cluster runs: consistent responses pass, and each kind of violation is
+// detected.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { EVENT_COMPLETED, EVENT_NONE, EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/udp-tracker.ts'
-import { ALL, type Ask, type Counts, History, type Peer } from './cluster-history.ts'
+import { type ClientRequest, type Counts, History, NUM_WANT_ALL, type Peer } from './cluster-history.ts'
 
 const BOUND_MS = 1000
-const HERE = '10.0.0.9'
+const ADDRESS = '10.0.0.9'
 
-/** A history that is told by steps. */
-class Tale {
+/** Builds a history step by step. */
+class HistoryBuilder {
   readonly history = new History(1, BOUND_MS)
   readonly peers: Peer[] = []
 
   peer(seeder = false): Peer {
-    const peer = this.history.newPeer(0, HERE, seeder)!
+    const peer = this.history.newPeer(0, ADDRESS, seeder)!
     this.peers.push(peer)
     return peer
   }
 
-  say(peer: Peer, event: number, sentMs: number, replica = 'r0', numWant = 0): Ask {
+  say(peer: Peer, event: number, sentMs: number, replica = 'r0', numWant = 0): ClientRequest {
     const ask = { kind: 'announce', replica, torrents: [0], peer, event, numWant, sentMs } as const
     this.history.asked(ask)
     return ask
   }
 
-  /** An announce that is answered truly, 10 ms later; `others` are named. */
+  /** Records an announce and its acknowledgement 10 ms later, with `counts` and no peers. */
   said(
     peer: Peer,
     event: number,
@@ -36,7 +37,7 @@ class Tale {
     this.answer(this.say(peer, event, sentMs, replica), counts, [], sentMs + 10)
   }
 
-  answer(ask: Ask, counts: Counts, shown: readonly Peer[], atMs: number, late = false): void {
+  answer(ask: ClientRequest, counts: Counts, shown: readonly Peer[], atMs: number, late = false): void {
     this.history.answered(ask, { kind: 'announce', counts, peers: shown }, atMs, late)
   }
 
@@ -50,7 +51,7 @@ class Tale {
     )
   }
 
-  refuse(ask: Ask, message = 'tracker cannot store this now'): void {
+  refuse(ask: ClientRequest, message = 'tracker cannot store this now'): void {
     this.history.answered(ask, { kind: 'error', message }, ask.sentMs + 5, false)
   }
 
@@ -62,51 +63,51 @@ class Tale {
   }
 }
 
-test('an acknowledged join is known everywhere once the bound is over, and where it was acknowledged at once', () => {
-  const tale = new Tale()
-  tale.said(tale.peer(), EVENT_STARTED, 0)
-  tale.scraped(500, 0, 0)
-  tale.found()
-  tale.scraped(500, 0, 0, 0, 'r0')
-  tale.found(/r0 counts in swarm 0 0 peers, but 1 were acknowledged/)
-  tale.scraped(1100, 0, 1)
-  tale.found()
-  tale.scraped(1100, 0, 0)
-  tale.found(/r1 counts in swarm 0 0 peers/)
+test('an acknowledged join must be visible at once on its replica, and everywhere after the staleness bound', () => {
+  const builder = new HistoryBuilder()
+  builder.said(builder.peer(), EVENT_STARTED, 0)
+  builder.scraped(500, 0, 0)
+  builder.found()
+  builder.scraped(500, 0, 0, 0, 'r0')
+  builder.found(/r0 counts in swarm 0 0 peers, but 1 were acknowledged/)
+  builder.scraped(1100, 0, 1)
+  builder.found()
+  builder.scraped(1100, 0, 0)
+  builder.found(/r1 counts in swarm 0 0 peers/)
 })
 
-test('who asks for all is named all, nobody twice, nobody else', () => {
-  const tale = new Tale()
-  const [one, two, asker] = [tale.peer(), tale.peer(), tale.peer()]
-  tale.said(one, EVENT_STARTED, 0)
-  tale.said(two, EVENT_STARTED, 0, 'r0', { seeders: 0, leechers: 1 })
+test('a full peer list must hold every other peer exactly once and no unknown peers', () => {
+  const builder = new HistoryBuilder()
+  const [one, two, requester] = [builder.peer(), builder.peer(), builder.peer()]
+  builder.said(one, EVENT_STARTED, 0)
+  builder.said(two, EVENT_STARTED, 0, 'r0', { seeders: 0, leechers: 1 })
   const counts = { seeders: 0, leechers: 3 }
-  const ask = (): Ask => tale.say(asker, EVENT_STARTED, 2000, 'r1', ALL)
-  tale.answer(ask(), counts, [one, two], 2010)
-  tale.found()
-  tale.answer(ask(), counts, [one], 2010)
-  tale.found(/r1 does not name 10.0.0.9:2001 in swarm 0, acknowledged by r0/)
-  tale.answer(ask(), counts, [one, two, two], 2010)
-  tale.found(/twice/)
-  tale.answer(ask(), counts, [one, two, asker], 2010)
-  tale.found(/returns the asker/)
-  tale.answer(ask(), counts, [one, two, { ...one, port: 9999 }], 2010)
-  tale.found(/whom nobody announced/)
+  const ask = (): ClientRequest => builder.say(requester, EVENT_STARTED, 2000, 'r1', NUM_WANT_ALL)
+  builder.answer(ask(), counts, [one, two], 2010)
+  builder.found()
+  builder.answer(ask(), counts, [one], 2010)
+  builder.found(/r1 does not name 10.0.0.9:2001 in swarm 0, acknowledged by r0/)
+  builder.answer(ask(), counts, [one, two, two], 2010)
+  builder.found(/twice/)
+  builder.answer(ask(), counts, [one, two, requester], 2010)
+  builder.found(/returns the asker/)
+  builder.answer(ask(), counts, [one, two, { ...one, port: 9999 }], 2010)
+  builder.found(/whom nobody announced/)
 })
 
-test('who left stays away, unless something it said before was never answered', () => {
-  const tale = new Tale()
-  const [gone, asker] = [tale.peer(), tale.peer()]
-  tale.said(gone, EVENT_STARTED, 0)
-  tale.said(gone, EVENT_STOPPED, 2000)
-  tale.scraped(2500, 0, 1)
-  tale.found()
-  tale.scraped(4000, 0, 1)
-  tale.found(/only 0 can be there/)
-  tale.answer(tale.say(asker, EVENT_STARTED, 4000), { seeders: 0, leechers: 1 }, [gone], 4010)
-  tale.found(/who left through r0/)
+test('a stopped peer must not reappear unless one of its earlier announces was unanswered', () => {
+  const builder = new HistoryBuilder()
+  const [gone, requester] = [builder.peer(), builder.peer()]
+  builder.said(gone, EVENT_STARTED, 0)
+  builder.said(gone, EVENT_STOPPED, 2000)
+  builder.scraped(2500, 0, 1)
+  builder.found()
+  builder.scraped(4000, 0, 1)
+  builder.found(/only 0 can be there/)
+  builder.answer(builder.say(requester, EVENT_STARTED, 4000), { seeders: 0, leechers: 1 }, [gone], 4010)
+  builder.found(/who left through r0/)
 
-  const other = new Tale()
+  const other = new HistoryBuilder()
   const peer = other.peer()
   other.history.unanswered(other.say(peer, EVENT_STARTED, 0, 'r2'))
   other.said(peer, EVENT_STARTED, 7000, 'r0', { seeders: 0, leechers: 1 })
@@ -116,83 +117,83 @@ test('who left stays away, unless something it said before was never answered', 
   other.found()
 })
 
-test('a leave without an answer may or may not have happened', () => {
-  const tale = new Tale()
-  const peer = tale.peer()
-  tale.said(peer, EVENT_STARTED, 0)
-  tale.history.unanswered(tale.say(peer, EVENT_STOPPED, 2000))
-  tale.scraped(9000, 0, 0)
-  tale.scraped(9000, 0, 1)
-  tale.found()
-  tale.scraped(9000, 0, 2)
-  tale.found(/only 1 can be there/)
+test('an unanswered stopped announce may or may not take effect', () => {
+  const builder = new HistoryBuilder()
+  const peer = builder.peer()
+  builder.said(peer, EVENT_STARTED, 0)
+  builder.history.unanswered(builder.say(peer, EVENT_STOPPED, 2000))
+  builder.scraped(9000, 0, 0)
+  builder.scraped(9000, 0, 1)
+  builder.found()
+  builder.scraped(9000, 0, 2)
+  builder.found(/only 1 can be there/)
 })
 
-test('a refused join never happens', () => {
-  const tale = new Tale()
-  const peer = tale.peer()
-  tale.refuse(tale.say(peer, EVENT_STARTED, 0))
-  tale.scraped(5000, 0, 0)
-  tale.found()
-  tale.scraped(5000, 0, 1)
-  tale.found(/only 0 can be there/)
-  const ask = tale.say(tale.peer(), EVENT_STARTED, 6000, 'r0', ALL)
-  tale.answer(ask, { seeders: 0, leechers: 1 }, [peer], 6010)
-  tale.found(/was refused/)
-  tale.refuse(tale.say(tale.peer(), EVENT_STARTED, 6000), 'connection ID is not valid')
-  tale.found(/a connection ID of the cluster was refused/)
+test('a rejected join must not take effect', () => {
+  const builder = new HistoryBuilder()
+  const peer = builder.peer()
+  builder.refuse(builder.say(peer, EVENT_STARTED, 0))
+  builder.scraped(5000, 0, 0)
+  builder.found()
+  builder.scraped(5000, 0, 1)
+  builder.found(/only 0 can be there/)
+  const ask = builder.say(builder.peer(), EVENT_STARTED, 6000, 'r0', NUM_WANT_ALL)
+  builder.answer(ask, { seeders: 0, leechers: 1 }, [peer], 6010)
+  builder.found(/was refused/)
+  builder.refuse(builder.say(builder.peer(), EVENT_STARTED, 6000), 'connection ID is not valid')
+  builder.found(/a connection ID of the cluster was refused/)
 })
 
-test('seeders, leechers and completions are counted', () => {
-  const tale = new Tale()
-  const [one, two] = [tale.peer(), tale.peer(true)]
-  tale.said(one, EVENT_STARTED, 0)
-  tale.said(two, EVENT_STARTED, 0, 'r0', { seeders: 0, leechers: 1 })
-  tale.scraped(2000, 1, 1)
-  tale.found()
-  tale.scraped(2000, 2, 0)
-  tale.found(/0 leechers, but 1 are/)
-  tale.said(one, EVENT_COMPLETED, 3000, 'r0', { seeders: 2, leechers: 0 })
-  tale.scraped(3500, 1, 1, 0)
-  tale.scraped(5000, 2, 0, 1)
-  tale.found()
-  tale.scraped(5000, 1, 1, 1)
-  tale.found(/1 seeders, but 2 are/)
-  tale.scraped(5000, 2, 0, 0)
-  tale.found(/0 completions, but 1 were acknowledged/)
-  tale.scraped(5000, 2, 0, 2)
-  tale.found(/2 completions, but 1 were ever announced/)
+test('checks seeder, leecher and completion counts', () => {
+  const builder = new HistoryBuilder()
+  const [one, two] = [builder.peer(), builder.peer(true)]
+  builder.said(one, EVENT_STARTED, 0)
+  builder.said(two, EVENT_STARTED, 0, 'r0', { seeders: 0, leechers: 1 })
+  builder.scraped(2000, 1, 1)
+  builder.found()
+  builder.scraped(2000, 2, 0)
+  builder.found(/0 leechers, but 1 are/)
+  builder.said(one, EVENT_COMPLETED, 3000, 'r0', { seeders: 2, leechers: 0 })
+  builder.scraped(3500, 1, 1, 0)
+  builder.scraped(5000, 2, 0, 1)
+  builder.found()
+  builder.scraped(5000, 1, 1, 1)
+  builder.found(/1 seeders, but 2 are/)
+  builder.scraped(5000, 2, 0, 0)
+  builder.found(/0 completions, but 1 were acknowledged/)
+  builder.scraped(5000, 2, 0, 2)
+  builder.found(/2 completions, but 1 were ever announced/)
 })
 
-test('nobody answers after it was cut off and its lease has run out', () => {
-  const tale = new Tale()
-  tale.said(tale.peer(), EVENT_STARTED, 0, 'r1')
-  tale.history.silence('r1', 3000, 100)
-  tale.scraped(2990, 0, 1)
-  tale.scraped(4000, 0, 1, 0, 'r0')
-  tale.found()
-  tale.scraped(3200, 0, 1)
-  tale.found(/r1 was cut off and its lease had ended 200 ms before/)
+test('a partitioned replica must not respond after its lease has expired', () => {
+  const builder = new HistoryBuilder()
+  builder.said(builder.peer(), EVENT_STARTED, 0, 'r1')
+  builder.history.silence('r1', 3000, 100)
+  builder.scraped(2990, 0, 1)
+  builder.scraped(4000, 0, 1, 0, 'r0')
+  builder.found()
+  builder.scraped(3200, 0, 1)
+  builder.found(/r1 was cut off and its lease had ended 200 ms before/)
   const early = { kind: 'scrape', replica: 'r1', torrents: [0], event: 0, numWant: 0, sentMs: 2900 } as const
-  tale.history.answered(
+  builder.history.answered(
     early,
     { kind: 'scrape', counts: [{ seeders: 0, leechers: 1, completed: 0 }] },
     3200,
     true,
   )
-  tale.found(/answered 200 ms after its lease had ended/)
-  tale.history.silence('r1', undefined)
-  tale.scraped(3300, 0, 1)
-  tale.found()
+  builder.found(/answered 200 ms after its lease had ended/)
+  builder.history.silence('r1', undefined)
+  builder.scraped(3300, 0, 1)
+  builder.found()
 })
 
-test('a late answer proves nothing, but must be true', () => {
-  const tale = new Tale()
-  const [peer, asker] = [tale.peer(), tale.peer()]
-  tale.said(peer, EVENT_STARTED, 0)
-  const ask = tale.say(asker, EVENT_NONE, 2000, 'r1', ALL)
-  tale.history.unanswered(ask)
-  tale.answer(ask, { seeders: 0, leechers: 0 }, [], 30_000, true)
-  tale.found(/does not name/)
-  assert.equal(asker.sinceMs, Infinity)
+test('a late response is checked but does not count as an acknowledgement', () => {
+  const builder = new HistoryBuilder()
+  const [peer, requester] = [builder.peer(), builder.peer()]
+  builder.said(peer, EVENT_STARTED, 0)
+  const ask = builder.say(requester, EVENT_NONE, 2000, 'r1', NUM_WANT_ALL)
+  builder.history.unanswered(ask)
+  builder.answer(ask, { seeders: 0, leechers: 0 }, [], 30_000, true)
+  builder.found(/does not name/)
+  assert.equal(requester.sinceMs, Infinity)
 })

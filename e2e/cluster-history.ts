@@ -1,45 +1,45 @@
-// What clients asked a cluster and what they were answered, and whether that can be true: every answer is
-// held against all that was acknowledged before it was asked. Pure: times are arguments (milliseconds of one
-// clock). Refuses: to judge what is not known. A request that got no answer may take effect at any later
-// time, or never.
+// Consistency checker for cluster tests. Records the clients' requests and checks each response against
+// everything that was acknowledged before its request was sent, allowing for bounded staleness. An unanswered
+// request may take effect at any later time, or never. The module does no I/O: times are passed in as
+// milliseconds of one clock.
 
 import { EVENT_COMPLETED, EVENT_STOPPED } from '@skep/wire/udp-tracker.ts'
 
-/** Peers a swarm may ever have, so that one answer names them all. */
-export const SWARM_MOST = 150
-/** As many as are asked for when all must be named. */
-export const ALL = 200
-const PORT_FIRST = 2000
-/** Faults that are kept; one mistake has many. */
-const FAULTS_MOST = 50
+/** Maximum number of peers in a swarm, small enough for one response to list them all. */
+export const MAX_SWARM_SIZE = 150
+/** The `numWant` value that requests every peer of a swarm. */
+export const NUM_WANT_ALL = 200
+const FIRST_PORT = 2000
+/** Maximum number of violations stored. One bug usually causes many. */
+const MAX_VIOLATIONS = 50
 
 export type Peer = {
   readonly torrent: number
   readonly port: number
   readonly address: string
-  /** It has everything, or said so in a request that is under way. */
+  /** True if the peer is a seeder, or has sent `completed` and is waiting for the response. */
   seeder: boolean
-  /** Acknowledged as a peer since, and by whom; Infinity: not, or no longer for certain. */
+  /** Time at which replica `by` acknowledged the join, or Infinity if the peer is not known to be present. */
   sinceMs: number
   by: string
-  /** Acknowledged as having left since, and by whom; Infinity: not. */
+  /** Time at which replica `goneBy` acknowledged `stopped`, or Infinity if the peer has not left. */
   goneMs: number
   goneBy: string
-  /** Was ever announced in a way that was not refused. */
+  /** True if the peer has sent an announce that was not rejected. */
   asked: boolean
-  /** Some request of it was never answered: it may take effect, again, later. */
+  /** True if the outcome of one of its requests is unknown. That request may still take effect later. */
   doubt: boolean
-  /** That was a leave: it may be gone at any time. */
+  /** True if the request with an unknown outcome was `stopped`, so the peer may disappear at any time. */
   mayLeave: boolean
-  /** Requests under way. */
+  /** Number of requests in flight. */
   waiting: number
   ackMs: number
 }
 
-export type Ask = {
+export type ClientRequest = {
   readonly kind: 'announce' | 'scrape'
   readonly replica: string
-  /** One for an announce. */
+  /** Torrent indexes. An announce has exactly one. */
   readonly torrents: readonly number[]
   readonly peer?: Peer
   readonly event: number
@@ -48,7 +48,7 @@ export type Ask = {
 }
 
 export type Counts = { readonly seeders: number; readonly leechers: number; readonly completed?: number }
-export type Told =
+export type ClientResponse =
   | {
       readonly kind: 'announce'
       readonly counts: Counts
@@ -58,23 +58,25 @@ export type Told =
   | { readonly kind: 'error'; readonly message: string }
 
 type Torrent = { readonly peers: Peer[]; readonly completed: number[]; completionsAsked: number }
-/** What must and what may be in a swarm. */
+/** Minimum and maximum size of a swarm, and its minimum numbers of seeders and leechers. */
 type Bounds = { least: number; most: number; seeders: number; leechers: number }
 
 export class History {
   readonly faults: string[] = []
   faultCount = 0
-  /** Answers that were held against the history. */
+  /** Number of responses checked. */
   checked = 0
   acknowledged = 0
   readonly errors = new Map<string, number>()
-  /** So much later than it came an answer may have been noticed. */
+  /**
+   * Event loop lag of the test process. A response may have arrived this much earlier than it was recorded.
+   */
   lagMs = 0
   private readonly torrents: Torrent[]
   private readonly boundMs: number
   private readonly silent = new Map<string, { fromMs: number; graceMs: number }>()
 
-  /** `boundMs`: how old the table of a replica that answers may be. */
+  /** `boundMs` is the staleness bound: the maximum age of the state from which a replica may respond. */
   constructor(torrents: number, boundMs: number) {
     this.boundMs = boundMs
     this.torrents = Array.from({ length: torrents }, () => ({
@@ -92,19 +94,19 @@ export class History {
     return this.torrents[torrent]!.peers
   }
 
-  /** A peer nobody has announced yet; undefined: the swarm is full. */
+  /** Creates a peer that has not announced yet. Returns undefined if the swarm is full. */
   newPeer(torrent: number, address: string, seeder: boolean): Peer | undefined {
     const { peers } = this.torrents[torrent]!
-    if (peers.length >= SWARM_MOST) return undefined
+    if (peers.length >= MAX_SWARM_SIZE) return undefined
     const peer: Peer = {
-      ...{ torrent, port: PORT_FIRST + peers.length, address, seeder, asked: false, doubt: false },
+      ...{ torrent, port: FIRST_PORT + peers.length, address, seeder, asked: false, doubt: false },
       ...{ sinceMs: Infinity, by: '', goneMs: Infinity, goneBy: '', mayLeave: false, waiting: 0, ackMs: 0 },
     }
     peers.push(peer)
     return peer
   }
 
-  /** Known to be there to all who may answer. */
+  /** Returns true if every replica that may respond at `atMs` must know the peer. */
   isPresent(peer: Peer, atMs: number): boolean {
     return peer.sinceMs <= atMs - this.boundMs && !peer.mayLeave
   }
@@ -113,8 +115,8 @@ export class History {
     return !peer.doubt && (!peer.asked || peer.goneMs <= atMs - this.boundMs)
   }
 
-  /** Before it is sent. */
-  asked({ peer, event }: Ask): void {
+  /** Records a request. Call this before sending it. */
+  asked({ peer, event }: ClientRequest): void {
     if (peer === undefined) return
     peer.waiting++
     if (event === EVENT_STOPPED) {
@@ -129,38 +131,44 @@ export class History {
     }
   }
 
-  /** No answer came in time. */
-  unanswered({ peer, event }: Ask): void {
+  /** Records that a request timed out. */
+  unanswered({ peer, event }: ClientRequest): void {
     if (peer === undefined) return
     peer.waiting--
     peer.doubt = true
     if (event === EVENT_STOPPED) peer.mayLeave = true
   }
 
-  /** From now on this replica, cut off from a majority, must not answer; undefined ends that. */
+  /**
+   * Requires a partitioned replica not to respond from `fromMs` on. Passing undefined lifts the requirement.
+   */
   silence(replica: string, fromMs: number | undefined, graceMs = 0): void {
     if (fromMs === undefined) this.silent.delete(replica)
     else this.silent.set(replica, { fromMs, graceMs })
   }
 
-  /** `late`: it had been given up before (`unanswered` was called). */
-  answered(ask: Ask, told: Told, atMs: number, late: boolean): void {
+  /**
+   * Checks a response and records its effect. `late` is true if `unanswered` was already called for the
+   * request.
+   */
+  answered(request: ClientRequest, response: ClientResponse, atMs: number, late: boolean): void {
     this.checked++
-    this.heard(ask.replica, ask.sentMs, atMs)
-    const { peer } = ask
+    this.checkLease(request.replica, request.sentMs, atMs)
+    const { peer } = request
     if (peer !== undefined && !late) peer.waiting--
-    if (told.kind === 'error') this.refused(ask, told.message, late)
-    else if (told.kind === 'scrape')
-      for (const [i, torrent] of ask.torrents.entries()) this.checkCounts(ask, torrent, told.counts[i])
+    if (response.kind === 'error') this.refused(request, response.message, late)
+    else if (response.kind === 'scrape')
+      for (const [i, torrent] of request.torrents.entries())
+        this.checkCounts(request, torrent, response.counts[i])
     else {
-      this.checkCounts(ask, ask.torrents[0]!, told.counts)
-      this.checkPeers(ask, told.peers)
-      if (!late) this.acknowledge(ask, atMs)
+      this.checkCounts(request, request.torrents[0]!, response.counts)
+      this.checkPeers(request, response.peers)
+      if (!late) this.acknowledge(request, atMs)
     }
   }
 
-  /** Any answer that needs a lease: all but that to a connect. */
-  private heard(replica: string, sentMs: number, atMs: number): void {
+  /** Checks that the replica still held a lease. Every response except a connect response needs one. */
+  private checkLease(replica: string, sentMs: number, atMs: number): void {
     const silent = this.silent.get(replica)
     if (silent === undefined) return
     if (sentMs > silent.fromMs)
@@ -175,21 +183,23 @@ export class History {
 
   fail(what: string): void {
     this.faultCount++
-    if (this.faults.length < FAULTS_MOST) this.faults.push(what)
+    if (this.faults.length < MAX_VIOLATIONS) this.faults.push(what)
   }
 
-  /** Refused, never appended: a peer that was never acknowledged is not there. */
-  private refused({ peer, event }: Ask, message: string, late: boolean): void {
+  /**
+   * Records an error response. A rejected announce is never appended to the log, so a new peer stays absent.
+   */
+  private refused({ peer, event }: ClientRequest, message: string, late: boolean): void {
     this.errors.set(message, (this.errors.get(message) ?? 0) + 1)
     if (/connection/i.test(message)) this.fail(`a connection ID of the cluster was refused: ${message}`)
     if (peer === undefined || late) return
-    // Seeder or not: the request that said so had no effect, but nothing is lost by not knowing.
+    // The rejected request had no effect on an existing peer, but marking its state as unknown is safe.
     if (event === EVENT_STOPPED || peer.sinceMs !== Infinity || peer.doubt) peer.doubt = true
     else peer.asked = false
     if (event === EVENT_STOPPED) peer.mayLeave = true
   }
 
-  private acknowledge({ peer, event, replica }: Ask, atMs: number): void {
+  private acknowledge({ peer, event, replica }: ClientRequest, atMs: number): void {
     if (peer === undefined) return
     this.acknowledged++
     peer.ackMs = atMs
@@ -199,83 +209,86 @@ export class History {
       return
     }
     if (event === EVENT_COMPLETED && !peer.doubt) this.torrents[peer.torrent]!.completed.push(atMs)
-    // What is already known to be there stays so since then.
+    // A peer that is already present keeps its original join time.
     if (peer.sinceMs !== Infinity) return
     peer.sinceMs = atMs
     peer.by = replica
   }
 
-  /** Must an answer of `ask` know of what `by` acknowledged at `atMs`? Who acknowledged it must, at once. */
-  private knows(ask: Ask, atMs: number, by: string): boolean {
-    return atMs <= ask.sentMs - this.boundMs || (by === ask.replica && atMs < ask.sentMs)
+  /**
+   * Returns true if the response to a request must reflect what replica `by` acknowledged at `atMs`. That
+   * replica must reflect it at once, and the others after the staleness bound.
+   */
+  private mustReflect(request: ClientRequest, atMs: number, by: string): boolean {
+    return atMs <= request.sentMs - this.boundMs || (by === request.replica && atMs < request.sentMs)
   }
 
-  private must(ask: Ask, peer: Peer): boolean {
-    return peer !== ask.peer && !peer.mayLeave && this.knows(ask, peer.sinceMs, peer.by)
+  private mustInclude(request: ClientRequest, peer: Peer): boolean {
+    return peer !== request.peer && !peer.mayLeave && this.mustReflect(request, peer.sinceMs, peer.by)
   }
 
-  private may(ask: Ask, peer: Peer): boolean {
+  private mayInclude(request: ClientRequest, peer: Peer): boolean {
     if (!peer.asked) return false
-    return peer.doubt || peer.goneMs === Infinity || !this.knows(ask, peer.goneMs, peer.goneBy)
+    return peer.doubt || peer.goneMs === Infinity || !this.mustReflect(request, peer.goneMs, peer.goneBy)
   }
 
-  private bounds(ask: Ask, torrent: number): Bounds {
+  private bounds(request: ClientRequest, torrent: number): Bounds {
     const bounds: Bounds = { least: 0, most: 0, seeders: 0, leechers: 0 }
     for (const peer of this.torrents[torrent]!.peers) {
-      if (this.may(ask, peer)) bounds.most++
-      if (!this.must(ask, peer)) continue
+      if (this.mayInclude(request, peer)) bounds.most++
+      if (!this.mustInclude(request, peer)) continue
       bounds.least++
-      // Not while it says something new: it may have been heard, or not.
-      if (peer.doubt || peer.waiting > 0 || !this.knows(ask, peer.ackMs, '')) continue
+      // Skip peers whose seeder state may be changing.
+      if (peer.doubt || peer.waiting > 0 || !this.mustReflect(request, peer.ackMs, '')) continue
       if (peer.seeder) bounds.seeders++
       else bounds.leechers++
     }
     return bounds
   }
 
-  private checkCounts(ask: Ask, torrent: number, counts: Counts | undefined): void {
-    const what = `${ask.replica} counts in swarm ${torrent}`
+  private checkCounts(request: ClientRequest, torrent: number, counts: Counts | undefined): void {
+    const what = `${request.replica} counts in swarm ${torrent}`
     if (counts === undefined) {
-      this.fail(`${ask.replica} left out the counts of swarm ${torrent}`)
+      this.fail(`${request.replica} left out the counts of swarm ${torrent}`)
       return
     }
-    const { least, most, seeders, leechers } = this.bounds(ask, torrent)
-    const there = counts.seeders + counts.leechers
-    if (there < least) this.fail(`${what} ${there} peers, but ${least} were acknowledged and have not left`)
-    if (there > most) this.fail(`${what} ${there} peers, but only ${most} can be there`)
+    const { least, most, seeders, leechers } = this.bounds(request, torrent)
+    const total = counts.seeders + counts.leechers
+    if (total < least) this.fail(`${what} ${total} peers, but ${least} were acknowledged and have not left`)
+    if (total > most) this.fail(`${what} ${total} peers, but only ${most} can be there`)
     if (counts.seeders < seeders) this.fail(`${what} ${counts.seeders} seeders, but ${seeders} are`)
     if (counts.leechers < leechers) this.fail(`${what} ${counts.leechers} leechers, but ${leechers} are`)
     if (counts.completed === undefined) return
     const { completed, completionsAsked } = this.torrents[torrent]!
-    const done = completed.filter((atMs) => this.knows(ask, atMs, '')).length
+    const done = completed.filter((atMs) => this.mustReflect(request, atMs, '')).length
     if (counts.completed < done)
       this.fail(`${what} ${counts.completed} completions, but ${done} were acknowledged`)
     if (counts.completed > completionsAsked)
       this.fail(`${what} ${counts.completed} completions, but ${completionsAsked} were ever announced`)
   }
 
-  private checkPeers(ask: Ask, shown: readonly { address: string; port: number }[]): void {
-    const torrent = ask.torrents[0]!
+  private checkPeers(request: ClientRequest, shown: readonly { address: string; port: number }[]): void {
+    const torrent = request.torrents[0]!
     const { peers } = this.torrents[torrent]!
     const named = new Set<Peer>()
     for (const { address, port } of shown) {
-      const peer = peers[port - PORT_FIRST]
-      const who = `${address}:${port} in swarm ${torrent}`
+      const peer = peers[port - FIRST_PORT]
+      const label = `${address}:${port} in swarm ${torrent}`
       if (peer === undefined || peer.address !== address)
-        this.fail(`${ask.replica} names ${who}, whom nobody announced`)
-      else if (peer === ask.peer) this.fail(`${ask.replica} returns the asker, ${who}`)
-      else if (named.has(peer)) this.fail(`${ask.replica} names ${who} twice`)
-      else if (!this.may(ask, peer))
+        this.fail(`${request.replica} names ${label}, whom nobody announced`)
+      else if (peer === request.peer) this.fail(`${request.replica} returns the asker, ${label}`)
+      else if (named.has(peer)) this.fail(`${request.replica} names ${label} twice`)
+      else if (!this.mayInclude(request, peer))
         this.fail(
-          `${ask.replica} names ${who}, who ${peer.asked ? `left through ${peer.goneBy}` : 'was refused'}`,
+          `${request.replica} names ${label}, who ${peer.asked ? `left through ${peer.goneBy}` : 'was refused'}`,
         )
       if (peer !== undefined) named.add(peer)
     }
-    if (ask.numWant < ALL || ask.event === EVENT_STOPPED) return
+    if (request.numWant < NUM_WANT_ALL || request.event === EVENT_STOPPED) return
     for (const peer of peers)
-      if (!named.has(peer) && this.must(ask, peer))
+      if (!named.has(peer) && this.mustInclude(request, peer))
         this.fail(
-          `${ask.replica} does not name ${peer.address}:${peer.port} in swarm ${torrent}, acknowledged by ${peer.by} ${(ask.sentMs - peer.sinceMs).toFixed(0)} ms before`,
+          `${request.replica} does not name ${peer.address}:${peer.port} in swarm ${torrent}, acknowledged by ${peer.by} ${(request.sentMs - peer.sinceMs).toFixed(0)} ms before`,
         )
   }
 }

@@ -1,43 +1,51 @@
-// An announce of a cluster's client by HTTP, from one of its addresses. Refuses: to send anything twice.
+// HTTP announces for the cluster test client, sent from a chosen source address and never retried.
 
 import { Agent, request } from 'node:http'
 import { type AnnounceRequest, announceQuery, strictAnnounceReply } from '@skep/wire/http-tracker.ts'
-import type { Told } from './cluster-history.ts'
+import type { ClientResponse } from './cluster-history.ts'
 
 const OK = 200
-/** Connections of one address to one replica. */
-const CONNECTIONS_MOST = 64
+/** Maximum number of connections from one source address to one replica. */
+const MAX_CONNECTIONS = 64
 
-/** What a source keeps its connections by. */
+/** Returns a keep-alive HTTP agent bound to `localAddress`. */
 export const agentFrom = (localAddress: string): Agent =>
-  new Agent({ localAddress, keepAlive: true, maxSockets: CONNECTIONS_MOST })
+  new Agent({ localAddress, keepAlive: true, maxSockets: MAX_CONNECTIONS })
 
 /**
- * What was answered; undefined: nothing that says whether it took effect (a 503, a connection that broke or
- * stayed without an answer for so long).
+ * Sends an announce and returns the parsed response. Returns undefined if the outcome is unknown: a status
+ * other than 200, a broken connection or a timeout.
  */
 export function announceByHttp(
   agent: Agent,
-  place: { readonly address: string; readonly httpPort: number },
+  endpoint: { readonly address: string; readonly httpPort: number },
   announce: AnnounceRequest,
   timeoutMs: number,
-): Promise<Told | undefined> {
+): Promise<ClientResponse | undefined> {
   const path = `/announce?${announceQuery(announce)}`
   return new Promise((resolve) => {
-    const asked = request({ agent, host: place.address, port: place.httpPort, path, timeout: timeoutMs })
-    asked.on('timeout', () => asked.destroy())
-    asked.on('error', () => resolve(undefined))
-    asked.on('response', (response) => {
+    const outgoing = request({
+      agent,
+      host: endpoint.address,
+      port: endpoint.httpPort,
+      path,
+      timeout: timeoutMs,
+    })
+    outgoing.on('timeout', () => outgoing.destroy())
+    outgoing.on('error', () => resolve(undefined))
+    outgoing.on('response', (response) => {
       const parts: Buffer[] = []
       response.on('data', (part: Buffer) => parts.push(part))
       response.on('error', () => resolve(undefined))
-      response.on('end', () => resolve(response.statusCode === OK ? toldBy(Buffer.concat(parts)) : undefined))
+      response.on('end', () =>
+        resolve(response.statusCode === OK ? parseResponse(Buffer.concat(parts)) : undefined),
+      )
     })
-    asked.end()
+    outgoing.end()
   })
 }
 
-function toldBy(body: Uint8Array): Told {
+function parseResponse(body: Uint8Array): ClientResponse {
   const reply = strictAnnounceReply(body)
   if (reply.kind !== 'announce') return { kind: 'error', message: reply.reason }
   const counts = { seeders: reply.complete ?? 0, leechers: reply.incomplete ?? 0 }

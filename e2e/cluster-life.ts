@@ -1,49 +1,52 @@
-// One cluster from birth to end: rounds of faults under load, and after each everything that was acknowledged
-// is looked for at every replica. Refuses: to go on after a fault was found; what led to it would be lost
-// under what follows.
+// Runs one cluster from bootstrap to shutdown, with rounds of injected faults under load. After each round it
+// checks that every replica has everything that was acknowledged. The run stops at the first violation, so
+// that the recorded history still shows its cause.
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { makeAuthority } from '@skep/cli/authority.ts'
+import { createCertificateAuthority } from '@skep/cli/authority.ts'
 import { Random } from '@skep/testing/random.ts'
 import { EVENT_NONE } from '@skep/wire/udp-tracker.ts'
-import { ANYBODY, ClusterClient, type Place } from './cluster-client.ts'
-import { drawFaults, type Fault, type Field } from './cluster-faults.ts'
-import { ALL, History } from './cluster-history.ts'
+import { ALL_REPLICAS, ClusterClient, type ReplicaEndpoint } from './cluster-client.ts'
+import { drawFaults, type Fault, type FaultContext } from './cluster-faults.ts'
+import { History, NUM_WANT_ALL } from './cluster-history.ts'
 import { announce, Load } from './cluster-load.ts'
 import { Replicas } from './cluster-replicas.ts'
 import type { Host } from './network.ts'
 import { logTail, until } from './processes.ts'
-import { ReplicaPapers } from './replica-papers.ts'
+import { ReplicaCertificates } from './replica-papers.ts'
 
 const TORRENTS = 250
-/** Acknowledged between one fault and the next, so that there is something new to lose: about a second's. */
-const CALM_ACKNOWLEDGED = 400
-const BIRTH_MS = 180_000
-// Processes that start take their time on a busy machine; what is stuck stays so.
+/**
+ * Number of announces acknowledged between rounds (about one second's worth), so that each fault has new data
+ * to lose.
+ */
+const ACKS_BETWEEN_ROUNDS = 400
+const BOOTSTRAP_MS = 180_000
+// Generous, because processes start slowly on a busy machine and a stuck cluster fails with any timeout.
 const HEAL_MS = 180_000
 const SCRAPE_HASHES = 70
 const TRIES = 4
-/** Questions at once while everything is looked for. */
-const ABREAST = 24
+/** Number of concurrent requests during the check after each round. */
+const CONCURRENCY = 24
 
-export type LifeOptions = {
+export type ClusterRunOptions = {
   readonly seed: number
   readonly replicas: number
   readonly rounds: number
-  /** No round begins after this. */
+  /** No round starts after this time (`performance.now()`). */
   readonly untilMs: number
   readonly rate: number
   readonly only: readonly string[]
   readonly keepaliveMs: number
-  /** Replicas know each other by certificates alone. */
+  /** True if the replicas authenticate each other only with TLS certificates. */
   readonly certificates: boolean
   readonly folder: string
-  /** Write down what was asked and answered even if all was well. */
+  /** True to write the request history even if the run passes. */
   readonly keep: boolean
   readonly hosts: readonly Host[]
-  /** Hosts are addresses of loopback: no network between them. */
+  /** True if the hosts are loopback addresses instead of network namespaces. */
   readonly alone: boolean
   readonly sources: readonly string[]
   readonly say: (line: string) => void
@@ -52,16 +55,14 @@ export type LifeOptions = {
 export type Round = {
   readonly what: string
   readonly seconds: number
-  /**
-   * Longest time without any answer at a replica that nothing was done to, milliseconds; and who that was.
-   */
+  /** Longest gap between responses at an unaffected replica, in milliseconds. `silent` names that replica. */
   readonly silenceMs: number
   readonly silent: string
-  /** Requests to such replicas without an answer. */
+  /** Number of unanswered requests to unaffected replicas. */
   readonly unanswered: number
   readonly healedMs: number
 }
-export type LifeResult = {
+export type ClusterRunResult = {
   readonly rounds: Round[]
   readonly answers: number
   readonly acknowledged: number
@@ -69,16 +70,22 @@ export type LifeResult = {
   readonly faults: readonly string[]
 }
 
-/** Of the first replicas, and of newcomers. */
+/** Names of the initial replicas (r0, r1, ...) and of replicas that join later (n1, n2, ...). */
 const NAMES = ['r', 'n'].flatMap((letter) => Array.from({ length: 100 }, (_, i) => `${letter}${i}`))
 
-/** Missed keepalives before an election, and ticks of one; see docs/reference/configuration.md. */
+/**
+ * Election timeout in heartbeats. `TICKS` is the number of ticks per heartbeat. See
+ * docs/reference/configuration.md.
+ */
 const MISSED = 2
 const TICKS = 10
-/** Nine tenths of (election ticks - 1): how long an answer may rest on what a majority said last. */
+/**
+ * Returns the lease in milliseconds: 0.9 * (election ticks - 1) ticks. This is how long a replica may serve
+ * after its last confirmation by a majority.
+ */
 export const leaseOf = (keepaliveMs: number): number => 0.9 * (TICKS * MISSED - 1) * (keepaliveMs / TICKS)
 
-export async function live(options: LifeOptions): Promise<LifeResult> {
+export async function runCluster(options: ClusterRunOptions): Promise<ClusterRunResult> {
   const { seed, folder, say } = options
   mkdirSync(folder, { recursive: true })
   const leaseMs = leaseOf(options.keepaliveMs)
@@ -86,11 +93,14 @@ export async function live(options: LifeOptions): Promise<LifeResult> {
   const client = new ClusterClient(history, seed)
   const keepalive = ['--keepalive', `${options.keepaliveMs}ms`, '--missed', String(MISSED)]
   const certified = options.certificates
-    ? [...new ReplicaPapers(folder, NAMES, makeAuthority('replicas', 30)).options, '--replica-tls=required']
+    ? [
+        ...new ReplicaCertificates(folder, NAMES, createCertificateAuthority('replicas', 30)).options,
+        '--replica-tls=required',
+      ]
     : []
   const replicas = new Replicas(folder, options.hosts, options.alone, [...keepalive, ...certified])
   const random = new Random(seed)
-  const field: Field = { replicas, client, random, leaseMs, healed: () => healed(replicas, client) }
+  const context: FaultContext = { replicas, client, random, leaseMs, healed: () => healed(replicas, client) }
   const load = new Load(client, random.fork(), {
     ...{
       boundMs: leaseMs + 100,
@@ -103,18 +113,18 @@ export async function live(options: LifeOptions): Promise<LifeResult> {
   try {
     replicas.begin(options.replicas)
     await client.open(options.sources)
-    await until('the cluster is born', BIRTH_MS, async () => {
-      orEnded(replicas)
+    await until('the cluster is born', BOOTSTRAP_MS, async () => {
+      assertNoneExited(replicas)
       return (await serving(replicas)) || undefined
     })
     load.start()
-    await client.acknowledged(CALM_ACKNOWLEDGED, HEAL_MS)
+    await client.acknowledged(ACKS_BETWEEN_ROUNDS, HEAL_MS)
     while (rounds.length < options.rounds && performance.now() < options.untilMs) {
-      const round = await play(field, options.only, rounds.length + 1, say)
+      const round = await runRound(context, options.only, rounds.length + 1, say)
       rounds.push(round)
       await check(client, replicas)
       if (history.faultCount > 0) break
-      await client.acknowledged(CALM_ACKNOWLEDGED, HEAL_MS)
+      await client.acknowledged(ACKS_BETWEEN_ROUNDS, HEAL_MS)
     }
   } catch (error) {
     faults.push((error as Error).message)
@@ -137,18 +147,18 @@ export async function live(options: LifeOptions): Promise<LifeResult> {
   return { rounds, answers: checked, acknowledged, errors: Object.fromEntries(errors), faults }
 }
 
-async function play(
-  field: Field,
+async function runRound(
+  context: FaultContext,
   only: readonly string[],
   number: number,
   say: (line: string) => void,
 ): Promise<Round> {
-  const { replicas, client } = field
+  const { replicas, client } = context
   const leader = await until('a leader', HEAL_MS, () => replicas.leader())
-  const faults = drawFaults(field, leader, only)
+  const faults = drawFaults(context, leader, only)
   const what = faults.map(({ text }) => text).join('; ')
   client.note({ round: number, what })
-  const begun = performance.now()
+  const startMs = performance.now()
   client.resetHeard()
   const touched = new Set<string>()
   const note = (): void => {
@@ -158,13 +168,13 @@ async function play(
   try {
     await Promise.all(faults.map((fault) => one(fault, client)))
     note()
-    orEnded(replicas)
-    const mended = performance.now()
-    await field.healed()
+    assertNoneExited(replicas)
+    const recoveredMs = performance.now()
+    await context.healed()
     const now = performance.now()
     const untouched = replicas.all.map(({ name }) => name).filter((name) => !touched.has(name))
-    // A rolling restart touches each: then it counts that anybody answers.
-    const others = untouched.length > 0 ? untouched : [ANYBODY]
+    // A rolling restart affects every replica. In that case, measure the gaps over the whole cluster.
+    const others = untouched.length > 0 ? untouched : [ALL_REPLICAS]
     await client.settled(others)
     let worst = { ms: 0, name: '' }
     let unanswered = 0
@@ -175,8 +185,8 @@ async function play(
       unanswered += lost
     }
     const round = {
-      ...{ what, seconds: (now - begun) / 1000, silenceMs: worst.ms, silent: worst.name, unanswered },
-      healedMs: now - mended,
+      ...{ what, seconds: (now - startMs) / 1000, silenceMs: worst.ms, silent: worst.name, unanswered },
+      healedMs: now - recoveredMs,
     }
     say(
       `  ${number}. ${what}: others silent ${(worst.ms / 1000).toFixed(2)} s at most (${worst.name}), ${unanswered} unanswered, all well ${(round.healedMs / 1000).toFixed(1)} s after`,
@@ -198,7 +208,7 @@ async function one(fault: Fault, client: ClusterClient): Promise<void> {
   client.note({ mended: fault.text })
 }
 
-export function orEnded(replicas: Replicas): void {
+export function assertNoneExited(replicas: Replicas): void {
   const lost = replicas.lost()[0]
   if (lost !== undefined) throw new Error(`${lost.name} ended by itself: ${lost.program.ended()}`)
 }
@@ -209,62 +219,66 @@ export const serving = async (replicas: Replicas): Promise<boolean> => {
   return leaders.size === 1 && all.every((status) => status?.state === 'STATE_SERVING')
 }
 
-/** All say that they serve one leader, and have answered what was asked since. */
+/** Waits until all replicas serve under one leader and each has responded to a client since this call. */
 async function healed(replicas: Replicas, client: ClusterClient): Promise<void> {
   const since = performance.now()
   await until('all replicas answer again', HEAL_MS, async () => {
-    orEnded(replicas)
+    assertNoneExited(replicas)
     const answered = replicas.all.every(({ name }) => client.heardOf(name).lastMs > since)
     return answered && (await serving(replicas)) ? true : undefined
   }).catch(async (error: Error) => {
-    const said = await Promise.all(
+    const states = await Promise.all(
       replicas.all.map(async (replica) => {
         const status = await replicas.status(replica)
         const ago = ((performance.now() - client.heardOf(replica.name).lastMs) / 1000).toFixed(1)
         return `${replica.name}: ${status?.state ?? 'no status'}, ${status?.raft?.role ?? ''} of leader ${status?.raft?.leaderId ?? 0}, last answer ${ago} s ago`
       }),
     )
-    throw new Error(`${error.message} (${said.join('; ')})`)
+    throw new Error(`${error.message} (${states.join('; ')})`)
   })
 }
 
-/** Every swarm at every replica: counts of all, and all peers by name. The history does the comparing. */
+/** Scrapes every swarm and lists all its peers at every replica. The history checks the responses. */
 async function check(client: ClusterClient, replicas: Replicas): Promise<void> {
   const { history } = client
   const torrents = Array.from({ length: history.count }, (_, i) => i)
   for (const target of replicas.targets()) {
     const groups: number[][] = []
     for (let i = 0; i < torrents.length; i += SCRAPE_HASHES) groups.push(torrents.slice(i, i + SCRAPE_HASHES))
-    await abreast(groups, (group) => scrape(client, target, group))
-    await abreast(torrents, (torrent) => nameAll(client, target, torrent))
+    await forEachConcurrent(groups, (group) => scrape(client, target, group))
+    await forEachConcurrent(torrents, (torrent) => listAllPeers(client, target, torrent))
   }
 }
 
-async function scrape(client: ClusterClient, target: Place, torrents: readonly number[]): Promise<void> {
+async function scrape(
+  client: ClusterClient,
+  target: ReplicaEndpoint,
+  torrents: readonly number[],
+): Promise<void> {
   for (let i = 0; i < TRIES; i++) {
-    const made = (sentMs: number) =>
+    const makeRequest = (sentMs: number) =>
       ({ kind: 'scrape', replica: target.name, torrents, event: 0, numWant: 0, sentMs }) as const
-    if ((await client.ask(made, target, client.addresses[0]!)) !== undefined) return
+    if ((await client.ask(makeRequest, target, client.addresses[0]!)) !== undefined) return
   }
   client.history.fail(`${target.name} does not answer scrapes though all is well`)
 }
 
-async function nameAll(client: ClusterClient, target: Place, torrent: number): Promise<void> {
+async function listAllPeers(client: ClusterClient, target: ReplicaEndpoint, torrent: number): Promise<void> {
   const { history } = client
   for (let i = 0; i < TRIES; i++) {
     const now = performance.now()
     const peer = history.peersOf(torrent).find((each) => each.waiting === 0 && history.isPresent(each, now))
     if (peer === undefined) return
-    const made = (sentMs: number) => announce(target.name, peer, EVENT_NONE, ALL, sentMs)
-    if ((await client.ask(made, target, peer.address)) !== undefined) return
+    const makeRequest = (sentMs: number) => announce(target.name, peer, EVENT_NONE, NUM_WANT_ALL, sentMs)
+    if ((await client.ask(makeRequest, target, peer.address)) !== undefined) return
   }
   history.fail(`${target.name} does not answer announces though all is well`)
 }
 
-async function abreast<T>(items: readonly T[], each: (item: T) => Promise<unknown>): Promise<void> {
+async function forEachConcurrent<T>(items: readonly T[], each: (item: T) => Promise<unknown>): Promise<void> {
   let next = 0
   const work = async (): Promise<void> => {
     while (next < items.length) await each(items[next++]!)
   }
-  await Promise.all(Array.from({ length: Math.min(ABREAST, items.length) }, work))
+  await Promise.all(Array.from({ length: Math.min(CONCURRENCY, items.length) }, work))
 }

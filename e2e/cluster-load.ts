@@ -1,47 +1,58 @@
-// What clients do to a cluster while it is disturbed: joins, refreshes, completions, leaves and scrapes at a
-// fixed rate, spread over all replicas, by UDP and HTTP. Some hop: as soon as one replica has answered they
-// say the next thing to another one. Draws come from a seed. Refuses: to ask faster than told when it was
-// late, but for those hops.
+// Seeded client load for cluster tests. Sends joins, refreshes, completions, leaves and scrapes at a fixed
+// rate to all replicas, over UDP and HTTP. Some peers "hop": as soon as one replica responds, they send their
+// next event to another replica. Hops come on top of the fixed rate.
 
 import type { Random } from '@skep/testing/random.ts'
 import { EVENT_COMPLETED, EVENT_NONE, EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/udp-tracker.ts'
-import type { ClusterClient, Place } from './cluster-client.ts'
-import { ALL, type Ask, type History, type Peer, SWARM_MOST } from './cluster-history.ts'
+import type { ClusterClient, ReplicaEndpoint } from './cluster-client.ts'
+import {
+  type ClientRequest,
+  type History,
+  MAX_SWARM_SIZE,
+  NUM_WANT_ALL,
+  type Peer,
+} from './cluster-history.ts'
 
 const TICK_MS = 5
-/** What a late generator still owes, at most. */
-const OWED_MOST_MS = 50
+/** Maximum backlog that the generator catches up on after falling behind. */
+const MAX_BACKLOG_MS = 50
 const SCRAPE_HASHES = 8
 const SEEDERS = 0.3
-/** Of the announces so many go by HTTP. */
-const BY_HTTP = 0.15
-/** After so many of the acknowledged events their peer hops, and so often in a row at most. */
-const HOPPERS = 0.2
-const HOPS_MOST = 3
-/** Requests without an answer yet, over all replicas. */
-const WAITING_MOST = 20_000
+/** Fraction of announces sent over HTTP. */
+const HTTP_FRACTION = 0.15
+/** Probability that a peer hops after an acknowledged event. */
+const HOP_PROBABILITY = 0.2
+const MAX_HOPS = 3
+/** Maximum number of requests in flight over all replicas. */
+const MAX_IN_FLIGHT = 20_000
 
 export class Load {
   private readonly client: ClusterClient
   private readonly history: History
   private readonly random: Random
-  /** Of its own: hops come when answers do, and must not shift what else is drawn. */
+  /**
+   * A separate generator, because hops depend on response timing and must not shift the main random sequence.
+   */
   private readonly hops: Random
   private readonly boundMs: number
   private readonly perSecond: (targets: number) => number
-  private readonly targets: () => readonly Place[]
+  private readonly targets: () => readonly ReplicaEndpoint[]
   private timer: NodeJS.Timeout | undefined
   private dueMs = 0
-  private turn = 0
+  private targetIndex = 0
 
   /**
-   * `perSecond`: requests to so many targets, all together. `boundMs`: a peer says nothing new until all know
-   * the last.
+   * `perSecond` returns the total request rate for a number of targets. `boundMs` is the staleness bound:
+   * except when it hops, a peer waits this long between announces.
    */
   constructor(
     client: ClusterClient,
     random: Random,
-    options: { boundMs: number; perSecond: (targets: number) => number; targets: () => readonly Place[] },
+    options: {
+      boundMs: number
+      perSecond: (targets: number) => number
+      targets: () => readonly ReplicaEndpoint[]
+    },
   ) {
     this.client = client
     this.history = client.history
@@ -67,14 +78,14 @@ export class Load {
     const targets = this.targets()
     if (targets.length === 0) return
     const stepMs = 1000 / this.perSecond(targets.length)
-    this.dueMs = Math.max(this.dueMs, now - OWED_MOST_MS)
+    this.dueMs = Math.max(this.dueMs, now - MAX_BACKLOG_MS)
     for (; this.dueMs <= now; this.dueMs += stepMs) {
-      this.turn = (this.turn + 1) % targets.length
-      if (this.client.outstanding() < WAITING_MOST) this.one(targets[this.turn]!, now)
+      this.targetIndex = (this.targetIndex + 1) % targets.length
+      if (this.client.outstanding() < MAX_IN_FLIGHT) this.one(targets[this.targetIndex]!, now)
     }
   }
 
-  private one(target: Place, now: number): void {
+  private one(target: ReplicaEndpoint, now: number): void {
     const { random, client } = this
     const drawn = random.unit()
     if (drawn < (target.disturbed ? 0.85 : 0.2)) {
@@ -89,51 +100,53 @@ export class Load {
     const act = this.act(now)
     if (act === undefined) return
     const { peer, event } = act
-    // Most ask for some, as clients do; the others for all, so that each can be looked for.
-    const numWant = random.chance(0.15) ? ALL : random.pick([0, 30, 50])
-    this.say(target, peer, event, numWant, random.chance(BY_HTTP), HOPS_MOST)
+    // Most announces request a few peers, as clients do. The rest request all, so that the whole list can be
+    // checked.
+    const numWant = random.chance(0.15) ? NUM_WANT_ALL : random.pick([0, 30, 50])
+    this.sendAnnounce(target, peer, event, numWant, random.chance(HTTP_FRACTION), MAX_HOPS)
   }
 
-  private say(
-    target: Place,
+  private sendAnnounce(
+    target: ReplicaEndpoint,
     peer: Peer,
     event: number,
     numWant: number,
     byHttp: boolean,
-    hopsMost: number,
+    hopsLeft: number,
   ): void {
     const { client } = this
-    const make = (sentMs: number): Ask => announce(target.name, peer, event, numWant, sentMs)
-    const told =
+    const make = (sentMs: number): ClientRequest => announce(target.name, peer, event, numWant, sentMs)
+    const pending =
       byHttp && target.httpPort !== undefined
         ? client.askByHttp(make, target, peer.address)
         : client.ask(make, target, peer.address)
-    void told.then((answer) => {
-      if (answer?.kind === 'announce' && event !== EVENT_NONE && hopsMost > 0)
-        this.hop(target, peer, hopsMost - 1)
+    void pending.then((response) => {
+      if (response?.kind === 'announce' && event !== EVENT_NONE && hopsLeft > 0)
+        this.hop(target, peer, hopsLeft - 1)
     })
   }
 
   /**
-   * What this peer was told must count wherever it goes on, although that replica may not have heard of it.
+   * Possibly sends the peer's next event to another replica at once. That replica must order it after the
+   * acknowledged event, even if it has not applied that event yet.
    */
-  private hop(from: Place, peer: Peer, hopsMost: number): void {
+  private hop(from: ReplicaEndpoint, peer: Peer, hopsLeft: number): void {
     const { hops } = this
-    if (this.timer === undefined || peer.waiting > 0 || peer.doubt || !hops.chance(HOPPERS)) return
+    if (this.timer === undefined || peer.waiting > 0 || peer.doubt || !hops.chance(HOP_PROBABILITY)) return
     const others = this.targets().filter(({ name, disturbed }) => name !== from.name && !disturbed)
     if (others.length === 0) return
     const present = peer.sinceMs !== Infinity
     const leaves = present && (peer.seeder || hops.chance(0.5))
     const event = leaves ? EVENT_STOPPED : present ? EVENT_COMPLETED : EVENT_STARTED
-    this.say(hops.pick(others), peer, event, 0, hops.chance(0.5), hopsMost)
+    this.sendAnnounce(hops.pick(others), peer, event, 0, hops.chance(0.5), hopsLeft)
   }
 
-  /** The next thing some peer may say. */
+  /** Picks a random peer and its next event. Returns undefined if that peer cannot announce now. */
   private act(now: number): { peer: Peer; event: number } | undefined {
     const { random, history } = this
     const torrent = random.below(history.count)
     const peers = history.peersOf(torrent)
-    const at = random.below(SWARM_MOST)
+    const at = random.below(MAX_SWARM_SIZE)
     if (at >= peers.length) {
       const peer = history.newPeer(torrent, random.pick(this.client.addresses), random.chance(SEEDERS))
       return peer && { peer, event: EVENT_STARTED }
@@ -155,4 +168,4 @@ export const announce = (
   event: number,
   numWant: number,
   sentMs: number,
-): Ask => ({ kind: 'announce', replica, torrents: [peer.torrent], peer, event, numWant, sentMs })
+): ClientRequest => ({ kind: 'announce', replica, torrents: [peer.torrent], peer, event, numWant, sentMs })

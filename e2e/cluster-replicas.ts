@@ -1,13 +1,13 @@
-// Real replicas, a process each, on hosts of their own where root allows: started, killed, stopped, cut off,
-// asked. Refuses: to know why; cluster-faults.ts draws what happens to them, cluster-history.ts judges their
-// answers.
+// Manages the replica processes of a test cluster: start, kill, stop, partition and control API calls. As
+// root, each replica has its own network namespace. cluster-faults.ts chooses the faults, and
+// cluster-history.ts checks the responses.
 
 import { spawnSync } from 'node:child_process'
 import { hkdfSync } from 'node:crypto'
 import { mkdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Place } from './cluster-client.ts'
-import { type Host, loseTo } from './network.ts'
+import type { ReplicaEndpoint } from './cluster-client.ts'
+import { dropTrafficTo, type Host } from './network.ts'
 import { THIS_TREE, type Tree } from './older-tree.ts'
 import type { Program } from './processes.ts'
 import { startTracker } from './tracker-process.ts'
@@ -16,33 +16,43 @@ const UDP_PORT = 6969
 const HTTP_PORT = 8168
 const CONTROL_PORT = 8169
 const REPLICA_PORT = 5560
-/** Disks of their own are in memory and this large: several snapshots of 1 MiB logs. */
+/** Size of each replica's tmpfs. It holds several snapshots at a log size of 1 MiB. */
 const DISK_BYTES = 96 << 20
 const CONTROL_MS = 10_000
 
-/** A place a replica can have: address, and a disk of its own that may be full (root). */
-export type Seat = { readonly host: Host; readonly address: string; readonly folder: string; small: boolean }
+/**
+ * A slot for one replica: host, address and data folder. `small` is true if the folder is a tmpfs that tests
+ * can fill.
+ */
+export type ReplicaSlot = {
+  readonly host: Host
+  readonly address: string
+  readonly folder: string
+  small: boolean
+}
 
-export type Trouble = 'killed' | 'starting' | 'paused' | 'cut' | 'full' | 'leaving'
+export type ReplicaCondition = 'killed' | 'starting' | 'paused' | 'cut' | 'full' | 'leaving'
 export type Replica = {
   readonly name: string
-  readonly seat: Seat
+  readonly seat: ReplicaSlot
   readonly args: readonly string[]
-  /** The version that it runs. */
+  /** Source tree of the version that the replica runs. */
   tree: Tree
   program: Program
-  /** What we did to it. */
-  trouble: Trouble | undefined
+  /** The injected fault or transition that the replica is in, or undefined if it should be healthy. */
+  trouble: ReplicaCondition | undefined
 }
 
 export type Status = {
   readonly name: string
   readonly state: string
-  /** Not before it has a cluster. */
+  /** Absent until the replica belongs to a cluster. */
   readonly raft?: {
     readonly memberId: string
     readonly role: string
-    /** By whose rules the log is read; 0.1.0 does not say. */
+    /**
+     * Cluster version, which determines how log entries are interpreted. Version 0.1.0 does not report it.
+     */
     readonly level?: number
     /** The name of `level` in releases after 0.4.0. */
     readonly clusterVersion?: number
@@ -65,18 +75,18 @@ export type Status = {
 
 export class Replicas {
   readonly all: Replica[] = []
-  /** Without hosts of their own there is no network to cut: replicas are asked to do it themselves. */
+  /** True if each replica has its own network namespace. Otherwise partitions use the `InjectFault` call. */
   readonly hosts: boolean
   readonly folder: string
-  /** Replicas that joined later, so far: for their names. */
+  /** Number of replicas that joined after bootstrap. Used to name them. */
   newcomers = 0
-  /** What replicas that are begun or join from now on run. */
+  /** Source tree for replicas that are bootstrapped or joined from now on. */
   tree = THIS_TREE
-  /** More options of all that are started from now on. */
+  /** Extra flags for every replica that is started from now on. */
   more: readonly string[]
-  /** More options for a version. */
+  /** Returns extra flags for a specific version. */
   optionsOf: (tree: Tree) => readonly string[] = () => []
-  private readonly free: Seat[]
+  private readonly free: ReplicaSlot[]
   readonly keyFile: string
   private readonly token: string
 
@@ -91,25 +101,25 @@ export class Replicas {
     this.free = hosts.map((host, i) => {
       const seat = { host, address: host.address4, folder: join(folder, `disk-${i}`), small: false }
       mkdirSync(seat.folder)
-      seat.small = !alone && mountSmall(seat.folder)
+      seat.small = !alone && mountTmpfs(seat.folder)
       return seat
     })
   }
 
-  /** The cluster as it is born: r0 and following. */
+  /** Bootstraps a cluster of `count` replicas, named r0, r1 and so on. */
   begin(count: number): void {
     const seats = this.free.splice(0, count)
     const members = seats.map(({ address }, i) => `r${i}=${address}:${REPLICA_PORT}`).join(',')
     for (const [i, seat] of seats.entries()) this.add(`r${i}`, seat, ['--initial-members', members])
   }
 
-  /** A newcomer; undefined: no seat is free. */
+  /** Starts a replica that joins the cluster. Returns undefined if no slot is free. */
   join(name: string): Replica | undefined {
     const seat = this.free.shift()
-    return seat && this.add(name, seat, this.joining())
+    return seat && this.add(name, seat, this.joinArgs())
   }
 
-  private joining(): string[] {
+  private joinArgs(): string[] {
     return [
       '--join',
       this.running()
@@ -118,7 +128,7 @@ export class Replicas {
     ]
   }
 
-  private add(name: string, seat: Seat, args: readonly string[]): Replica {
+  private add(name: string, seat: ReplicaSlot, args: readonly string[]): Replica {
     const { tree } = this
     const program = this.start(name, seat, args, tree)
     const replica: Replica = { name, seat, args, tree, program, trouble: undefined }
@@ -126,7 +136,7 @@ export class Replicas {
     return replica
   }
 
-  private start(name: string, seat: Seat, args: readonly string[], tree: Tree): Program {
+  private start(name: string, seat: ReplicaSlot, args: readonly string[], tree: Tree): Program {
     return startTracker({
       tree,
       dataDir: join(seat.folder, name),
@@ -146,7 +156,7 @@ export class Replicas {
           '--udp-max-response-size',
           '1472B',
         ],
-        // A small log, so that snapshots are taken and sent within the run.
+        // A small log size, so that snapshots are taken and sent during the run.
         ...['--udp-workers', '1', '--memory', '64MiB', '--snapshot-log-size', '1MiB', '--allow-faults', 'on'],
         ...[
           '--replica-address',
@@ -167,7 +177,7 @@ export class Replicas {
     return this.all.find((replica) => replica.name === name)!
   }
 
-  targets(): Place[] {
+  targets(): ReplicaEndpoint[] {
     return this.all.map(({ name, seat, trouble }) => ({
       ...{ name, address: seat.address, port: UDP_PORT, httpPort: HTTP_PORT },
       disturbed: trouble !== undefined,
@@ -181,16 +191,16 @@ export class Replicas {
     await replica.program.stop()
   }
 
-  /** As an administrator would: with the options it had. */
+  /** Restarts a replica with its previous flags and data. */
   restart(replica: Replica): void {
     replica.program = this.start(replica.name, replica.seat, replica.args, replica.tree)
     replica.trouble = 'starting'
   }
 
-  /** Its disk is gone; it comes back with the same name. */
+  /** Deletes the replica's data and rejoins it under the same name. */
   restartEmpty(replica: Replica): void {
     rmSync(join(replica.seat.folder, replica.name), { recursive: true, force: true })
-    Object.assign(replica, { args: this.joining() })
+    Object.assign(replica, { args: this.joinArgs() })
     this.restart(replica)
   }
 
@@ -199,7 +209,7 @@ export class Replicas {
     await replica.program.stop()
   }
 
-  /** Gone for good; its seat is free again. */
+  /** Kills a replica, deletes its data and frees its slot. */
   async forget(replica: Replica): Promise<void> {
     await this.kill(replica)
     this.all.splice(this.all.indexOf(replica), 1)
@@ -207,29 +217,35 @@ export class Replicas {
     this.free.push(replica.seat)
   }
 
-  /** `ways`: what `group` says to the others is lost, what they say to it, or both; undefined heals. */
-  async cut(group: readonly Replica[], ways: 'out' | 'in' | 'both' | undefined): Promise<void> {
+  /**
+   * Partitions `group` from the other replicas. `direction` drops its outgoing traffic, its incoming traffic
+   * or both. Passing undefined heals the partition.
+   */
+  async cut(group: readonly Replica[], direction: 'out' | 'in' | 'both' | undefined): Promise<void> {
     const others = this.all.filter((replica) => !group.includes(replica))
     const hostsOf = (list: readonly Replica[]): Host[] => list.map(({ seat }) => seat.host)
-    const [out, into] = [ways === 'out' || ways === 'both', ways === 'in' || ways === 'both']
+    const [out, into] = [
+      direction === 'out' || direction === 'both',
+      direction === 'in' || direction === 'both',
+    ]
     if (this.hosts) {
-      const healing = ways === undefined
+      const healing = direction === undefined
       const inner =
-        out || healing ? group.map(({ seat }) => loseTo(seat.host, hostsOf(others), !healing)) : []
+        out || healing ? group.map(({ seat }) => dropTrafficTo(seat.host, hostsOf(others), !healing)) : []
       const outer =
-        into || healing ? others.map(({ seat }) => loseTo(seat.host, hostsOf(group), !healing)) : []
+        into || healing ? others.map(({ seat }) => dropTrafficTo(seat.host, hostsOf(group), !healing)) : []
       await Promise.all([...inner, ...outer])
       return
     }
     const fault = (from: Replica, to: Replica): Promise<unknown> => {
-      const cut = { out: 'CUT_OUT', in: 'CUT_IN', both: 'CUT_BOTH' }[ways ?? 'both']
-      const durationMs = ways === undefined ? 0 : 60_000
+      const cut = { out: 'CUT_OUT', in: 'CUT_IN', both: 'CUT_BOTH' }[direction ?? 'both']
+      const durationMs = direction === undefined ? 0 : 60_000
       return this.control(from, 'InjectFault', { member: to.name, cut, delayMs: 0, loss: 0, durationMs })
     }
     await Promise.all(group.flatMap((one) => others.map((other) => fault(one, other))))
   }
 
-  /** Takes the last byte of its disk; undefined gives it back. */
+  /** Fills the replica's disk with a ballast file, or deletes that file if `full` is false. */
   fill(replica: Replica, full: boolean): void {
     const ballast = join(replica.seat.folder, 'ballast')
     if (!full) {
@@ -248,9 +264,9 @@ export class Replicas {
       }
   }
 
-  /** A call of the control API; throws its message when it is refused. */
+  /** Calls a control API method. Throws with the response body if the call fails. */
   async control<T>(replica: Replica, call: string, request: object = {}): Promise<T> {
-    const answer = await fetch(
+    const response = await fetch(
       `http://${replica.seat.address}:${CONTROL_PORT}/skep.cluster.v1.Cluster/${call}`,
       {
         method: 'POST',
@@ -259,8 +275,8 @@ export class Replicas {
         signal: AbortSignal.timeout(CONTROL_MS),
       },
     )
-    const text = await answer.text()
-    if (!answer.ok) throw new Error(`${call} at ${replica.name}: ${text.slice(0, 300)}`)
+    const text = await response.text()
+    if (!response.ok) throw new Error(`${call} at ${replica.name}: ${text.slice(0, 300)}`)
     return JSON.parse(text) as T
   }
 
@@ -270,15 +286,15 @@ export class Replicas {
     return status
   }
 
-  /** Who leads, as the newest of those that can be asked says; undefined: nobody. */
+  /** Returns the reachable leader with the highest term, or undefined if there is none. */
   async leader(): Promise<Replica | undefined> {
-    const asked = await Promise.all(this.running().map(async (r) => ({ r, status: await this.status(r) })))
-    const leaders = asked.filter(({ status }) => status?.raft?.role === 'ROLE_LEADER')
+    const statuses = await Promise.all(this.running().map(async (r) => ({ r, status: await this.status(r) })))
+    const leaders = statuses.filter(({ status }) => status?.raft?.role === 'ROLE_LEADER')
     leaders.sort((a, b) => Number(b.status!.raft!.term) - Number(a.status!.raft!.term))
     return leaders[0]?.r
   }
 
-  /** Ended though nobody ended it. */
+  /** Returns the replicas that exited without being killed by the test. */
   lost(): Replica[] {
     return this.all.filter(({ program, trouble }) => trouble !== 'killed' && program.ended() !== undefined)
   }
@@ -296,5 +312,5 @@ export class Replicas {
   }
 }
 
-const mountSmall = (folder: string): boolean =>
+const mountTmpfs = (folder: string): boolean =>
   spawnSync('mount', ['-t', 'tmpfs', '-o', `size=${DISK_BYTES}`, 'tmpfs', folder]).status === 0

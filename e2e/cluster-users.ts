@@ -1,21 +1,27 @@
-// Users of a tracker: requests at a fixed rate at whoever is ready, asked again of another when nothing
-// comes, as BEP 15 clients do; every answer is held against what was acknowledged before. Refuses: to judge
-// what is not known, and to forget a silence.
+// Simulated tracker users. They send requests at a fixed rate to the ready replicas and, like BEP 15 clients,
+// retry on timeout, using the next replica. Every response goes through the history checker, and gaps in
+// service are measured.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Random } from '@skep/testing/random.ts'
 import { EVENT_COMPLETED, EVENT_NONE, EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/udp-tracker.ts'
-import type { ClusterClient, Place } from './cluster-client.ts'
-import { ALL, type History, type Peer, SWARM_MOST, type Told } from './cluster-history.ts'
+import type { ClusterClient, ReplicaEndpoint } from './cluster-client.ts'
+import {
+  type ClientResponse,
+  type History,
+  MAX_SWARM_SIZE,
+  NUM_WANT_ALL,
+  type Peer,
+} from './cluster-history.ts'
 import { announce } from './cluster-load.ts'
 
 export type UsersReport = {
-  /** Longest time in which nobody got any answer, since the mark. */
+  /** Longest period without any response since the last `mark`. */
   silenceMs: number
-  /** Longest wait of a request that was answered, asking again included. */
+  /** Highest latency of a request that got a response, including retries. */
   worstMs: number
   answers: number
-  /** Requests that got no answer, however often they were asked again. */
+  /** Number of requests that got no response to any attempt. */
   unanswered: number
   acknowledged: number
   checked: number
@@ -25,19 +31,22 @@ export type UsersReport = {
 }
 
 const TICK_MS = 5
-/** What a late generator still owes, at most. */
-const OWED_MOST_MS = 50
-/** A question nobody answers is asked again after this, then twice this, of whoever is ready then. */
-const AGAIN_MS = 1000
+/** Maximum backlog that the generator catches up on after falling behind. */
+const MAX_BACKLOG_MS = 50
+/** Delay before the first retry. It doubles with each attempt. */
+const RETRY_MS = 1000
 const TRIES = 4
-/** Requests under way; more means that nobody answers. */
-const WAITING_MOST = 5000
+/** Maximum number of requests in flight. Reaching it means that the cluster is not responding. */
+const MAX_IN_FLIGHT = 5000
 const SCRAPE_HASHES = 8
-/** Hashes of one scrape while everything is looked at. */
+/** Info hashes per scrape during a full check. */
 const CHECK_HASHES = 60
-const CHECK_ABREAST = 32
+const CHECK_CONCURRENCY = 32
 const CHECK_TRIES = 12
-/** How long all replicas may take to know what one has acknowledged: longer than a lease. */
+/**
+ * Staleness bound: the time allowed for all replicas to apply an acknowledged change. It is longer than a
+ * lease.
+ */
 export const BOUND_MS = 2500
 const SEEDERS = 0.3
 
@@ -47,12 +56,12 @@ export class Users {
   private readonly client: ClusterClient
   private readonly history: History
   private readonly random: Random
-  /** Whom a user may ask now. */
-  private readonly ready: () => readonly Place[]
+  /** Returns the replicas that users may contact now. */
+  private readonly ready: () => readonly ReplicaEndpoint[]
   private readonly rate: number
   private timer: NodeJS.Timeout | undefined
   private dueMs = 0
-  private turn = 0
+  private targetIndex = 0
   private lastMs = 0
   private silenceMs = 0
   private worstMs = 0
@@ -60,12 +69,12 @@ export class Users {
   private unanswered = 0
   private markedMs = 0
   /**
-   * Peers that are saying something, or are about to say it again: the order of two things at once could not
-   * be known.
+   * Peers with an announce in flight or awaiting a retry. They send nothing else, because the order of
+   * concurrent announces would be unknown.
    */
   private readonly busy = new Set<Peer>()
 
-  constructor(client: ClusterClient, ready: () => readonly Place[], random: Random, rate: number) {
+  constructor(client: ClusterClient, ready: () => readonly ReplicaEndpoint[], random: Random, rate: number) {
     this.client = client
     this.history = client.history
     this.ready = ready
@@ -103,7 +112,10 @@ export class Users {
     }
   }
 
-  /** Nobody says anything new, and all know what was said; then `act`, whose pause is nobody's silence. */
+  /**
+   * Pauses the load, waits for the staleness bound and runs `act`. The pause does not count as a gap in
+   * service.
+   */
   async quietly<T>(act: () => Promise<T>): Promise<T> {
     const { silenceMs, worstMs, unanswered } = this.report()
     clearInterval(this.timer)
@@ -117,39 +129,43 @@ export class Users {
     }
   }
 
-  /** Every swarm is asked of everybody who is ready; the history judges the answers. */
+  /** Queries every swarm at every ready replica. The history checks the responses. */
   check(): Promise<void> {
-    return this.quietly(() => this.askAll())
+    return this.quietly(() => this.queryAll())
   }
 
-  private async askAll(): Promise<void> {
+  private async queryAll(): Promise<void> {
     const torrents = Array.from({ length: this.history.count }, (_, i) => i).filter(
       (torrent) => this.history.peersOf(torrent).length > 0,
     )
     const groups: number[][] = []
     for (let i = 0; i < torrents.length; i += CHECK_HASHES) groups.push(torrents.slice(i, i + CHECK_HASHES))
-    for (const place of this.ready()) {
-      await this.abreast(groups, place, (group, at) =>
+    for (const endpoint of this.ready()) {
+      await this.requestEach(groups, endpoint, (group, at) =>
         this.client.ask(
           (sentMs) => ({ kind: 'scrape', replica: at.name, torrents: group, event: 0, numWant: 0, sentMs }),
           at,
           this.random.pick(this.client.addresses),
         ),
       )
-      await this.abreast(torrents, place, (torrent, at) => {
+      await this.requestEach(torrents, endpoint, (torrent, at) => {
         const peer = this.history
           .peersOf(torrent)
-          .find((one) => this.history.isPresent(one, performance.now()))
+          .find((sendOne) => this.history.isPresent(sendOne, performance.now()))
         if (peer === undefined) return undefined
-        return this.client.ask((sentMs) => announce(at.name, peer, EVENT_NONE, ALL, sentMs), at, peer.address)
+        return this.client.ask(
+          (sentMs) => announce(at.name, peer, EVENT_NONE, NUM_WANT_ALL, sentMs),
+          at,
+          peer.address,
+        )
       })
     }
   }
 
-  private async abreast<T>(
+  private async requestEach<T>(
     items: readonly T[],
-    place: Place,
-    ask: (item: T, place: Place) => Promise<Told | undefined> | undefined,
+    endpoint: ReplicaEndpoint,
+    ask: (item: T, endpoint: ReplicaEndpoint) => Promise<ClientResponse | undefined> | undefined,
   ): Promise<void> {
     let next = 0
     let missing = 0
@@ -157,76 +173,86 @@ export class Users {
       while (next < items.length) {
         const item = items[next++]!
         for (let i = 0; ; i++) {
-          const asked = ask(item, place)
-          if (asked === undefined || (await asked) !== undefined) break
+          const pending = ask(item, endpoint)
+          if (pending === undefined || (await pending) !== undefined) break
           if (i >= CHECK_TRIES) {
             missing++
             break
           }
-          await sleep(AGAIN_MS / 4)
+          await sleep(RETRY_MS / 4)
         }
       }
     }
-    await Promise.all(Array.from({ length: CHECK_ABREAST }, work))
+    await Promise.all(Array.from({ length: CHECK_CONCURRENCY }, work))
     if (missing > 0)
       this.history.fail(
-        `${place.name} left ${missing} of ${items.length} questions unanswered while all were asked`,
+        `${endpoint.name} left ${missing} of ${items.length} questions unanswered while all were asked`,
       )
   }
 
   private tick(): void {
     const now = performance.now()
-    this.dueMs = Math.max(this.dueMs, now - OWED_MOST_MS)
+    this.dueMs = Math.max(this.dueMs, now - MAX_BACKLOG_MS)
     for (; this.dueMs <= now; this.dueMs += 1000 / this.rate)
-      if (this.client.outstanding() < WAITING_MOST) void this.one(now)
+      if (this.client.outstanding() < MAX_IN_FLIGHT) void this.sendOne(now)
   }
 
-  private target(): Place | undefined {
+  private target(): ReplicaEndpoint | undefined {
     const targets = this.ready()
     if (targets.length === 0) return undefined
-    this.turn = (this.turn + 1) % targets.length
-    return targets[this.turn]
+    this.targetIndex = (this.targetIndex + 1) % targets.length
+    return targets[this.targetIndex]
   }
 
-  /** One request, asked again until it is answered; only what may be said twice is. */
-  private async one(now: number): Promise<void> {
+  /**
+   * Sends one random request. It is retried on timeout unless it is `stopped` or `completed`, which are not
+   * safe to repeat.
+   */
+  private async sendOne(now: number): Promise<void> {
     const act = this.random.unit() < 0.15 ? undefined : this.act(now)
     const torrents = Array.from({ length: SCRAPE_HASHES }, () => this.random.below(this.history.count))
-    const numWant = this.random.chance(0.15) ? ALL : this.random.pick([0, 30, 50])
+    const numWant = this.random.chance(0.15) ? NUM_WANT_ALL : this.random.pick([0, 30, 50])
     const once = act !== undefined && (act.event === EVENT_STOPPED || act.event === EVENT_COMPLETED)
     if (act !== undefined) this.busy.add(act.peer)
-    await this.untilAnswered(act, torrents, numWant, once, now)
+    await this.sendWithRetries(act, torrents, numWant, once, now)
     if (act !== undefined) this.busy.delete(act.peer)
   }
 
-  private async untilAnswered(
+  private async sendWithRetries(
     act: Act | undefined,
     torrents: readonly number[],
     numWant: number,
     once: boolean,
     now: number,
   ): Promise<void> {
-    const asks: Promise<Told | undefined>[] = []
+    const attempts: Promise<ClientResponse | undefined>[] = []
     for (let i = 0; i < (once ? 1 : TRIES); i++) {
-      const place = this.target()
-      if (place !== undefined) {
+      const endpoint = this.target()
+      if (endpoint !== undefined) {
         const ask =
           act === undefined
             ? this.client.ask(
-                (sentMs) => ({ kind: 'scrape', replica: place.name, torrents, event: 0, numWant: 0, sentMs }),
-                place,
+                (sentMs) => ({
+                  kind: 'scrape',
+                  replica: endpoint.name,
+                  torrents,
+                  event: 0,
+                  numWant: 0,
+                  sentMs,
+                }),
+                endpoint,
                 this.random.pick(this.client.addresses),
               )
             : this.client.ask(
-                (sentMs) => announce(place.name, act.peer, act.event, numWant, sentMs),
-                place,
+                (sentMs) => announce(endpoint.name, act.peer, act.event, numWant, sentMs),
+                endpoint,
                 act.peer.address,
               )
-        asks.push(ask)
-        void ask.then((told) => this.heard(told))
+        attempts.push(ask)
+        void ask.then((response) => this.onResponse(response))
       }
-      const told = await Promise.race([answered(asks), sleep(once ? 6500 : AGAIN_MS * 2 ** i)])
-      if (told !== undefined) {
+      const response = await Promise.race([firstResponse(attempts), sleep(once ? 6500 : RETRY_MS * 2 ** i)])
+      if (response !== undefined) {
         if (now >= this.markedMs) this.worstMs = Math.max(this.worstMs, performance.now() - now)
         return
       }
@@ -234,20 +260,20 @@ export class Users {
     if (now >= this.markedMs) this.unanswered++
   }
 
-  private heard(told: Told | undefined): void {
-    if (told === undefined || this.timer === undefined) return
+  private onResponse(response: ClientResponse | undefined): void {
+    if (response === undefined || this.timer === undefined) return
     const now = performance.now()
     this.silenceMs = Math.max(this.silenceMs, now - this.lastMs)
     this.lastMs = now
     this.answers++
   }
 
-  /** The next thing some peer may say. */
+  /** Picks a random peer and its next event. Returns undefined if that peer cannot announce now. */
   private act(now: number): Act | undefined {
     const { random, history } = this
     const torrent = random.below(history.count)
     const peers = history.peersOf(torrent)
-    const at = random.below(Math.min(SWARM_MOST, peers.length + 8))
+    const at = random.below(Math.min(MAX_SWARM_SIZE, peers.length + 8))
     if (at >= peers.length) {
       const peer = history.newPeer(torrent, random.pick(this.client.addresses), random.chance(SEEDERS))
       return peer && { peer, event: EVENT_STARTED }
@@ -263,12 +289,12 @@ export class Users {
   }
 }
 
-/** The first of them that is an answer; never, if none is. */
-function answered(asks: readonly Promise<Told | undefined>[]): Promise<Told> {
+/** Resolves to the first response among `attempts`. Never settles if none of them gets a response. */
+function firstResponse(attempts: readonly Promise<ClientResponse | undefined>[]): Promise<ClientResponse> {
   return new Promise((done) => {
-    for (const ask of asks)
-      void ask.then((told) => {
-        if (told !== undefined) done(told)
+    for (const ask of attempts)
+      void ask.then((response) => {
+        if (response !== undefined) done(response)
       })
   })
 }

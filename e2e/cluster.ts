@@ -1,15 +1,15 @@
-// `npm run e2e:cluster`: clusters of real processes, disturbed in every way a seed draws, while clients keep
-// account of every answer; nothing that was acknowledged may be lost, and nobody may answer who might be
-// wrong. Refuses: to end without counts, or to leave a process, a host or a mount behind.
+// Entry point of `npm run e2e:cluster`. Runs clusters of real processes under seeded fault injection while
+// clients check every response. No acknowledged announce may be lost, and no replica may respond without a
+// valid lease. Processes, namespaces and mounts are cleaned up on exit.
 
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
-import { canNamespace, enterWorld } from '@skep/testing/tools/world.ts'
-import { KINDS } from './cluster-faults.ts'
-import { type LifeResult, live } from './cluster-life.ts'
+import { canNamespace, runInNamespaces } from '@skep/testing/tools/world.ts'
+import { FAULT_KINDS } from './cluster-faults.ts'
+import { type ClusterRunResult, runCluster } from './cluster-life.ts'
 import { buildNetwork, type Host, hubAddresses } from './network.ts'
 
 const HELP = `npm run e2e:cluster -- [--minutes 3] [--replicas 3|5] [--seed N] [--rounds N] [--rate 150] [--only LIST]
@@ -19,7 +19,7 @@ const HELP = `npm run e2e:cluster -- [--minutes 3] [--replicas 3|5] [--seed N] [
   --seed N       faults and requests follow from it (the times of a real machine do not); the next cluster has the next
   --rounds N     so many rounds of faults in one cluster, whatever --minutes says
   --rate N       requests a second to each replica, 20 to 1000
-  --only LIST    some of: ${Object.keys(KINDS).join(', ')}
+  --only LIST    some of: ${Object.keys(FAULT_KINDS).join(', ')}
   --keepalive N  milliseconds between keepalives, 100 to 5000 (default 1000)
   --certificates replicas know each other by certificates alone, not by the network key
   --folder PATH  where data folders and logs are made
@@ -31,14 +31,14 @@ With root every replica has a network and a disk of its own. Without: addresses 
 faults, no full disks.
 Exit codes: 0 all well, 1 something lost, wrong or stuck, 64 usage.`
 
-/** Ended by a signal. */
+/** Exit code of a run that was interrupted by a signal. */
 const STOPPED = 130
-/** Replicas besides the first ones: newcomers. */
+/** Number of spare hosts for replicas that join later. */
 const SPARE = 2
 const SOURCES = 4
-/** Rounds of one cluster; then another one is born. */
-const ROUNDS_A_LIFE = 12
-const LIFE_MS = 4 * 60_000
+/** Maximum number of rounds per cluster. A new cluster is bootstrapped after that. */
+const ROUNDS_PER_CLUSTER = 12
+const MAX_CLUSTER_MS = 4 * 60_000
 
 type Settings = {
   minutes: number
@@ -55,8 +55,8 @@ type Settings = {
   keep: boolean
 }
 
-function read(): Settings | number {
-  const all = Object.keys(KINDS)
+function parseSettings(): Settings | number {
+  const all = Object.keys(FAULT_KINDS)
   try {
     const { values } = parseArgs({
       options: {
@@ -74,9 +74,9 @@ function read(): Settings | number {
       process.stdout.write(`${HELP}\n`)
       return 0
     }
-    const number = (name: string, text: string, least: number, most: number): number => {
+    const number = (name: string, text: string, min: number, max: number): number => {
       const value = Number(text)
-      if (!(value >= least && value <= most)) throw new Error(`--${name}: a number from ${least} to ${most}`)
+      if (!(value >= min && value <= max)) throw new Error(`--${name}: a number from ${min} to ${max}`)
       return value
     }
     const only = values.only.split(',')
@@ -106,32 +106,34 @@ function read(): Settings | number {
   }
 }
 
-const say = (line: string): void => void process.stdout.write(`${line}\n`)
+const print = (line: string): void => void process.stdout.write(`${line}\n`)
 
-type Life = LifeResult & { readonly seed: number; readonly replicas: number }
+type ClusterResult = ClusterRunResult & { readonly seed: number; readonly replicas: number }
 
 async function run(settings: Settings): Promise<number> {
-  const most = (settings.replicas ?? 5) + SPARE
-  const names = Array.from({ length: most }, (_, i) => `host ${i}`)
+  const max = (settings.replicas ?? 5) + SPARE
+  const names = Array.from({ length: max }, (_, i) => `host ${i}`)
   const hosts = settings.hosts ? await buildNetwork(names) : names.map(onLoopback)
   const sources = settings.hosts
     ? hubAddresses(SOURCES)
     : Array.from({ length: SOURCES }, (_, i) => `127.0.87.${200 + i}`)
   if (!settings.hosts)
-    say('not run: cuts by the network, full disks (they need root, for hosts of their own)')
+    print('not run: cuts by the network, full disks (they need root, for hosts of their own)')
   const { folder } = settings
   const end = performance.now() + settings.minutes * 60_000
-  const lives: Life[] = []
+  const lives: ClusterResult[] = []
   for (let i = 0; i === 0 || (settings.rounds === undefined && performance.now() < end - 20_000); i++) {
     const replicas = settings.replicas ?? (i % 2 === 0 ? 3 : 5)
     const seed = settings.seed + i
-    say(`${replicas} replicas, seed ${seed}`)
+    print(`${replicas} replicas, seed ${seed}`)
     const left = end - performance.now()
-    const mine = settings.replicas === undefined && settings.rounds === undefined && i === 0 ? left / 2 : left
-    const life = await live({
-      ...{ seed, replicas, say, sources, rate: settings.rate, only: settings.only },
-      rounds: settings.rounds ?? ROUNDS_A_LIFE,
-      untilMs: settings.rounds === undefined ? performance.now() + Math.min(LIFE_MS, mine) : Infinity,
+    const budgetMs =
+      settings.replicas === undefined && settings.rounds === undefined && i === 0 ? left / 2 : left
+    const result = await runCluster({
+      ...{ seed, replicas, say: print, sources, rate: settings.rate, only: settings.only },
+      rounds: settings.rounds ?? ROUNDS_PER_CLUSTER,
+      untilMs:
+        settings.rounds === undefined ? performance.now() + Math.min(MAX_CLUSTER_MS, budgetMs) : Infinity,
       ...{
         keepaliveMs: settings.keepaliveMs,
         certificates: settings.certificates,
@@ -141,52 +143,59 @@ async function run(settings: Settings): Promise<number> {
       },
       hosts: hosts.slice(0, replicas + SPARE),
     })
-    lives.push({ ...life, seed, replicas })
-    tell(life, seed, replicas, settings, join(folder, `cluster-${i}`))
+    lives.push({ ...result, seed, replicas })
+    reportCluster(result, seed, replicas, settings, join(folder, `cluster-${i}`))
   }
-  return sum(lives, settings, folder)
+  return summarize(lives, settings, folder)
 }
 
-function tell(life: LifeResult, seed: number, replicas: number, settings: Settings, folder: string): void {
-  const errors = Object.entries(life.errors).map(([text, count]) => `${count} times "${text}"`)
-  say(
-    `  ${life.answers} answers checked, ${life.acknowledged} announces acknowledged${errors.length > 0 ? `; error answers: ${errors.join(', ')}` : ''}`,
+function reportCluster(
+  result: ClusterRunResult,
+  seed: number,
+  replicas: number,
+  settings: Settings,
+  folder: string,
+): void {
+  const errors = Object.entries(result.errors).map(([text, count]) => `${count} times "${text}"`)
+  print(
+    `  ${result.answers} answers checked, ${result.acknowledged} announces acknowledged${errors.length > 0 ? `; error answers: ${errors.join(', ')}` : ''}`,
   )
-  if (life.faults.length === 0) {
-    if (settings.keep) say(`  kept: ${folder}`)
+  if (result.faults.length === 0) {
+    if (settings.keep) print(`  kept: ${folder}`)
     else rmSync(folder, { recursive: true, force: true })
     return
   }
-  for (const fault of life.faults) say(`FAILED  ${fault}`)
-  const rounds = Math.max(1, life.rounds.length + 1)
-  const only = settings.only.length < Object.keys(KINDS).length ? ` --only ${settings.only.join(',')}` : ''
-  say(`logs and the last answers: ${folder}`)
+  for (const fault of result.faults) print(`FAILED  ${fault}`)
+  const rounds = Math.max(1, result.rounds.length + 1)
+  const only =
+    settings.only.length < Object.keys(FAULT_KINDS).length ? ` --only ${settings.only.join(',')}` : ''
+  print(`logs and the last answers: ${folder}`)
   const by = settings.certificates ? ' --certificates' : ''
-  say(
+  print(
     `again: npm run e2e:cluster -- --replicas ${replicas} --seed ${seed} --rounds ${rounds} --rate ${settings.rate}${only}${by}`,
   )
 }
 
-function sum(lives: readonly Life[], settings: Settings, folder: string): number {
-  const rounds = lives.flatMap((life) => life.rounds)
-  const failed = lives.filter((life) => life.faults.length > 0).length
+function summarize(lives: readonly ClusterResult[], settings: Settings, folder: string): number {
+  const rounds = lives.flatMap((result) => result.rounds)
+  const failed = lives.filter((result) => result.faults.length > 0).length
   const sorted = rounds.map(({ silenceMs }) => silenceMs).sort((a, b) => a - b)
   const seconds = (ms: number | undefined): string => ((ms ?? 0) / 1000).toFixed(2)
-  say(
-    `${lives.length} clusters, ${rounds.length} rounds, ${lives.reduce((n, life) => n + life.answers, 0)} answers checked, ` +
-      `${lives.reduce((n, life) => n + life.acknowledged, 0)} acknowledged; longest silence of the untouched: median ${seconds(sorted[sorted.length >> 1])} s, worst ${seconds(sorted.at(-1))} s`,
+  print(
+    `${lives.length} clusters, ${rounds.length} rounds, ${lives.reduce((n, result) => n + result.answers, 0)} answers checked, ` +
+      `${lives.reduce((n, result) => n + result.acknowledged, 0)} acknowledged; longest silence of the untouched: median ${seconds(sorted[sorted.length >> 1])} s, worst ${seconds(sorted.at(-1))} s`,
   )
   if (settings.json !== undefined)
     writeFileSync(settings.json, `${JSON.stringify({ seed: settings.seed, failed, lives }, null, 2)}\n`)
   if (failed === 0 && !settings.keep) rmSync(folder, { recursive: true, force: true })
   const empty = rounds.length === 0
-  if (empty && failed === 0) say('FAILED  no round was played: give it more --minutes')
-  // The last round of a cluster that failed is the one that failed.
+  if (empty && failed === 0) print('FAILED  no round was played: give it more --minutes')
+  // In a failed cluster, the last round is the one that failed.
   const passed = lives.reduce(
-    (n, life) => n + Math.max(0, life.rounds.length - (life.faults.length > 0 ? 1 : 0)),
+    (n, result) => n + Math.max(0, result.rounds.length - (result.faults.length > 0 ? 1 : 0)),
     0,
   )
-  say(`cluster: ${passed} passed, ${failed + (empty && failed === 0 ? 1 : 0)} failed`)
+  print(`cluster: ${passed} passed, ${failed + (empty && failed === 0 ? 1 : 0)} failed`)
   return failed === 0 && !empty ? 0 : 1
 }
 
@@ -195,11 +204,11 @@ const onLoopback = (name: string, i: number): Host => ({
 })
 
 async function main(): Promise<number> {
-  const settings = read()
+  const settings = parseSettings()
   if (typeof settings === 'number') return settings
   if (settings.hosts || process.argv.includes('--loopback') || !canNamespace()) return run(settings)
   const { folder } = settings
-  const code = await enterWorld(fileURLToPath(import.meta.url), [
+  const code = await runInNamespaces(fileURLToPath(import.meta.url), [
     ...process.argv.slice(2),
     '--inside',
     folder,

@@ -1,5 +1,5 @@
-// manifests/compose.yaml, read as Compose reads it: who is on which network, and by which names they find
-// each other. Refuses: flags that the programs do not take.
+// Checks manifests/compose.yaml: network membership, the host names that services use for each other,
+// container privileges, and that every flag is accepted by its program.
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
@@ -27,7 +27,7 @@ type Compose = {
 const text = readFileSync(new URL('../manifests/compose.yaml', import.meta.url), 'utf8')
 const { services, networks } = parse(text, { merge: true }) as Compose
 
-/** Of all services that run `program`. */
+/** Returns the parsed configuration and network aliases of every service that runs `program`. */
 async function running<C>(program: string, table: OptionTable<C>) {
   const found = Object.entries(services).filter(([, { command }]) => command?.[0] === program)
   return await Promise.all(
@@ -43,30 +43,30 @@ async function running<C>(program: string, table: OptionTable<C>) {
   )
 }
 
-test('peers find the trackers by one name; the replicas meet where no peer is', async () => {
+test('agents reach all trackers under one name, and replicas use an internal network without agents', async () => {
   const [trackers, agents] = [await running('tracker', TRACKER), await running('agent', AGENT)]
   assert.deepEqual([trackers.length, agents.length], [3, 2])
-  const [meeting, open] = Object.keys(networks) as [string, string]
-  assert.deepEqual([Object.keys(networks).length, networks[meeting]!.internal], [2, true])
+  const [internalNetwork, peerNetwork] = Object.keys(networks) as [string, string]
+  assert.deepEqual([Object.keys(networks).length, networks[internalNetwork]!.internal], [2, true])
   for (const { config, aliases } of agents) {
-    assert.deepEqual(Object.keys(aliases), [open])
+    assert.deepEqual(Object.keys(aliases), [peerNetwork])
     const { hostname, port } = new URL(config.trackers[0]!)
     for (const tracker of trackers) {
-      assert.ok(tracker.aliases[open]!.includes(hostname), `${tracker.name} is ${hostname}`)
+      assert.ok(tracker.aliases[peerNetwork]!.includes(hostname), `${tracker.name} is ${hostname}`)
       assert.equal(Number(port), tracker.config.udpPort)
     }
   }
   const members = trackers.map(({ config }) => `${config.name}=${config.replicaHost}:${config.replicaPort}`)
   for (const { name, config, aliases } of trackers) {
-    // By a name that leads to this network alone, it listens for the others, and they look for it.
-    assert.deepEqual(aliases[meeting], [config.replicaHost], name)
-    assert.ok(!aliases[open]!.includes(config.replicaHost) && !(config.replicaHost in services), name)
+    // Each replica listens on, and is dialed by, a name that resolves only on the internal network.
+    assert.deepEqual(aliases[internalNetwork], [config.replicaHost], name)
+    assert.ok(!aliases[peerNetwork]!.includes(config.replicaHost) && !(config.replicaHost in services), name)
     const known = config.initialMembers.map((member) => `${member.name}=${member.address}`)
     assert.deepEqual(known, members, name)
   }
 })
 
-test('no container may more than it needs, and what each remembers is on a volume of its own', () => {
+test('every container is read-only, drops all capabilities and has its own data volume', () => {
   const volumes = new Set<string>()
   for (const [name, service] of Object.entries(services)) {
     assert.deepEqual([service.read_only, service.cap_drop], [true, ['ALL']], name)

@@ -1,11 +1,12 @@
-// An agent that is killed while it downloads goes on where it was: `npm run crash:agent`, in small.
+// A short run of `npm run crash:agent`: an agent that is killed during a download must resume where it
+// stopped.
 
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import { test } from 'node:test'
 
-test('an agent killed three times in a download ends with equal bytes, next to nothing fetched twice', () => {
+test('an agent killed three times completes its download correctly and fetches almost nothing twice', () => {
   const { status, stdout } = spawnSync(
     process.execPath,
     [join(import.meta.dirname, 'crash-agent.ts'), '--rounds', '3', '--megabytes', '30', '--seed', '5'],

@@ -1,6 +1,6 @@
-// `npm run crash:agent`: a real agent is killed again and again while it downloads from another one. In the
-// end every byte is right, and next to nothing was fetched twice. Refuses: to believe either of them; what
-// goes from one to the other is counted on its way.
+// Entry point of `npm run crash:agent`. Repeatedly kills an agent while it downloads from another agent. The
+// final file must be correct, and almost nothing may be downloaded twice. A TCP proxy between the agents
+// counts the bytes, so the test does not rely on their own statistics.
 
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -10,7 +10,7 @@ import { Remote } from '@skep/load/agent/remote.ts'
 import { Random } from '@skep/testing/random.ts'
 import { runModel } from './ownership/run.ts'
 import { freePorts, logTail, type Program, startProgram, until } from './processes.ts'
-import { Tap } from './tap.ts'
+import { CountingProxy } from './tap.ts'
 import { makeContent, sha256Of, writeTorrent } from './torrent.ts'
 import { environment } from './tracker-process.ts'
 
@@ -26,16 +26,21 @@ const HELP = `npm run crash:agent -- [--rounds 100] [--megabytes 512] [--seed N]
 Exit codes: 0 equal bytes, next to nothing fetched twice (--model: no sequence failed); 1 not so; 64 usage.`
 
 const HOST = '127.0.0.1'
-/** Of what is downloaded, beside what was on its way when the process died. */
-const TWICE_MOST = 0.02
-/** Of pieces that were not whole yet at a kill, or not yet written. */
-const FLIGHT_BYTES = 1024 * 1024
-/** Bytes a second. A limit lets a fifth of a second come at once, all of which is in flight then. */
-const RATE_MOST = 5e6
-/** A round comes to its kill while data flows, not later than this. */
+/**
+ * Maximum fraction of the content that may be downloaded twice, in addition to `IN_FLIGHT_BYTES` per kill.
+ */
+const MAX_DUPLICATE_FRACTION = 0.02
+/** Allowance per kill for pieces that were incomplete or not yet written. */
+const IN_FLIGHT_BYTES = 1024 * 1024
+/**
+ * Maximum download limit in bytes per second. The limiter allows a burst of 200 ms, all of which can be in
+ * flight.
+ */
+const MAX_RATE = 5e6
+/** Time allowed for data to flow in each round. */
 const FLOW_MS = 60_000
 const END_MS = 300_000
-/** Handshakes are less. */
+/** Data counts as flowing after this many bytes. The handshakes are smaller. */
 const FIRST_BYTES = 4096
 
 type Settings = {
@@ -49,7 +54,7 @@ type Settings = {
 
 type Agent = { readonly program: Program; readonly remote: Remote }
 
-type Home = {
+type AgentSetup = {
   readonly name: string
   readonly host: string
   readonly folder: string
@@ -57,7 +62,7 @@ type Home = {
   readonly more: readonly string[]
 }
 
-async function startAgent({ name, host, folder, ports, more }: Home): Promise<Agent> {
+async function startAgent({ name, host, folder, ports, more }: AgentSetup): Promise<Agent> {
   const [listen, control] = ports
   const dataDir = join(folder, 'data')
   const program = startProgram(
@@ -82,26 +87,26 @@ type Outcome = {
   readonly restartMs: readonly number[]
 }
 
-/** Throws what went wrong. */
+/** Runs all rounds and returns the measurements. Throws if the download stalls or is corrupt. */
 async function run({ rounds, bytes, seed }: Settings, folder: string): Promise<Outcome> {
   const random = new Random(seed)
   const ports = await freePorts(4)
-  const [from, to] = ['sender', 'killed'].map((name, i): Home => {
+  const [from, to] = ['sender', 'killed'].map((name, i): AgentSetup => {
     const home = join(folder, name)
     mkdirSync(join(home, 'files'), { recursive: true })
-    // So slow that each round has its part of the download. Nobody can dial the one that is killed, so that
-    // all goes by the way that counts.
-    const more = i === 0 ? [] : ['--max-down', String(Math.min(RATE_MOST, Math.ceil((bytes / rounds) * 2)))]
+    // Limit the rate so that every round gets a share of the download. The downloader listens on an address
+    // that the seeder does not know, so all traffic passes through the counting proxy.
+    const more = i === 0 ? [] : ['--max-down', String(Math.min(MAX_RATE, Math.ceil((bytes / rounds) * 2)))]
     const host = i === 0 ? HOST : '127.0.0.2'
     return { name, host, folder: home, ports: [ports[2 * i]!, ports[2 * i + 1]!], more }
-  }) as [Home, Home]
+  }) as [AgentSetup, AgentSetup]
   const content = await makeContent(join(from.folder, 'files/content'), 'content', bytes, seed)
   const torrent = join(folder, 'content.torrent')
   writeTorrent(torrent, content, ['http://nobody.invalid/announce'])
   const sender = await startAgent(from)
   const infoHash = await sender.remote.add(torrent)
   await until('the sender has it all', FLOW_MS, () => isSeeding(sender))
-  const tap = await Tap.open(HOST, from.ports[0])
+  const tap = await CountingProxy.open(HOST, from.ports[0])
 
   const restartMs: number[] = []
   const start = async (): Promise<Agent> => {
@@ -112,18 +117,18 @@ async function run({ rounds, bytes, seed }: Settings, folder: string): Promise<O
   }
   let agent = await start()
   let kills = 0
-  // Was on its way, and nobody has read it.
+  // Bytes that were in transit at a kill and never read by the agent.
   let lostBytes = 0
   for (; kills < rounds; kills++) {
     const before = tap.bytes
-    const begun = performance.now()
-    const late = new Promise<never>((_, reject) =>
+    const startMs = performance.now()
+    const timeout = new Promise<never>((_, reject) =>
       setTimeout(() => reject(new Error('no data flows')), FLOW_MS).unref(),
     )
-    const end = until('the download ends', FLOW_MS, () => isSeeding(agent)).catch(() => late)
-    const next = tap.reached(before + FIRST_BYTES).then(() => restartMs.push(performance.now() - begun))
-    await Promise.race([next, end, late])
-    await Promise.race([tap.reached(before + random.below((1.2 * bytes) / rounds)), end, late])
+    const end = until('the download ends', FLOW_MS, () => isSeeding(agent)).catch(() => timeout)
+    const next = tap.reached(before + FIRST_BYTES).then(() => restartMs.push(performance.now() - startMs))
+    await Promise.race([next, end, timeout])
+    await Promise.race([tap.reached(before + random.below((1.2 * bytes) / rounds)), end, timeout])
     if (await isSeeding(agent)) break
     agent.program.kill('SIGSTOP')
     const [sent, unread] = [tap.bytes, tap.unread()]
@@ -142,7 +147,7 @@ async function run({ rounds, bytes, seed }: Settings, folder: string): Promise<O
   return { kills, twiceBytes: tap.bytes - bytes - lostBytes, lostBytes, restartMs }
 }
 
-function read(): Settings | number {
+function parseSettings(): Settings | number {
   try {
     const { values } = parseArgs({
       options: {
@@ -158,14 +163,20 @@ function read(): Settings | number {
       process.stdout.write(`${HELP}\n`)
       return 0
     }
-    const whole = (name: 'rounds' | 'megabytes' | 'seed' | 'model'): number => {
+    const positiveInteger = (name: 'rounds' | 'megabytes' | 'seed' | 'model'): number => {
       const value = Number(values[name])
       if (Number.isInteger(value) && value > 0 && value <= 1_000_000) return value
       throw new Error(`--${name}: a whole number above 0`)
     }
     const { folder } = values
-    const model = values.model === undefined ? null : whole('model')
-    return { rounds: whole('rounds'), bytes: whole('megabytes') * 1e6, seed: whole('seed'), folder, model }
+    const model = values.model === undefined ? null : positiveInteger('model')
+    return {
+      rounds: positiveInteger('rounds'),
+      bytes: positiveInteger('megabytes') * 1e6,
+      seed: positiveInteger('seed'),
+      folder,
+      model,
+    }
   } catch (error) {
     process.stderr.write(`${(error as Error).message}\n${HELP}\n`)
     return 64
@@ -173,22 +184,22 @@ function read(): Settings | number {
 }
 
 async function main(): Promise<number> {
-  const settings = read()
+  const settings = parseSettings()
   if (typeof settings === 'number') return settings
   const { bytes, rounds, seed, model } = settings
   if (model !== null) return runModel(model, seed, settings.folder)
   const folder = mkdtempSync(join(settings.folder, 'skep-crash-agent-'))
   try {
     const { kills, twiceBytes, lostBytes, restartMs } = await run(settings, folder)
-    const most = bytes * TWICE_MOST + kills * FLIGHT_BYTES
+    const maxDuplicateBytes = bytes * MAX_DUPLICATE_FRACTION + kills * IN_FLIGHT_BYTES
     const median = [...restartMs].sort((a, b) => a - b)[restartMs.length >> 1]!
     process.stdout.write(
       `${kills} kills in ${bytes / 1e6} MB: equal bytes, ${(twiceBytes / 1e6).toFixed(1)} MB fetched twice ` +
         `(${((100 * twiceBytes) / bytes).toFixed(2)} %, ${(twiceBytes / 1e3 / kills).toFixed(0)} kB a kill), ` +
         `${(lostBytes / 1e6).toFixed(1)} MB never read, data flows ${median.toFixed(0)} ms after a start\n`,
     )
-    if (twiceBytes <= most) return 0
-    throw new Error(`more than ${(most / 1e6).toFixed(0)} MB fetched twice`)
+    if (twiceBytes <= maxDuplicateBytes) return 0
+    throw new Error(`more than ${(maxDuplicateBytes / 1e6).toFixed(0)} MB fetched twice`)
   } catch (error) {
     process.stdout.write(`FAILED  ${(error as Error).message}\n`)
     for (const log of ['killed/log', 'sender/log'])

@@ -1,6 +1,6 @@
-// Damage to the files of a stopped tracker: flipped bytes, cut tails, rubbish after the end. Each copy is
-// started; it must refuse with a reason, or have every answered join. Refuses: the original data folder;
-// copies only.
+// Corrupts copies of a stopped tracker's data directory with flipped bits, truncated logs and appended
+// garbage. Started on each copy, the tracker must either exit with an explanation or serve every acknowledged
+// join.
 
 import {
   appendFileSync,
@@ -15,22 +15,22 @@ import {
   writeSync,
 } from 'node:fs'
 import { join, relative } from 'node:path'
-import { leaveTail, type Place, type Random, SOURCE, startAt } from './crash-rounds.ts'
+import { leaveTail, type Random, SOURCE, startAt, type TrackerSetup } from './crash-rounds.ts'
 import { logTail, until } from './processes.ts'
 import { TrackerEnded, trackerReady } from './tracker-process.ts'
 import { openUdpClient } from './udp-client.ts'
-import type { Witness } from './witness.ts'
+import type { JoinRecorder } from './witness.ts'
 
 /** sysexits.h EX_IOERR: the log is damaged or cannot be read. */
 const IO_ERROR = 'exit code 74'
-/** A damaged start that neither serves nor refuses is a fault too. */
-const DECIDE_MS = 30_000
+/** Time allowed for a tracker that rejects its data to exit. */
+const EXIT_TIMEOUT_MS = 30_000
 
 export type DamageResult = {
   tried: number
-  /** Would not serve, and said why. */
+  /** Number of starts that were refused with an explanation. */
   refused: number
-  /** Served with everything there. */
+  /** Number of starts that served with no data lost. */
   whole: number
   faults: string[]
   byKind: Record<string, { refused: number; whole: number }>
@@ -43,7 +43,7 @@ type Damage = {
   apply(path: string): void
 }
 
-/** Files that hold the log and its snapshots, not the store's own diary. */
+/** Returns the non-empty log and snapshot files, leaving out the store's info logs, lock files and keys. */
 function filesOf(folder: string): string[] {
   return readdirSync(folder, { recursive: true, withFileTypes: true })
     .filter((entry) => entry.isFile() && !/^(LOG|LOG\.old|LOCK|owner|.*\.key)$/.test(entry.name))
@@ -52,7 +52,10 @@ function filesOf(folder: string): string[] {
     .sort()
 }
 
-/** `count` different wounds, spread over all files, more of them in larger ones. */
+/**
+ * Plans `count` bit flips, spread evenly over the files, plus `count / 4` truncations and as many garbage
+ * tails of the newest log file.
+ */
 function plan(folder: string, count: number, random: Random): Damage[] {
   const files = filesOf(folder)
   const newestLog = files.filter((file) => file.endsWith('.log')).at(-1)
@@ -79,12 +82,12 @@ function plan(folder: string, count: number, random: Random): Damage[] {
       what: `last ${cut} of ${size} bytes`,
       apply: (path) => truncateSync(path, size - cut),
     })
-    const rubbish = Buffer.from(Array.from({ length: 1 + random.below(64) }, () => random.below(256)))
+    const garbage = Buffer.from(Array.from({ length: 1 + random.below(64) }, () => random.below(256)))
     list.push({
       kind: 'torn unsynced tail',
       file: newestLog,
-      what: `${rubbish.length} bytes after the end`,
-      apply: (path) => appendFileSync(path, rubbish),
+      what: `${garbage.length} bytes after the end`,
+      apply: (path) => appendFileSync(path, garbage),
     })
   }
   return list
@@ -100,25 +103,25 @@ function flip(path: string, at: number, bit: number): void {
 }
 
 /**
- * The tracker of `place` is stopped; it holds what `witness` knows, and is killed once more before its files
- * are wounded.
+ * Runs the corruption tests. The tracker in `setup` must be stopped and hold the joins recorded in `witness`.
+ * It is started and killed under load once more before its files are copied.
  */
 export async function damageRuns(
-  place: Place,
-  witness: Witness,
+  setup: TrackerSetup,
+  witness: JoinRecorder,
   random: Random,
   count: number,
-  say: (line: string) => void,
+  print: (line: string) => void,
 ): Promise<DamageResult> {
   const result: DamageResult = { tried: 0, refused: 0, whole: 0, faults: [], byKind: {} }
-  await leaveTail(place, witness, random)
-  for (const damage of plan(place.dataDir, count, random)) {
-    const dataDir = join(place.folder, 'damaged')
+  await leaveTail(setup, witness, random)
+  for (const damage of plan(setup.dataDir, count, random)) {
+    const dataDir = join(setup.folder, 'damaged')
     rmSync(dataDir, { recursive: true, force: true })
-    cpSync(place.dataDir, dataDir, { recursive: true, preserveTimestamps: true })
+    cpSync(setup.dataDir, dataDir, { recursive: true, preserveTimestamps: true })
     damage.apply(join(dataDir, damage.file))
     const kind = (result.byKind[damage.kind] ??= { refused: 0, whole: 0 })
-    const verdict = await judge({ ...place, dataDir }, witness)
+    const verdict = await checkStart({ ...setup, dataDir }, witness)
     result.tried++
     if (verdict === 'refused' || verdict === 'whole') {
       result[verdict]++
@@ -127,25 +130,25 @@ export async function damageRuns(
         result.faults.push(`refused a torn tail that was never synced: ${damage.file}, ${damage.what}`)
     } else result.faults.push(`${damage.kind} in ${damage.file}, ${damage.what}: ${verdict}`)
     if (result.tried % 10 === 0)
-      say(`damage ${result.tried}: refused ${result.refused}, whole ${result.whole}`)
+      print(`damage ${result.tried}: refused ${result.refused}, whole ${result.whole}`)
   }
   return result
 }
 
-async function judge(place: Place, witness: Witness): Promise<'refused' | 'whole' | string> {
-  const tracker = startAt(place)
+async function checkStart(setup: TrackerSetup, witness: JoinRecorder): Promise<'refused' | 'whole' | string> {
+  const tracker = startAt(setup)
   try {
     await trackerReady(tracker)
-    const client = await openUdpClient(SOURCE, SOURCE, place.udpPort)
+    const client = await openUdpClient(SOURCE, SOURCE, setup.udpPort)
     const faults = await witness.check(client)
     client.close()
     return faults.length === 0 ? 'whole' : `served with ${faults.length} faults: ${faults[0]!.what}`
   } catch (error) {
     if (!(error instanceof TrackerEnded)) return (error as Error).message
-    await until('the tracker ends', DECIDE_MS, () => tracker.program.ended())
-    const words = logTail(tracker.program.log, 3)
-    if (tracker.program.ended() !== IO_ERROR) return `ended with ${tracker.program.ended()}: ${words}`
-    return words.length > 0 ? 'refused' : 'refused without a reason'
+    await until('the tracker ends', EXIT_TIMEOUT_MS, () => tracker.program.ended())
+    const lastLines = logTail(tracker.program.log, 3)
+    if (tracker.program.ended() !== IO_ERROR) return `ended with ${tracker.program.ended()}: ${lastLines}`
+    return lastLines.length > 0 ? 'refused' : 'refused without a reason'
   } finally {
     tracker.program.kill('SIGKILL')
     await tracker.program.stop()

@@ -1,21 +1,24 @@
-// kill -9 at a random moment under a load of joins, start again, and look for every answered join; many times
-// over. Refuses: to trust a counter of the tracker; the swarms themselves are asked.
+// Repeatedly kills a tracker with SIGKILL under a load of joins, restarts it and checks that every
+// acknowledged join survived. The check queries the swarms themselves, not the tracker's counters.
 
 import { join } from 'node:path'
 import { logTail } from './processes.ts'
 import { startTracker, type Tracker, trackerReady } from './tracker-process.ts'
 import { openUdpClient, type UdpClient } from './udp-client.ts'
-import type { Fault, Witness } from './witness.ts'
+import type { JoinRecorder, Violation } from './witness.ts'
 
 export const SOURCE = '127.0.0.1'
-/** Joins that wait at once: as a busy tracker has them. */
-const ABREAST = 64
+/** Number of concurrent joins, as on a busy tracker. */
+const CONCURRENCY = 64
 const JOIN_MS = 2000
-/** The kill comes after so many joins: at some 10,000 a second, within half a second. */
-const LOAD_LEAST = 100
-const LOAD_MOST = 5000
+/**
+ * The kill comes after a random number of joins in this range: within half a second at about 10,000 joins per
+ * second.
+ */
+const MIN_JOINS = 100
+const MAX_JOINS = 5000
 
-export type Place = {
+export type TrackerSetup = {
   readonly folder: string
   readonly dataDir: string
   readonly udpPort: number
@@ -23,16 +26,20 @@ export type Place = {
   readonly more?: readonly string[]
 }
 
-/** Starts the tracker as the crash runs need it: whole swarms in one answer, nobody expires. */
-export const startAt = (place: Place): Tracker =>
+/**
+ * Starts a tracker configured for crash tests: one response holds a whole swarm, and no peer expires during
+ * the run.
+ */
+export const startAt = (setup: TrackerSetup): Tracker =>
   startTracker({
-    dataDir: place.dataDir,
-    log: join(place.folder, 'tracker.log'),
-    udpPort: place.udpPort,
-    httpPort: place.httpPort,
+    dataDir: setup.dataDir,
+    log: join(setup.folder, 'tracker.log'),
+    udpPort: setup.udpPort,
+    httpPort: setup.httpPort,
     hosts: [SOURCE],
     more: [
-      // What a flood is answered need not be stored.
+      // Disable flood detection, because a join that is treated as a flood may get a response without being
+      // stored.
       ...['--flood-threshold', '0'],
       ...[
         '--allow-private-ips',
@@ -44,18 +51,18 @@ export const startAt = (place: Place): Tracker =>
         '--log-level',
         'info',
       ],
-      // A small log, so that snapshots and compaction happen within the run. Memory for every join of it: at
-      // capacity joins are answered but not stored, which is no loss.
-      ...['--snapshot-log-size', '1MiB', '--memory', '512MiB', ...(place.more ?? [])],
+      // A small log size forces snapshots and compaction during the run. The memory must hold every join,
+      // because at capacity a join gets a response but is not stored, which would look like data loss.
+      ...['--snapshot-log-size', '1MiB', '--memory', '512MiB', ...(setup.more ?? [])],
     ],
   })
 
 export type RoundsResult = {
   rounds: number
   answeredJoins: number
-  /** Joins that were under way when the process died: they may be there or not. */
+  /** Number of joins in flight when the process died. They may or may not have been stored. */
   cutOff: number
-  faults: Fault[]
+  faults: Violation[]
   restartMs: number[]
   failed: string | undefined
 }
@@ -63,11 +70,11 @@ export type RoundsResult = {
 export type Random = { below(n: number): number }
 
 export async function crashRounds(
-  place: Place,
-  witness: Witness,
+  setup: TrackerSetup,
+  witness: JoinRecorder,
   random: Random,
   rounds: number,
-  say: (line: string) => void,
+  print: (line: string) => void,
 ): Promise<RoundsResult> {
   const result: RoundsResult = {
     rounds: 0,
@@ -82,10 +89,10 @@ export async function crashRounds(
   try {
     for (let round = 0; round <= rounds; round++) {
       const begin = performance.now()
-      tracker = startAt(place)
+      tracker = startAt(setup)
       await trackerReady(tracker)
       result.restartMs.push(performance.now() - begin)
-      client = await openUdpClient(SOURCE, SOURCE, place.udpPort)
+      client = await openUdpClient(SOURCE, SOURCE, setup.udpPort)
       const faults = await witness.check(client)
       result.faults.push(...faults)
       if (faults.length > 0) {
@@ -95,16 +102,16 @@ export async function crashRounds(
           .join('; ')}`
         return result
       }
-      // The last start only checks.
+      // The last start only verifies the data.
       if (round < rounds) result.cutOff += await killUnderLoad(tracker, client, witness, random)
       client.close()
       result.rounds = round
       result.answeredJoins = witness.answeredJoins
       if (round % 10 === 0)
-        say(`round ${round} of ${rounds}: ${witness.answeredJoins} answered joins, lost 0`)
+        print(`round ${round} of ${rounds}: ${witness.answeredJoins} answered joins, lost 0`)
     }
   } catch (error) {
-    result.failed = `round ${result.rounds + 1}: ${(error as Error).message}\n${logTail(join(place.folder, 'tracker.log'))}`
+    result.failed = `round ${result.rounds + 1}: ${(error as Error).message}\n${logTail(join(setup.folder, 'tracker.log'))}`
   } finally {
     tracker?.program.kill('SIGKILL')
     await tracker?.program.stop()
@@ -112,12 +119,15 @@ export async function crashRounds(
   return result
 }
 
-/** One more start and kill, so that the newest log file ends in changes that were answered a moment ago. */
-export async function leaveTail(place: Place, witness: Witness, random: Random): Promise<void> {
-  const tracker = startAt(place)
+/**
+ * Starts and kills the tracker once more, so that the newest log file ends with recently acknowledged
+ * changes.
+ */
+export async function leaveTail(setup: TrackerSetup, witness: JoinRecorder, random: Random): Promise<void> {
+  const tracker = startAt(setup)
   try {
     await trackerReady(tracker)
-    const client = await openUdpClient(SOURCE, SOURCE, place.udpPort)
+    const client = await openUdpClient(SOURCE, SOURCE, setup.udpPort)
     await killUnderLoad(tracker, client, witness, random)
     client.close()
   } finally {
@@ -126,8 +136,8 @@ export async function leaveTail(place: Place, witness: Witness, random: Random):
   }
 }
 
-/** A torrent that takes one more, or undefined when all are full. */
-function roomIn(witness: Witness, random: Random): number | undefined {
+/** Returns a torrent whose swarm has room for another peer, or undefined if all are full. */
+function pickOpenTorrent(witness: JoinRecorder, random: Random): number | undefined {
   const from = random.below(witness.torrents)
   for (let i = 0; i < witness.torrents; i++) {
     const torrent = (from + i) % witness.torrents
@@ -136,23 +146,23 @@ function roomIn(witness: Witness, random: Random): number | undefined {
   return undefined
 }
 
-/** Joins from many, until the process is gone in the middle of it. */
+/** Kills the tracker during concurrent joins. Returns the number of joins that got no response. */
 async function killUnderLoad(
   tracker: Tracker,
   client: UdpClient,
-  witness: Witness,
+  witness: JoinRecorder,
   random: Random,
 ): Promise<number> {
-  let going = true
+  let running = true
   let cutOff = 0
-  let left = LOAD_LEAST + random.below(LOAD_MOST - LOAD_LEAST)
+  let left = MIN_JOINS + random.below(MAX_JOINS - MIN_JOINS)
   const enough = Promise.withResolvers<void>()
   const joining = async (): Promise<void> => {
-    while (going) {
-      const torrent = roomIn(witness, random)
+    while (running) {
+      const torrent = pickOpenTorrent(witness, random)
       if (torrent === undefined) return
-      const answer = await Promise.race([witness.join(client, torrent, JOIN_MS), dead])
-      if (answer === undefined) cutOff++
+      const response = await Promise.race([witness.join(client, torrent, JOIN_MS), dead])
+      if (response === undefined) cutOff++
       if (--left === 0) enough.resolve()
     }
   }
@@ -160,13 +170,13 @@ async function killUnderLoad(
   const dead = new Promise<undefined>((done) => {
     died = () => done(undefined)
   })
-  const load = Promise.all(Array.from({ length: ABREAST }, joining))
+  const load = Promise.all(Array.from({ length: CONCURRENCY }, joining))
   await Promise.race([enough.promise, load])
   tracker.program.kill('SIGKILL')
-  // Answers that left before the kill still come out of the socket: they count.
+  // Responses sent before the kill may still be in the socket buffer, and they count as acknowledgements.
   await tracker.program.stop()
   await client.drained()
-  going = false
+  running = false
   died()
   await load
   return cutOff

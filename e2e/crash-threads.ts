@@ -1,10 +1,10 @@
-// Ends one thread of a running tracker and demands that the process ends with a reason: never half alive. No
-// hook in the product: Node's inspector is asked to run `process.exit(9)` inside the thread, which ends that
-// thread alone. Refuses: to call it a pass when no thread was reached.
+// Terminates each worker thread of a running tracker in turn, and requires the whole process to exit with an
+// explanation instead of running degraded. The product needs no test hook: the Node.js inspector evaluates
+// `process.exit(9)` inside the worker, which ends only that thread. The test fails if it finds no workers.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Place } from './crash-rounds.ts'
+import type { TrackerSetup } from './crash-rounds.ts'
 import { SOURCE } from './crash-rounds.ts'
 import { logTail, startProgram, until } from './processes.ts'
 import { trackerCommand, trackerReady } from './tracker-process.ts'
@@ -14,29 +14,32 @@ const ATTACH_MS = 10_000
 
 type Message = { id?: number; method?: string; params?: Record<string, unknown> }
 
-/** One line per thread: its name, how the process ended, its last words. Throws when it lived on. */
-export async function threadRuns(place: Place): Promise<string[]> {
+/**
+ * Returns one line per thread with its name, the process's exit status and the logged reason. Throws if the
+ * process survives.
+ */
+export async function threadRuns(setup: TrackerSetup): Promise<string[]> {
   const seen: string[] = []
   for (let index = 0; ; index++) {
-    const line = await endThread(place, index)
+    const line = await endThread(setup, index)
     if (line === undefined) return seen
     seen.push(line)
   }
 }
 
-async function endThread(place: Place, index: number): Promise<string | undefined> {
-  const log = join(place.folder, `thread-${index}.log`)
+async function endThread(setup: TrackerSetup, index: number): Promise<string | undefined> {
+  const log = join(setup.folder, `thread-${index}.log`)
   const command = trackerCommand({
-    dataDir: join(place.folder, `thread-${index}`),
+    dataDir: join(setup.folder, `thread-${index}`),
     log,
-    udpPort: place.udpPort,
-    httpPort: place.httpPort,
+    udpPort: setup.udpPort,
+    httpPort: setup.httpPort,
     hosts: [SOURCE],
     more: ['--udp-workers', '1', '--memory', '64MiB'],
   })
   const program = startProgram([command[0]!, '--inspect=127.0.0.1:0', ...command.slice(1)], { log })
   try {
-    await trackerReady({ program, udpPort: place.udpPort, httpPort: place.httpPort })
+    await trackerReady({ program, udpPort: setup.udpPort, httpPort: setup.httpPort })
     const url = /ws:\/\/\S+/.exec(readFileSync(log, 'utf8'))?.[0]
     if (url === undefined) throw new Error(`no inspector: ${logTail(log)}`)
     const workers = await attach(url)
@@ -44,39 +47,39 @@ async function endThread(place: Place, index: number): Promise<string | undefine
     if (worker === undefined) return undefined
     const begin = performance.now()
     await workers.run(worker.sessionId, 'process.exit(9)')
-    // A process with an inspector attached waits for it before it ends.
+    // A process does not exit while an inspector is attached.
     workers.close()
     const end = await until(`the process ends after its thread "${worker.title}"`, END_MS, () =>
       program.ended(),
     )
     if (end === 'exit code 0')
       throw new Error(`thread "${worker.title}" ended and the process called it success`)
-    const words = logTail(log, 4)
-    if (!/thread|ended|worker|exit/i.test(words)) throw new Error(`no reason was given: ${words}`)
+    const logText = logTail(log, 4)
+    if (!/thread|ended|worker|exit/i.test(logText)) throw new Error(`no reason was given: ${logText}`)
     const seconds = ((performance.now() - begin) / 1000).toFixed(1)
-    return `${worker.title}: the process ended within ${seconds} s, ${end}: ${reason(words)}`
+    return `${worker.title}: the process ended within ${seconds} s, ${end}: ${reason(logText)}`
   } finally {
     program.kill('SIGKILL')
     await program.stop()
   }
 }
 
-/** The sentence out of the last log line that is worse than a warning. */
-function reason(words: string): string {
-  for (const line of words.split('\n').reverse()) {
+/** Returns the message of the last error or fatal log line, or else the last line. */
+function reason(logText: string): string {
+  for (const line of logText.split('\n').reverse()) {
     try {
       const { level, msg, error, err, why } = JSON.parse(line) as Record<string, unknown>
       if (level === 'error' || level === 'fatal')
         return [msg, why, error, err].filter((w) => typeof w === 'string').join(': ')
     } catch {}
   }
-  return words.split('\n').at(-1) ?? ''
+  return logText.split('\n').at(-1) ?? ''
 }
 
-/** The threads of a process, through its inspector. */
+/** Connects to a process's inspector and lists its worker threads. */
 async function attach(url: string): Promise<{
   list: { sessionId: string; title: string }[]
-  /** Resolves when the thread is gone. */
+  /** Evaluates `code` in a worker and resolves when that worker has exited. */
   run(sessionId: string, code: string): Promise<void>
   close(): void
 }> {

@@ -1,6 +1,6 @@
-// `npm run crash`: a real process on a real disk is killed at random moments under load, its files are
-// damaged, its disk fills up, its threads die; nothing that was answered may be lost, and nothing may live on
-// half. Refuses: to end without counts, or to leave a process, a folder or a mount behind.
+// Entry point of `npm run crash`. Tests a real tracker process on a real disk against SIGKILL under load,
+// file corruption, a full disk and dying threads. No acknowledged join may be lost, and the process may not
+// keep running in a degraded state.
 
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -8,11 +8,11 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { Random } from '@skep/testing/random.ts'
 import { damageRuns } from './crash-damage.ts'
-import { canMount, fullDisk, unmount } from './crash-disk.ts'
-import { crashRounds, type Place, SOURCE } from './crash-rounds.ts'
+import { fullDisk, tryMountTmpfs, unmount } from './crash-disk.ts'
+import { crashRounds, SOURCE, type TrackerSetup } from './crash-rounds.ts'
 import { threadRuns } from './crash-threads.ts'
 import { freePorts } from './processes.ts'
-import { Witness } from './witness.ts'
+import { JoinRecorder } from './witness.ts'
 
 const HELP = `npm run crash -- [--rounds 200] [--damage 60] [--seed N] [--folder PATH] [--only kill,damage,disk,threads]
 
@@ -30,7 +30,7 @@ const PARTS = ['kill', 'damage', 'disk', 'threads'] as const
 type Part = (typeof PARTS)[number]
 type Settings = { rounds: number; damage: number; seed: number; folder: string; parts: ReadonlySet<Part> }
 
-function read(): Settings | number {
+function parseSettings(): Settings | number {
   try {
     const { values } = parseArgs({
       options: {
@@ -67,74 +67,79 @@ function read(): Settings | number {
   }
 }
 
-const say = (line: string): void => void process.stdout.write(`${line}\n`)
+const print = (line: string): void => void process.stdout.write(`${line}\n`)
 const median = (values: readonly number[]): number =>
   [...values].sort((a, b) => a - b)[values.length >> 1] ?? Number.NaN
 
-/** Kills, then damage to what they left. */
-async function killAndDamage(place: Place, settings: Settings): Promise<number> {
+/** Runs the kill rounds, then corrupts the data that they left. Returns the number of failures. */
+async function killAndDamage(setup: TrackerSetup, settings: Settings): Promise<number> {
   const random = new Random(settings.seed)
-  const witness = new Witness(TORRENTS, settings.seed, SOURCE)
+  const witness = new JoinRecorder(TORRENTS, settings.seed, SOURCE)
   const rounds = settings.parts.has('kill') ? settings.rounds : 3
-  const killed = await crashRounds(place, witness, random, rounds, say)
-  say(
+  const killed = await crashRounds(setup, witness, random, rounds, print)
+  print(
     `kill -9: ${killed.rounds} of ${rounds} rounds, ${killed.answeredJoins} answered joins, ${killed.faults.length} lost or wrong, ` +
       `${killed.cutOff} cut off unanswered, restart median ${median(killed.restartMs).toFixed(0)} ms`,
   )
   if (killed.failed !== undefined) {
-    say(`FAILED  ${killed.failed}`)
+    print(`FAILED  ${killed.failed}`)
     return 1
   }
   if (!settings.parts.has('damage')) return 0
-  const damaged = await damageRuns(place, witness, random, settings.damage, say)
+  const damaged = await damageRuns(setup, witness, random, settings.damage, print)
   for (const [kind, { refused, whole }] of Object.entries(damaged.byKind))
-    say(
+    print(
       `damage, ${kind}: ${refused + whole} judged: ${refused} refused with a reason, ${whole} served with nothing lost`,
     )
-  for (const fault of damaged.faults) say(`FAILED  ${fault}`)
+  for (const fault of damaged.faults) print(`FAILED  ${fault}`)
   return damaged.faults.length
 }
 
 async function attempt(what: string, run: () => Promise<string[]>): Promise<number> {
   try {
-    for (const line of await run()) say(`${what}: ${line}`)
+    for (const line of await run()) print(`${what}: ${line}`)
     return 0
   } catch (error) {
-    say(`FAILED  ${what}: ${(error as Error).message}`)
+    print(`FAILED  ${what}: ${(error as Error).message}`)
     return 1
   }
 }
 
 async function main(): Promise<number> {
-  const settings = read()
+  const settings = parseSettings()
   if (typeof settings === 'number') return settings
   const folder = mkdtempSync(join(settings.folder, 'skep-crash-'))
   const [udpPort, httpPort] = await freePorts(2)
-  const place: Place = { folder, dataDir: join(folder, 'data'), udpPort: udpPort!, httpPort: httpPort! }
+  const setup: TrackerSetup = {
+    folder,
+    dataDir: join(folder, 'data'),
+    udpPort: udpPort!,
+    httpPort: httpPort!,
+  }
   const mounted = join(folder, 'small-disk')
   let failed = 0
-  say(`seed ${settings.seed}`)
+  print(`seed ${settings.seed}`)
   try {
     if (settings.parts.has('kill') || settings.parts.has('damage'))
-      failed += await killAndDamage(place, settings)
+      failed += await killAndDamage(setup, settings)
     if (settings.parts.has('disk')) {
-      if (canMount(mounted)) {
+      if (tryMountTmpfs(mounted)) {
         mkdirSync(join(mounted, 'data'))
         failed += await attempt('full disk', () =>
-          fullDisk({ ...place, dataDir: join(mounted, 'data') }, mounted),
+          fullDisk({ ...setup, dataDir: join(mounted, 'data') }, mounted),
         )
-      } else say('not run: full disk (needs root, to mount a small one)')
+      } else print('not run: full disk (needs root, to mount a small one)')
     }
-    if (settings.parts.has('threads')) failed += await attempt('thread', () => threadRuns(place))
+    if (settings.parts.has('threads')) failed += await attempt('thread', () => threadRuns(setup))
   } finally {
     unmount(mounted)
     rmSync(folder, { recursive: true, force: true })
   }
   if (failed > 0)
-    say(
+    print(
       `again: npm run crash -- --rounds ${settings.rounds} --damage ${settings.damage} --seed ${settings.seed}`,
     )
-  say(`crash: ${failed === 0 ? 'nothing lost' : `${failed} failed`}`)
+  print(`crash: ${failed === 0 ? 'nothing lost' : `${failed} failed`}`)
   return failed === 0 ? 0 : 1
 }
 

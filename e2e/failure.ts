@@ -1,6 +1,6 @@
-// `npm run bench:failure`: what clients see while a cluster is being hurt. A fixed load goes to whoever says
-// that it is ready; the leader is killed or cut off, replicas stand still or are upgraded, and each answer is
-// held against all that was acknowledged before. Refuses: to slow down when answers are late.
+// Entry point of `npm run bench:failure`. Measures what clients experience during cluster faults, such as a
+// killed or partitioned leader, a paused follower or a rolling restart. An open-loop load at a fixed rate
+// goes to the ready replicas, and every response is checked against the acknowledged history.
 
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -9,9 +9,9 @@ import { fileURLToPath } from 'node:url'
 import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
 import { parseOr } from '@skep/cli/complain.ts'
 import { machine, saveResult } from '@skep/load/results.ts'
-import { canNamespace, enterWorld } from '@skep/testing/tools/world.ts'
-import { type Course, play } from './failure/course.ts'
-import { pictureOf, printFailures } from './failure/report.ts'
+import { canNamespace, runInNamespaces } from '@skep/testing/tools/world.ts'
+import { type BenchmarkResult, runBenchmark } from './failure/course.ts'
+import { plotTimeline, printFailures } from './failure/report.ts'
 import { SCENES } from './failure/scenes.ts'
 import { buildNetwork, hubAddresses } from './network.ts'
 
@@ -54,48 +54,51 @@ const command = newCommand(
     '\nEach replica has a host of its own: this needs root.\nExit codes: 0 measured, 1 a wrong answer or a cluster that did not heal, 64 usage, 77 no root.',
   )
 
-const say = (line: string): void => void process.stderr.write(`${line}\n`)
+const log = (line: string): void => void process.stderr.write(`${line}\n`)
 
-async function run(options: Options, typed: string): Promise<number> {
-  const most = Math.max(...options.replicas)
-  const hosts = await buildNetwork(Array.from({ length: most }, (_, i) => `host ${i}`))
+async function run(options: Options, commandLine: string): Promise<number> {
+  const maxReplicas = Math.max(...options.replicas)
+  const hosts = await buildNetwork(Array.from({ length: maxReplicas }, (_, i) => `host ${i}`))
   const sources = hubAddresses(CLIENTS)
-  const courses: Course[] = []
+  const results: BenchmarkResult[] = []
   for (const count of options.replicas) {
-    say(`== ${count} replicas, ${options.rate} requests a second`)
+    log(`== ${count} replicas, ${options.rate} requests a second`)
     const folder = join(options.inside!, `of-${count}`)
     mkdirSync(folder)
     const { scenes, times, rate, keepalive: keepaliveMs } = options
-    courses.push(
-      await play({
-        ...{ folder, scenes, times, rate, keepaliveMs, sources, say },
+    results.push(
+      await runBenchmark({
+        ...{ folder, scenes, times, rate, keepaliveMs, sources, say: log },
         hosts: hosts.slice(0, count),
       }),
     )
   }
-  const text = printFailures(courses)
+  const text = printFailures(results)
   process.stdout.write(`\n${machine()}\n${text}`)
   if (options.save === true) {
-    const pictures = Object.fromEntries(courses.map((one) => [`failure-${one.replicas}.svg`, pictureOf(one)]))
+    const pictures = Object.fromEntries(
+      results.map((one) => [`failure-${one.replicas}.svg`, plotTimeline(one)]),
+    )
     const title = 'What clients see while a cluster is being hurt'
-    say(`kept in ${saveResult('failure', { title, command: typed, text, raw: courses, pictures })}`)
+    log(`kept in ${saveResult('failure', { title, command: commandLine, text, raw: results, pictures })}`)
   }
-  return courses.some(({ wrong }) => wrong.length > 0) ? 1 : 0
+  return results.some(({ wrong }) => wrong.length > 0) ? 1 : 0
 }
 
 async function main(args: string[]): Promise<number> {
   const bad = parseOr(command, args)
   if (bad !== null) return bad
   const options = command.opts<Options>()
-  const typed = ['npm run bench:failure --', ...args.filter((_, i) => args[i - 1] !== '--inside')]
-  if (options.inside !== undefined) return run(options, typed.filter((arg) => arg !== '--inside').join(' '))
+  const commandLine = ['npm run bench:failure --', ...args.filter((_, i) => args[i - 1] !== '--inside')]
+  if (options.inside !== undefined)
+    return run(options, commandLine.filter((arg) => arg !== '--inside').join(' '))
   if (!canNamespace()) {
-    say('each replica gets a host of its own, which needs root and ip(8)')
+    log('each replica gets a host of its own, which needs root and ip(8)')
     return 77
   }
   const folder = mkdtempSync(join(tmpdir(), 'skep-failure-'))
   try {
-    return await enterWorld(fileURLToPath(import.meta.url), [...args, '--inside', folder])
+    return await runInNamespaces(fileURLToPath(import.meta.url), [...args, '--inside', folder])
   } finally {
     rmSync(folder, { recursive: true, force: true })
   }

@@ -1,6 +1,5 @@
-// Seeded rubbish for what reads typed calls: bodies of HTTP/1.1 by length and in chunks, JSON and binary
-// messages against the schema and its rules. Refuses: as fuzz-parsers.ts; a refusal of the decoder is an
-// answer.
+// Fuzz targets for the gRPC/Connect API: HTTP/1.1 bodies (with Content-Length and chunked), JSON and binary
+// messages with their validation rules, and page tokens. A decoder that rejects its input is not a failure.
 
 import { create, fromBinary, fromJsonString, toBinary } from '@bufbuild/protobuf'
 import { createValidator } from '@bufbuild/protovalidate'
@@ -20,9 +19,9 @@ import { rowText, World } from '../tracker/listing/world.case.ts'
 import { type FuzzTarget, target } from './fuzz-parsers.ts'
 import { mutateBytes, mutateText, randomBytes } from './mutate.ts'
 
-const TEXT_MOST = 2000
+const MAX_TEXT_LENGTH = 2000
 
-const json = (random: Random): string =>
+const announceJson = (random: Random): string =>
   JSON.stringify({
     infoHash: Buffer.from(randomBytes(random, 20)).toString(random.below(2) === 0 ? 'hex' : 'base64'),
     peerId: Buffer.from(randomBytes(random, 20)).toString('base64'),
@@ -31,8 +30,8 @@ const json = (random: Random): string =>
     event: 'started',
   })
 
-/** A publication, or a wish for swarms. */
-function wish(random: Random): string {
+/** Returns a Publish, ListSwarms or WatchSwarms request as JSON. */
+function otherRequestJson(random: Random): string {
   const infoHash = Buffer.from(randomBytes(random, 20)).toString(random.below(2) === 0 ? 'hex' : 'base64')
   const name = NAMES[random.below(NAMES.length)]!
   const peerId = Buffer.from(randomBytes(random, 20)).toString('base64')
@@ -61,7 +60,7 @@ const ALL = { order: 'name', reverse: false, filter: '' } as const
 const NAMES = ['A film', 'שלום', '\u202e', '👩‍🚀', '\ud800', 'a\nb', 'x'.repeat(300)]
 
 function request(random: Random): string {
-  const body = json(random)
+  const body = announceJson(random)
   const cut = 1 + random.below(body.length - 1)
   const chunks = [body.slice(0, cut), body.slice(cut), '']
     .map((chunk) => `${chunk.length.toString(16)}\r\n${chunk}${chunk === '' ? '' : '\r\n'}`)
@@ -82,8 +81,8 @@ export function callTargets(): FuzzTarget[] {
     ...[AnnounceRequestSchema, ScrapeRequestSchema, PublishRequestSchema],
     ...[ListSwarmsRequestSchema, WatchSwarmsRequestSchema],
   ]
-  /** What the decoder lets through, the rules must be able to judge. */
-  const judge = (decode: (schema: (typeof schemas)[number]) => ReturnType<typeof fromBinary>): void => {
+  /** Checks that the validator can evaluate every message that the decoder accepts. */
+  const validateAll = (decode: (schema: (typeof schemas)[number]) => ReturnType<typeof fromBinary>): void => {
     for (const schema of schemas) {
       let message: ReturnType<typeof fromBinary>
       try {
@@ -97,7 +96,7 @@ export function callTargets(): FuzzTarget[] {
   }
   return [
     target('bodies of HTTP/1.1', (random, keep) => {
-      const text = mutateText(random, request(random), TEXT_MOST)
+      const text = mutateText(random, request(random), MAX_TEXT_LENGTH)
       keep(text)
       const end = endOfHead(text, 0)
       if (end <= 0) return
@@ -108,9 +107,13 @@ export function callTargets(): FuzzTarget[] {
       if (body.text.length > MAX_CALL_BYTES) throw new Error(`${body.text.length} bytes of body`)
     }),
     target('messages of calls, JSON', (random, keep) => {
-      const text = mutateText(random, random.below(2) === 0 ? json(random) : wish(random), TEXT_MOST)
+      const text = mutateText(
+        random,
+        random.below(2) === 0 ? announceJson(random) : otherRequestJson(random),
+        MAX_TEXT_LENGTH,
+      )
       keep(text)
-      judge((schema) => fromJsonString(schema, text, { ignoreUnknownFields: false }))
+      validateAll((schema) => fromJsonString(schema, text, { ignoreUnknownFields: false }))
     }),
     target('messages of calls, binary', (random, keep) => {
       const good = { infoHash: new Uint8Array(20), peerId: new Uint8Array(20), port: random.below(70_000) }
@@ -119,13 +122,13 @@ export function callTargets(): FuzzTarget[] {
         random.below(2) === 0
           ? toBinary(AnnounceRequestSchema, create(AnnounceRequestSchema, good))
           : toBinary(PublishRequestSchema, create(PublishRequestSchema, publication))
-      const bytes = mutateBytes(random, binary, TEXT_MOST)
+      const bytes = mutateBytes(random, binary, MAX_TEXT_LENGTH)
       keep(bytes)
-      judge((schema) => fromBinary(schema, bytes))
+      validateAll((schema) => fromBinary(schema, bytes))
     }),
     target('tokens of pages', (random, keep) => {
       const first = pages.page(ALL, 1, '', rowText).next
-      const plain = mutateText(random, Buffer.from(first, 'base64url').toString(), TEXT_MOST)
+      const plain = mutateText(random, Buffer.from(first, 'base64url').toString(), MAX_TEXT_LENGTH)
       const token =
         random.below(2) === 0 ? Buffer.from(plain).toString('base64url') : mutateText(random, first, 512)
       keep(token)

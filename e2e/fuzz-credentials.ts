@@ -1,6 +1,5 @@
-// Tickets, signatures and client keys, spoilt, through what reads and judges them at a tracker that asks for
-// tickets. Refuses: to see anything let in but a ticket of this cluster, spelt as it was made, or a request
-// signed as it came.
+// Fuzz targets for passkeys, request signatures, bearer tokens and client keys on a private tracker. Only an
+// unmodified passkey of this cluster or an unmodified signed request may be admitted.
 
 import { createHmac } from 'node:crypto'
 import type { Random } from '@skep/testing/random.ts'
@@ -22,13 +21,13 @@ import { Store } from '../tracker/swarm/store.ts'
 import { type FuzzTarget, target } from './fuzz-parsers.ts'
 import { mutateBytes, mutateText } from './mutate.ts'
 
-const URL_MOST = 300
+const MAX_URL_LENGTH = 300
 const ANNOUNCE = new Uint8Array(98)
 const SECONDS = 1_800_000_000
 const TOKEN = `skep_${'a1-_'.repeat(10)}xyz`
 const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()
 
-/** A cluster that asks for tickets, and has some, and a client key. */
+/** Builds the state of a cluster that requires passkeys, with eight passkeys and one client key. */
 function cluster(): { store: Store; passkeys: string[]; key: Parameters<typeof signedUrlData>[0] } {
   const limits = limitsFor(1 << 20, false)
   const store = new Store(allocate(limits, true))
@@ -62,7 +61,7 @@ export function credentialTargets(): FuzzTarget[] {
     random.pick([`/announce?t=${random.pick(passkeys)}`, `/t/${random.pick(passkeys)}/announce`, byUdp])
   return [
     target('passkeys in URL data', (random, keep) => {
-      const bytes = mutateBytes(random, Buffer.from(url(random), 'latin1'), URL_MOST)
+      const bytes = mutateBytes(random, Buffer.from(url(random), 'latin1'), MAX_URL_LENGTH)
       keep(bytes)
       shown.urlData(bytes, bytes.length, ANNOUNCE, 0, ANNOUNCE.length)
       const text = Buffer.from(bytes).toString('latin1')
@@ -72,14 +71,14 @@ export function credentialTargets(): FuzzTarget[] {
     target('signed queries', (random, keep) => {
       const nonce = String(random.word()).padStart(16, 'n')
       const signed = signedTarget(key, '/announce?port=1', { hmac, atSeconds: SECONDS, nonce }).slice(10)
-      const text = mutateText(random, signed, URL_MOST)
+      const text = mutateText(random, signed, MAX_URL_LENGTH)
       keep(text)
       shown.signedQuery('/announce', text, 0, text.length)
       if (admits() && text !== signed) throw new Error('let in by a signature of something else')
     }),
     target('authorization headers', (random, keep) => {
       const right = `Bearer ${TOKEN}`
-      const text = mutateText(random, right, URL_MOST)
+      const text = mutateText(random, right, MAX_URL_LENGTH)
       keep(text)
       const given = parseBearerToken(text)
       if (given !== null && given !== TOKEN && tokens.shown(given) !== null)
@@ -87,7 +86,7 @@ export function credentialTargets(): FuzzTarget[] {
     }),
     target('client keys', (random, keep) => {
       const line = clientKeyLine(key)
-      const text = mutateText(random, line, URL_MOST)
+      const text = mutateText(random, line, MAX_URL_LENGTH)
       keep(text)
       const read = readClientKey(text)
       if (read !== null && readClientKey(clientKeyLine(read))?.number !== read.number)

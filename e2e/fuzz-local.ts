@@ -1,9 +1,9 @@
-// What comes by multicast from anybody on the link, against seeded rubbish: BEP 14 and multicast DNS.
-// Refuses: to know what a right answer is; it only demands one that can be written again.
+// Fuzz targets for multicast input from the local link: local service discovery (BEP 14) and multicast DNS.
+// Accepted messages must be well formed, and the mDNS responder's output must be encodable.
 
 import type { Random } from '@skep/testing/random.ts'
 import { type DnsMessage, decodeDns, encodeDns, labelsOf, MDNS_PORT } from '@skep/wire/dns.ts'
-import { decodeLocalAnnounce, encodeLocalAnnounce, LSD_MOST_BYTES } from '@skep/wire/lsd.ts'
+import { decodeLocalAnnounce, encodeLocalAnnounce, MAX_LSD_BYTES } from '@skep/wire/lsd.ts'
 import { Findings } from '../tracker/multicast/dns-sd/findings.ts'
 import { Responder } from '../tracker/multicast/dns-sd/responder.ts'
 import { type FuzzTarget, target } from './fuzz-parsers.ts'
@@ -44,7 +44,7 @@ responder.advertise(
 
 export const localTargets = (): FuzzTarget[] => [
   target('messages of BEP 14', (random: Random, keep) => {
-    const bytes = mutateBytes(random, random.pick(ANNOUNCES), LSD_MOST_BYTES + 9)
+    const bytes = mutateBytes(random, random.pick(ANNOUNCES), MAX_LSD_BYTES + 9)
     keep(bytes)
     const read = decodeLocalAnnounce(bytes)
     if (read !== null && (read.infoHashes.length === 0 || read.port === 0)) throw new Error('says nothing')
@@ -57,9 +57,10 @@ export const localTargets = (): FuzzTarget[] => [
     for (const { name } of message.answers)
       if (labelsOf(name).some((label) => label === '')) throw new Error(`an empty label in ${name}`)
     new Findings(['_skep._tcp.local']).take(message)
-    // Time passes, so that names are taken, lost and said again.
+    // Advance the clock, so that the responder goes through probing, conflicts and announcements.
     now += random.below(100)
-    const heard = { message, address: '10.0.0.9', port: random.pick([4000, MDNS_PORT]) }
-    for (const said of [...responder.take(heard, now), ...responder.tick(now)]) encodeDns(said.message)
+    const received = { message, address: '10.0.0.9', port: random.pick([4000, MDNS_PORT]) }
+    for (const outgoing of [...responder.take(received, now), ...responder.tick(now)])
+      encodeDns(outgoing.message)
   }),
 ]

@@ -1,15 +1,15 @@
-// What reaches an agent's control port from whoever finds it: pairing requests and codes, commands, and the
-// list of devices as somebody may have edited it. Refuses: to see a device come in by anything but its code.
+// Fuzz targets for the agent's control port: pairing requests, pairing codes, commands and a hand-edited
+// device list. Pairing must succeed only with the correct code.
 
 import type { Random } from '@skep/testing/random.ts'
 import { readCommand } from '@skep/wire/control.ts'
-import { pairingCode, readPairingCode, readPairingRequest, spokenCode } from '@skep/wire/pairing.ts'
+import { formatPairingCode, pairingCode, readPairingCode, readPairingRequest } from '@skep/wire/pairing.ts'
 import { Pairing } from '../agent/control/pairing.ts'
 import { readDevices } from '../agent/devices.ts'
 import { type FuzzTarget, target } from './fuzz-parsers.ts'
 import { mutateText, randomBytes } from './mutate.ts'
 
-const TEXT_MOST = 3000
+const MAX_TEXT_LENGTH = 3000
 const DEVICE = { name: 'Phone', tokenHash: 'a'.repeat(43), pairedBy: null, pairedAt: 1, seenAt: 2 }
 const COMMANDS = [
   { id: 1, command: 'revoke', device: 'Phone' },
@@ -22,8 +22,8 @@ export function pairingTargets(): FuzzTarget[] {
   const code = (random: Random): string => pairingCode(randomBytes(random, 8))
   return [
     target('pairing requests', (random, keep) => {
-      const good = { code: spokenCode(code(random)), name: 'Android, Chrome', token: 'b'.repeat(43) }
-      const text = mutateText(random, JSON.stringify(good), TEXT_MOST)
+      const good = { code: formatPairingCode(code(random)), name: 'Android, Chrome', token: 'b'.repeat(43) }
+      const text = mutateText(random, JSON.stringify(good), MAX_TEXT_LENGTH)
       keep(text)
       const read = readPairingRequest(text)
       if (read !== null && /\p{C}/u.test(read.name)) throw new Error('a name that a terminal obeys')
@@ -31,18 +31,23 @@ export function pairingTargets(): FuzzTarget[] {
     target('pairing codes', (random, keep) => {
       const pairing = new Pairing()
       const { code: right } = pairing.begin(null, 0)
-      const text = mutateText(random, random.below(2) === 0 ? right : spokenCode(right), 40)
+      const text = mutateText(random, random.below(2) === 0 ? right : formatPairingCode(right), 40)
       keep(text)
-      const came = typeof pairing.redeem(text, 0) !== 'string'
-      if (came !== (readPairingCode(text) === right)) throw new Error(`${right} was ${came ? '' : 'not '}met`)
+      const paired = typeof pairing.redeem(text, 0) !== 'string'
+      if (paired !== (readPairingCode(text) === right))
+        throw new Error(`${right} was ${paired ? '' : 'not '}met`)
     }),
     target('commands of the control port', (random, keep) => {
-      const text = mutateText(random, JSON.stringify(COMMANDS[random.below(COMMANDS.length)]), TEXT_MOST)
+      const text = mutateText(
+        random,
+        JSON.stringify(COMMANDS[random.below(COMMANDS.length)]),
+        MAX_TEXT_LENGTH,
+      )
       keep(text)
       readCommand(text)
     }),
     target('lists of devices', (random, keep) => {
-      const text = mutateText(random, JSON.stringify([DEVICE, DEVICE]), TEXT_MOST)
+      const text = mutateText(random, JSON.stringify([DEVICE, DEVICE]), MAX_TEXT_LENGTH)
       keep(text)
       try {
         readDevices(text, 'd')

@@ -1,5 +1,5 @@
-// Every parser of the project against seeded rubbish, in this process. Each target takes one case; throwing
-// is a find. Refuses: to know what a right answer is; it only demands an answer.
+// The fuzz target type, and in-process targets for the tracker and wire parsers. Each run generates one
+// seeded input. A target fails by throwing. Most do not check what the parser returns.
 
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
@@ -16,21 +16,26 @@ import {
 } from '@skep/wire/http-tracker.ts'
 import { readMetainfo } from '@skep/wire/metainfo.ts'
 import { mappedAddress, ProxyHeader, writeProxyV2, writeSpp } from '@skep/wire/proxy-header.ts'
-import { type Answer, decodeAnswer, decodeRequest, encodeAnswer } from '@skep/wire/udp-tracker.ts'
+import {
+  decodeRequest,
+  decodeUdpResponse,
+  encodeUdpResponse,
+  type UdpResponse,
+} from '@skep/wire/udp-tracker.ts'
 import { readInfoHashes } from '../tracker/access/info-hash-list.ts'
 import { TABLE } from '../tracker/config/table.ts'
 import { AnnounceQuery, ScrapeQuery } from '../tracker/http/query.ts'
 import { readPeers } from '../tracker/opening/peers-file.ts'
 import { fuzzBench, fuzzDatagram } from '../tracker/udp/fuzz.ts'
-import { goodRequests, mutateBytes, mutateText, randomBytes } from './mutate.ts'
+import { mutateBytes, mutateText, randomBytes, validRequests } from './mutate.ts'
 
-/** Longest datagram and text made here. */
-const DATAGRAM_MOST = 1600
-const TEXT_MOST = 9000
+/** Maximum size of a generated datagram. */
+const MAX_DATAGRAM_BYTES = 1600
+const MAX_TEXT_LENGTH = 9000
 
 export type FuzzTarget = {
   readonly name: string
-  /** Makes a case and runs it; on a throw `last` is what did it. */
+  /** Generates and runs one input. If it throws, `last` holds that input. */
   run(random: Random): void
   last: Uint8Array | string
 }
@@ -50,18 +55,21 @@ export const target = (
   return made
 }
 
-/** Datagrams through the packet code the tracker runs, with a table behind it. */
+/**
+ * Returns a target that feeds datagrams through the tracker's UDP packet handler, backed by a real peer
+ * table.
+ */
 export function packetTarget(): FuzzTarget {
   const fuzz = fuzzBench()
   let pool: Uint8Array[] = []
   let uses = 0
   return target('BEP 15 packets', (random, keep) => {
-    if (uses++ % 1024 === 0) pool = goodRequests(random, 0n)
+    if (uses++ % 1024 === 0) pool = validRequests(random, 0n)
     const base = pool[random.below(pool.length)]!
     const body =
       random.below(8) === 0
         ? randomBytes(random, random.below(200))
-        : mutateBytes(random, base, DATAGRAM_MOST)
+        : mutateBytes(random, base, MAX_DATAGRAM_BYTES)
     const bytes = new Uint8Array(body.length + 1)
     bytes[0] = random.below(256)
     bytes.set(body, 1)
@@ -99,7 +107,7 @@ const good = {
     ),
 }
 
-/** A request behind a proxy's header. */
+/** Returns a UDP tracker request prefixed with a PROXY protocol v2 or Simple Proxy Protocol header. */
 function proxied(random: Random): Uint8Array {
   const out = new Uint8Array(200)
   const v4 = random.below(2) === 0
@@ -110,7 +118,7 @@ function proxied(random: Random): Uint8Array {
     random.below(2) === 0
       ? writeProxyV2(out, 0, client, 6881, group, 5556, arrived)
       : writeSpp(out, 0, client, 0, 6881, group, 0, 5556)
-  const request = goodRequests(random, 1n)[0]!.subarray(0, 100)
+  const request = validRequests(random, 1n)[0]!.subarray(0, 100)
   out.set(request, head)
   return out.subarray(0, head + request.length)
 }
@@ -118,14 +126,14 @@ function proxied(random: Random): Uint8Array {
 export const headerTarget = (): FuzzTarget => {
   const header = new ProxyHeader()
   return target('headers of proxies', (random, keep) => {
-    const bytes = mutateBytes(random, proxied(random), DATAGRAM_MOST)
+    const bytes = mutateBytes(random, proxied(random), MAX_DATAGRAM_BYTES)
     keep(bytes)
     const length = header.read(bytes, 0, bytes.length)
     if (length > bytes.length) throw new Error(`a header of ${length} bytes in ${bytes.length}`)
   })
 }
 
-const ODD: readonly Encodable[] = [
+const EDGE_VALUES: readonly Encodable[] = [
   0,
   1,
   -1,
@@ -140,7 +148,10 @@ const ODD: readonly Encodable[] = [
   { '': {} },
 ]
 
-/** A .torrent in good bencode, one member of which says something else; or one with other bytes. */
+/**
+ * Returns a target for .torrent files. It mutates the bytes, or replaces one value and keeps the bencoding
+ * valid.
+ */
 export const metainfoTarget = (): FuzzTarget => {
   const good = ['v1', 'v2', 'hybrid'].map((name) =>
     readFileSync(new URL(`../wire/testdata/metainfo/${name}.torrent`, import.meta.url)),
@@ -148,7 +159,7 @@ export const metainfoTarget = (): FuzzTarget => {
   const hash = (name: string, bytes: Uint8Array): Uint8Array => createHash(name).update(bytes).digest()
   return target('.torrent files', (random, keep) => {
     let bytes: Uint8Array = good[random.below(good.length)]!
-    if (random.below(3) === 0) bytes = mutateBytes(random, bytes, TEXT_MOST)
+    if (random.below(3) === 0) bytes = mutateBytes(random, bytes, MAX_TEXT_LENGTH)
     else {
       const whole = (decode(bytes) as { value: Bencode }).value
       let at = whole as Map<string, Encodable>
@@ -157,7 +168,7 @@ export const metainfoTarget = (): FuzzTarget => {
         const next = at.get(key)
         if (next instanceof Map && next.size > 0 && random.below(6) > 0) at = next
         else {
-          at.set(key, ODD[random.below(ODD.length)]!)
+          at.set(key, EDGE_VALUES[random.below(EDGE_VALUES.length)]!)
           break
         }
       }
@@ -173,7 +184,7 @@ export function parserTargets(): FuzzTarget[] {
   const scrape = new ScrapeQuery()
   const bencoded = (random: Random): Uint8Array => {
     const peers = [{ address: '10.0.0.1', port: 6881 }]
-    const answers = [
+    const responses = [
       () => encode({ a: [1, 'x', { b: new Uint8Array(3) }], c: -5 }),
       () =>
         encodeScrapeReply({ kind: 'scrape', files: [] } as unknown as Parameters<
@@ -188,9 +199,9 @@ export function parserTargets(): FuzzTarget[] {
           peers,
         } as unknown as Parameters<typeof encodeAnnounceReply>[0]),
     ]
-    return mutateBytes(random, tryAll(answers, random), TEXT_MOST)
+    return mutateBytes(random, tryAll(responses, random), MAX_TEXT_LENGTH)
   }
-  const answers: Answer[] = [
+  const responses: UdpResponse[] = [
     { kind: 'connect', transactionId: 1, connectionId: 5n },
     {
       kind: 'announce',
@@ -205,19 +216,19 @@ export function parserTargets(): FuzzTarget[] {
   ]
   return [
     target('BEP 15 requests, BEP 41 options', (random, keep) => {
-      const pool = goodRequests(random, BigInt(random.word()))
-      const bytes = mutateBytes(random, pool[random.below(pool.length)]!, DATAGRAM_MOST)
+      const pool = validRequests(random, BigInt(random.word()))
+      const bytes = mutateBytes(random, pool[random.below(pool.length)]!, MAX_DATAGRAM_BYTES)
       keep(bytes)
       decodeRequest(bytes)
     }),
     target('BEP 15 answers', (random, keep) => {
-      const bytes = mutateBytes(random, encodeAnswer(answers[random.below(4)]!, 4), DATAGRAM_MOST)
+      const bytes = mutateBytes(random, encodeUdpResponse(responses[random.below(4)]!, 4), MAX_DATAGRAM_BYTES)
       keep(bytes)
-      decodeAnswer(bytes, random.below(2) === 0 ? 4 : 6)
+      decodeUdpResponse(bytes, random.below(2) === 0 ? 4 : 6)
       decodePeers(bytes, random.below(2) === 0 ? 4 : 6)
     }),
     target('query strings', (random, keep) => {
-      const text = mutateText(random, good.announce(random), TEXT_MOST)
+      const text = mutateText(random, good.announce(random), MAX_TEXT_LENGTH)
       keep(text)
       query.parse(text, 0, text.length)
       scrape.parse(text, 0, text.length)
@@ -230,12 +241,12 @@ export function parserTargets(): FuzzTarget[] {
       decodeScrapeReply(bytes)
     }),
     target('configuration files', (random, keep) => {
-      const text = mutateText(random, good.config(random), TEXT_MOST)
+      const text = mutateText(random, good.config(random), MAX_TEXT_LENGTH)
       keep(text)
       layer(TABLE, { flags: new Map(), environment: {}, file: { path: 'fuzz.yaml', text } })
     }),
     target('access lists', (random, keep) => {
-      const text = mutateText(random, good.list(random), TEXT_MOST)
+      const text = mutateText(random, good.list(random), MAX_TEXT_LENGTH)
       keep(text)
       readInfoHashes(text)
     }),
@@ -246,21 +257,21 @@ const PEERS = '["10.0.0.1:5560", {"name": "r1", "address": "[fd00::1]:5560"}, {"
 
 const peersTarget = (): FuzzTarget =>
   target('peers files', (random, keep) => {
-    const text = mutateText(random, PEERS, TEXT_MOST)
+    const text = mutateText(random, PEERS, MAX_TEXT_LENGTH)
     keep(text)
     try {
       readPeers(text, 'p')
     } catch (error) {
-      // Any fault has a sentence with the file's name; anything else is a find.
+      // An error that names the file is an expected rejection. Any other error is a bug.
       if (!/^peers file p: ./.test((error as Error).message)) throw error
     }
   })
 
-/** One of several makers; those that do not fit this build are passed over. */
-function tryAll(makers: readonly (() => Uint8Array)[], random: Random): Uint8Array {
+/** Calls a random generator, and falls back to the first one if it throws. */
+function tryAll(generators: readonly (() => Uint8Array)[], random: Random): Uint8Array {
   try {
-    return makers[random.below(makers.length)]!()
+    return generators[random.below(generators.length)]!()
   } catch {
-    return makers[0]!()
+    return generators[0]!()
   }
 }

@@ -1,10 +1,9 @@
-// What peers send, spoilt: the stream of messages, read whole and again in pieces of any size, and the
-// messages of the extension protocol. Refuses: a decoder that hears something else when the same bytes come
-// in other pieces.
+// Fuzz targets for peer connections: the message stream, handshakes, extension messages (BEP 10) and the MSE
+// handshake. The stream decoder must produce the same events however the bytes are split into chunks.
 
-import { Accepting, Proposing } from '@skep/agent/net/encryption/agreeing.ts'
+import { MseInitiator, MseReceiver } from '@skep/agent/net/encryption/agreeing.ts'
 import { KeyPair, type Keys } from '@skep/agent/net/encryption/keys.ts'
-import type { Messenger } from '@skep/agent/net/messenger.ts'
+import type { PeerTransport } from '@skep/agent/net/messenger.ts'
 import type { Random } from '@skep/testing/random.ts'
 import {
   decodeExtendedHandshake,
@@ -26,12 +25,12 @@ import {
 import { type FuzzTarget, target } from './fuzz-parsers.ts'
 import { mutateBytes, pooled, randomBytes } from './mutate.ts'
 
-const STREAM_MOST = 4000
-/** Of so many strange keys one is really computed with. */
+const MAX_STREAM_BYTES = 4000
+/** The Diffie-Hellman secret is really computed for one in this many mutated public keys. */
 const REAL_ONE_IN = 256
 const KINDS = Object.values(MESSAGE)
 
-/** One message, nearly always a good one. */
+/** Returns one random message, which is almost always valid. */
 function message(random: Random): Uint8Array {
   const kind = KINDS[random.below(KINDS.length)]!
   if (kind === MESSAGE.piece) {
@@ -54,7 +53,7 @@ function extension(random: Random): Uint8Array {
     { address: '2001:db8::1', port: 1, seeder: false },
   ]
   const part = random.below(4)
-  const made = [
+  const generators = [
     () =>
       encodeExtendedHandshake({
         metadata: 1,
@@ -71,11 +70,11 @@ function extension(random: Random): Uint8Array {
     () => encodeMetadata(1, { kind: 'data', part, totalBytes: 99, bytes: randomBytes(random, 99) }),
     () => encodePex(2, peers, peers),
   ]
-  return made[random.below(made.length)]!()
+  return generators[random.below(generators.length)]!()
 }
 
-/** What a decoder tells of `stream`, which comes in pieces up to `most` bytes long. */
-function heard(stream: Uint8Array, most: number, random: Random): string {
+/** Returns a transcript of the decoder's events for `stream`, fed in chunks of up to `maxChunkBytes`. */
+function heard(stream: Uint8Array, maxChunkBytes: number, random: Random): string {
   const lines: string[] = []
   let block = ''
   const decoder = new PeerDecoder(
@@ -86,8 +85,8 @@ function heard(stream: Uint8Array, most: number, random: Random): string {
         block = `block ${numbers.join(' ')} `
       },
       blockBytes: (bytes, from, to) => {
-        // Now and then there is no room: the same bytes come again.
-        if (most < stream.length && random.below(8) === 0) return false
+        // Occasionally apply backpressure. The decoder must offer the same bytes again.
+        if (maxChunkBytes < stream.length && random.below(8) === 0) return false
         block += Buffer.from(bytes.subarray(from, to)).toString('hex')
         return true
       },
@@ -96,13 +95,13 @@ function heard(stream: Uint8Array, most: number, random: Random): string {
     100,
   )
   for (let at = 0; at < stream.length && decoder.fault === null; )
-    at = decoder.feed(stream, at, Math.min(stream.length, at + 1 + random.below(most)))
+    at = decoder.feed(stream, at, Math.min(stream.length, at + 1 + random.below(maxChunkBytes)))
   lines.push(decoder.fault ?? 'well')
   return lines.join('\n')
 }
 
-/** A messenger that leads nowhere; what is written to it is there to be read. */
-function nowhere(incoming: boolean): Messenger & { readonly written: Buffer[] } {
+/** Returns an unconnected messenger that collects its writes in `written`. */
+function fakeMessenger(incoming: boolean): PeerTransport & { readonly written: Buffer[] } {
   const written: Buffer[] = []
   const nothing = (): void => {}
   return {
@@ -114,11 +113,11 @@ function nowhere(incoming: boolean): Messenger & { readonly written: Buffer[] } 
 }
 
 /**
- * Keys of two sides, made once: what is looked for lies behind the exchange, which takes fifty times as long.
- * Another key than the other's leads to a secret that only one side has, as it would; now and then it is
- * really computed.
+ * Returns key pairs for both sides with a precomputed shared secret. The key exchange takes 50 times as long
+ * as the code under test, so it is done once. A mutated public key gives a secret that only one side has, as
+ * in a real exchange.
  */
-function keysOfTwo(random: Random): readonly [Keys, Keys] {
+function precomputedKeys(random: Random): readonly [Keys, Keys] {
   const [one, other] = [new KeyPair(), new KeyPair()]
   const shared = one.secretWith(other.publicKey)
   const keys = (mine: KeyPair, theirs: KeyPair): Keys => ({
@@ -133,18 +132,24 @@ function keysOfTwo(random: Random): readonly [Keys, Keys] {
 
 let keys: readonly [Keys, Keys] | null = null
 
-/** Two sides that agree on encryption, of which one is misheard now and then. Nobody may throw. */
-function agree(random: Random, keep: (bytes: Uint8Array) => void): void {
+/** Runs an MSE handshake in which some messages are mutated. Neither side may throw. */
+function fuzzMseHandshake(random: Random, keep: (bytes: Uint8Array) => void): void {
   const infoHash = randomBytes(random, 20)
-  const [one, other] = [nowhere(false), nowhere(true)]
+  const [one, other] = [fakeMessenger(false), fakeMessenger(true)]
   const over = { agreed: () => {}, failed: () => {} }
-  keys ??= keysOfTwo(random)
-  new Proposing(one, infoHash, random.below(2) === 0, over, keys[0])
-  new Accepting(other, () => (random.below(4) === 0 ? null : infoHash), random.below(2) === 0, over, keys[1])
+  keys ??= precomputedKeys(random)
+  new MseInitiator(one, infoHash, random.below(2) === 0, over, keys[0])
+  new MseReceiver(
+    other,
+    () => (random.below(4) === 0 ? null : infoHash),
+    random.below(2) === 0,
+    over,
+    keys[1],
+  )
   for (let turn = 0; turn < 6; turn++) {
     const [from, to] = turn % 2 === 0 ? [one, other] : [other, one]
-    const said = new Uint8Array(Buffer.concat(from.written.splice(0)))
-    const heard = Buffer.from(random.below(3) === 0 ? mutateBytes(random, said, STREAM_MOST) : said)
+    const sent = new Uint8Array(Buffer.concat(from.written.splice(0)))
+    const heard = Buffer.from(random.below(3) === 0 ? mutateBytes(random, sent, MAX_STREAM_BYTES) : sent)
     keep(heard)
     const cut = random.below(heard.length + 1)
     to.hears.bytes(heard, 0, cut)
@@ -163,11 +168,11 @@ const aMessage = pooled(message)
 const anExtension = pooled(extension)
 
 export const peerTargets = (): FuzzTarget[] => [
-  target('peers: encryption', agree),
+  target('peers: encryption', fuzzMseHandshake),
   target('peers: messages', (random, keep) => {
     const parts = Array.from({ length: 1 + random.below(8) }, () => aMessage(random))
     const whole = new Uint8Array(Buffer.concat(parts))
-    const stream = random.below(4) === 0 ? whole : mutateBytes(random, whole, STREAM_MOST)
+    const stream = random.below(4) === 0 ? whole : mutateBytes(random, whole, MAX_STREAM_BYTES)
     keep(stream)
     const [once, cut] = [heard(stream, Number.MAX_SAFE_INTEGER, random), heard(stream, 40, random)]
     if (once !== cut) throw new Error(`at once:\n${once}\nin pieces:\n${cut}`)
@@ -176,7 +181,7 @@ export const peerTargets = (): FuzzTarget[] => [
     const bytes = mutateBytes(
       random,
       random.below(4) === 0 ? hello(random) : anExtension(random),
-      STREAM_MOST,
+      MAX_STREAM_BYTES,
     )
     keep(bytes)
     decodeHandshake(bytes)

@@ -1,5 +1,5 @@
-// Sheets of a restore, altered: the reader finds them faulty, or the table takes them and can be written down
-// again without a fault. Refuses: to say what a sheet should hold.
+// Fuzz target for restore chunks. A mutated chunk must either be rejected by the reader, or be restored into
+// a table whose own chunks are valid.
 
 import type { Random } from '@skep/testing/random.ts'
 import { bootstrappedTable } from '../tracker/swarm/born.case.ts'
@@ -12,12 +12,12 @@ import { type FuzzTarget, target } from './fuzz-parsers.ts'
 import { mutateBytes } from './mutate.ts'
 
 const RESTORE = [1, 2] as const
-const MOST_BYTES = 8000
+const MAX_BYTES = 8000
 
 const LIMITS = limitsFor(1 << 20, false)
 
-/** One sheet of a few torrents: peers of both families, one with a name. */
-function goodSheet(): Int32Array {
+/** Returns a valid chunk with a few torrents, IPv4 and IPv6 peers, and one publication. */
+function validChunk(): Int32Array {
   const { store, apply } = bootstrappedTable(LIMITS)
   const words = new Int32Array(24 * 40)
   for (let i = 0; i < 40; i++) {
@@ -26,7 +26,7 @@ function goodSheet(): Int32Array {
     words.fill(i % 5, i * 24 + 5, i * 24 + 10)
     words[i * 24 + 10] = i % 7
   }
-  const said = {
+  const publication = {
     name: 'a name',
     sizeBytes: 5n,
     pieceLengthBytes: 0,
@@ -37,17 +37,17 @@ function goodSheet(): Int32Array {
   const writer = new BatchWriter(1 << 16)
   writer.begin(1, 1, 1)
   writer.addChanges(0, { words, at: (n) => n * 24 }, 0, 40)
-  writer.addPublications(0, [publicationRecord(new Uint8Array(20), said)], 0)
+  writer.addPublications(0, [publicationRecord(new Uint8Array(20), publication)], 0)
   apply.apply(batchEntry(0, [writer.bytes()]))
   return [...restoreChunksOf(store)][0]!
 }
 
-export function sheetTarget(): FuzzTarget {
-  const good = goodSheet()
+export function restoreChunkTarget(): FuzzTarget {
+  const good = validChunk()
   const { store, apply } = bootstrappedTable(LIMITS)
-  const alter = (random: Random): Int32Array => {
+  const mutate = (random: Random): Int32Array => {
     if (random.below(4) === 0) {
-      const bytes = Uint8Array.from(mutateBytes(random, new Uint8Array(good.buffer), MOST_BYTES))
+      const bytes = Uint8Array.from(mutateBytes(random, new Uint8Array(good.buffer), MAX_BYTES))
       return new Int32Array(bytes.buffer, 0, bytes.length >>> 2)
     }
     const words = good.slice()
@@ -64,15 +64,15 @@ export function sheetTarget(): FuzzTarget {
     return words
   }
   return target('sheets of a restore', (random, keep) => {
-    const sheet = alter(random)
-    keep(new Uint8Array(sheet.buffer, 0, sheet.length * 4))
-    if (new RestoreChunkValidator().fault(sheet) !== null) return
-    apply.apply(restoreChunkEntry(RESTORE, 0, sheet), 1)
+    const chunk = mutate(random)
+    keep(new Uint8Array(chunk.buffer, 0, chunk.length * 4))
+    if (new RestoreChunkValidator().fault(chunk) !== null) return
+    apply.apply(restoreChunkEntry(RESTORE, 0, chunk), 1)
     apply.apply(replaceEntry(RESTORE, 1, false), 2)
     const reader = new RestoreChunkValidator()
     for (const own of restoreChunksOf(store)) {
-      const fault = reader.fault(own)
-      if (fault !== null) throw new Error(`the table writes what it would not read: ${fault}`)
+      const error = reader.fault(own)
+      if (error !== null) throw new Error(`the table writes what it would not read: ${error}`)
     }
   })
 }

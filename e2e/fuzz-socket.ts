@@ -1,6 +1,6 @@
-// Rubbish over a real socket to a real process: random, mutated, truncated, oversized, replayed, with the
-// connection ID of another address. It must live, keep its memory, keep its log quiet, count each kind, and
-// still serve a proper client. Refuses: to measure speed.
+// Sends malformed UDP traffic to a real tracker process: random, mutated, truncated, oversized and replayed
+// datagrams, and connection IDs of other addresses. The tracker must survive, keep its memory and log
+// bounded, count each kind of bad input, and still serve a valid client afterwards.
 
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
@@ -8,24 +8,24 @@ import { readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { setImmediate as turn } from 'node:timers/promises'
 import { Random } from '@skep/testing/random.ts'
-import { decodeAnswer } from '@skep/wire/udp-tracker.ts'
-import { goodRequests, mutateBytes, randomBytes } from './mutate.ts'
+import { decodeUdpResponse } from '@skep/wire/udp-tracker.ts'
+import { mutateBytes, randomBytes, validRequests } from './mutate.ts'
 import { logTail } from './processes.ts'
 import { startTracker, trackerReady } from './tracker-process.ts'
 import { openUdpClient } from './udp-client.ts'
-import { Witness } from './witness.ts'
+import { JoinRecorder } from './witness.ts'
 
 const HOST = '127.0.0.1'
 const SOURCES = 8
-/** Sent between turns of the event loop. */
+/** Datagrams sent per event loop iteration. */
 const BURST = 64
-const DATAGRAM_MOST = 4000
-/** Growth that counts as none: allocators breathe. */
-const GROWTH_MOST_BYTES = 64 << 20
-/** Bytes the log may grow by, whatever is sent. */
-const LOG_MOST_BYTES = 64 << 10
+const MAX_DATAGRAM_BYTES = 4000
+/** Resident memory growth that is tolerated as allocator noise. */
+const MAX_GROWTH_BYTES = 64 << 20
+/** Maximum growth of the log during the run. */
+const MAX_LOG_BYTES = 64 << 10
 const WARM_SHARE = 0.2
-/** Counters of /stats that this load must move: each kind of rubbish has a name. */
+/** Counters in /stats that this load must increase, one per kind of bad input. */
 const MUST_GROW = ['tooShort', 'badMagic', 'badConnectionId', 'malformed', 'badAction', 'errors'] as const
 
 export type SocketResult = { sent: number; seen: string[]; faults: string[] }
@@ -53,7 +53,7 @@ export async function fuzzSocket(
     await trackerReady(tracker)
     for (let i = 0; i < SOURCES; i++) sources.push(await openSource(`127.0.0.${20 + i}`, ports.udp))
     const before = await stats(ports.http)
-    const quiet = statSync(log).size
+    const initialLogBytes = statSync(log).size
     const end = performance.now() + milliseconds
     let warm = 0
     while (performance.now() < end && tracker.program.ended() === undefined) {
@@ -71,16 +71,16 @@ export async function fuzzSocket(
     result.seen.push(
       `memory ${grown < 0 ? 'shrank' : 'grew'} by ${(Math.abs(grown) / 2 ** 20).toFixed(1)} MiB after warming up`,
     )
-    if (grown > GROWTH_MOST_BYTES) result.faults.push(`resident memory grew by ${grown} bytes`)
-    const logged = statSync(log).size - quiet
+    if (grown > MAX_GROWTH_BYTES) result.faults.push(`resident memory grew by ${grown} bytes`)
+    const logged = statSync(log).size - initialLogBytes
     result.seen.push(`${logged} bytes logged`)
-    if (logged > LOG_MOST_BYTES) result.faults.push(`${logged} bytes logged: ${logTail(log, 2)}`)
+    if (logged > MAX_LOG_BYTES) result.faults.push(`${logged} bytes logged: ${logTail(log, 2)}`)
     const after = await stats(ports.http)
     const grew = (name: string): number => (after.udp[name] ?? 0) - (before.udp[name] ?? 0)
     result.seen.push(`received ${grew('received')}, answered ${grew('responses')}`)
     result.seen.push(MUST_GROW.map((name) => `${name} ${grew(name)}`).join(', '))
     for (const name of MUST_GROW) if (!(grew(name) > 0)) result.faults.push(`nothing was counted as ${name}`)
-    await properClient(ports.udp, result)
+    await checkValidClient(ports.udp, result)
   } finally {
     for (const { socket } of sources) socket.close()
     tracker.program.kill('SIGTERM')
@@ -91,7 +91,9 @@ export async function fuzzSocket(
 
 type Source = { socket: Socket; id: bigint; kept: Uint8Array }
 
-/** A source that learns its own connection ID from the answers to the connects among the rubbish. */
+/**
+ * Opens a source socket. It takes its connection ID from the responses to the valid connects in the traffic.
+ */
 async function openSource(address: string, port: number): Promise<Source> {
   const socket = createSocket('udp4')
   socket.bind(0, address)
@@ -99,18 +101,18 @@ async function openSource(address: string, port: number): Promise<Source> {
   socket.on('error', () => {})
   const source: Source = { socket, id: 0n, kept: new Uint8Array(16) }
   socket.on('message', (message) => {
-    const answer = decodeAnswer(message, 4)
-    if (answer.kind === 'connect') source.id = answer.connectionId
+    const response = decodeUdpResponse(message, 4)
+    if (response.kind === 'connect') source.id = response.connectionId
   })
-  socket.send(goodRequests(new Random(1), 0n)[0]!, port, HOST)
+  socket.send(validRequests(new Random(1), 0n)[0]!, port, HOST)
   return source
 }
 
 function sendOne(sources: Source[], random: Random, port: number): void {
   const source = sources[random.below(sources.length)]!
-  // One in eight uses the ID of another address, as a spoofer or a replay would.
+  // One in eight datagrams uses a random source's connection ID, as spoofed or replayed traffic would.
   const id = random.below(8) === 0 ? sources[random.below(sources.length)]!.id : source.id
-  const pool = goodRequests(random, id)
+  const pool = validRequests(random, id)
   const base = pool[random.below(pool.length)]!
   let bytes: Uint8Array
   switch (random.below(10)) {
@@ -128,15 +130,15 @@ function sendOne(sources: Source[], random: Random, port: number): void {
       source.kept = base
       break
     default:
-      bytes = mutateBytes(random, base, DATAGRAM_MOST)
+      bytes = mutateBytes(random, base, MAX_DATAGRAM_BYTES)
   }
   source.socket.send(bytes, port, HOST)
 }
 
-async function properClient(port: number, result: SocketResult): Promise<void> {
+async function checkValidClient(port: number, result: SocketResult): Promise<void> {
   const client = await openUdpClient('127.0.0.3', HOST, port)
-  const witness = new Witness(4, 4242, '127.0.0.3')
-  // What still lies in the receive buffer may cost a datagram; a client would ask again.
+  const witness = new JoinRecorder(4, 4242, '127.0.0.3')
+  // Allow extra attempts, because the tracker's receive buffer may still be full and drop a datagram.
   for (let i = 0; i < 24 && witness.answeredJoins < 8; i++) await witness.join(client, i % 4, 1000)
   const faults = await witness.check(client)
   client.close()

@@ -1,6 +1,5 @@
-// What is said of torrents, spoilt: magnet links, resume data, and hashes of version 2 as peers ask for and
-// send them. Refuses: a link that is read otherwise once it was written again, and a hash that is believed
-// without a proof.
+// Fuzz targets for magnet links, resume data and v2 hash messages (BEP 52). Magnet links and resume data must
+// survive a round trip, and no wrong piece hash may be accepted.
 
 import { hash as sumOf } from 'node:crypto'
 import { crc32 } from 'node:zlib'
@@ -16,14 +15,14 @@ import { type HashRequest, LEAF_BYTES, merkleRoot, NODE_BYTES, provenBy, widthOf
 import { type FuzzTarget, target } from './fuzz-parsers.ts'
 import { mutateBytes, mutateText, randomBytes } from './mutate.ts'
 
-const LINK_MOST = 3000
+const MAX_LINK_LENGTH = 3000
 const LINKS = [
   `magnet:?xt=urn:btih:${'c1'.repeat(20)}&xt=urn:btmh:1220${'7a'.repeat(32)}&dn=C%2B%2B+notes%20%C3%A9&xl=20005`,
   `magnet:?xt=urn:btih:YEX6DQDLXISUVHOJ6UM3GNNKPQJWPKEK&tr=udp%3A%2F%2Ft.example%3A6969&tr.2=http://u.example/a+b`,
   `magnet:?xt.1=urn:btih:${'0f'.repeat(20)}&x.pe=10.0.0.1:6881&x.pe=[2001:db8::1]:1&ws=https://w.example/&so=0,2,4-7`,
 ]
 
-const RESUME_MOST_BYTES = 1000
+const MAX_RESUME_BYTES = 1000
 const RESUME = writeResume(CONTENTS, {
   ...{
     have: Uint8Array.of(0xff, 0, 0x20),
@@ -34,9 +33,9 @@ const RESUME = writeResume(CONTENTS, {
   marks: [{ sizeBytes: 5n, mtimeNs: 2n, ctimeNs: 7n, inode: 9n, links: 1n }, null, null, null],
 })
 
-/** Pieces of the files: of one run of hashes and of several. */
+/** Piece counts of the two files. One fits in a single hash request, and the other needs several. */
 const PIECES = [5, 1030] as const
-/** Of so many cases one is about the large file, which costs a hundred times as much. */
+/** One in this many cases uses the large file, which costs 100 times as much. */
 const LARGE_ONE_IN = 256
 const hash: Hash = (name, bytes) => sumOf(name, bytes, 'buffer')
 
@@ -59,10 +58,10 @@ function torrent(random: Random): { contents: Contents; layers: Map<string, Uint
 }
 
 export const torrentTargets = (): FuzzTarget[] => {
-  let world: { contents: Contents; knows: PieceRoots; roots: Uint8Array[] } | null = null
+  let fixture: { contents: Contents; knows: PieceRoots; roots: Uint8Array[] } | null = null
   return [
     target('magnet links', (random, keep) => {
-      const link = mutateText(random, LINKS[random.below(LINKS.length)]!, LINK_MOST)
+      const link = mutateText(random, LINKS[random.below(LINKS.length)]!, MAX_LINK_LENGTH)
       keep(link)
       const read = readMagnet(link)
       if (!read.ok) return
@@ -71,8 +70,8 @@ export const torrentTargets = (): FuzzTarget[] => {
       if (!again.ok || magnetLink(again.magnet) !== written) throw new Error(`another link: ${written}`)
     }),
     target('resume data', (random, keep) => {
-      const bytes = Buffer.from(mutateBytes(random, RESUME, RESUME_MOST_BYTES))
-      // Under a right sum, or nothing behind it would be read.
+      const bytes = Buffer.from(mutateBytes(random, RESUME, MAX_RESUME_BYTES))
+      // Fix the CRC, or the reader would reject the data before parsing it.
       if (bytes.length >= 12) bytes.writeUInt32BE(crc32(bytes.subarray(12)), 8)
       keep(bytes)
       const read = readResume(CONTENTS, bytes)
@@ -80,15 +79,15 @@ export const torrentTargets = (): FuzzTarget[] => {
         throw new Error('what was believed cannot be kept')
     }),
     target('hashes of version 2', (random, keep) => {
-      if (world === null) {
+      if (fixture === null) {
         const { contents, layers } = torrent(random)
         const roots = contents.files.map(({ piecesRoot }) => piecesRoot!)
-        world = { contents, roots, knows: new PieceRoots(contents, layers, hash) }
+        fixture = { contents, roots, knows: new PieceRoots(contents, layers, hash) }
       }
-      const { contents, knows, roots } = world
-      const asks = new PieceRoots(contents, new Map(), hash)
+      const { contents, knows, roots } = fixture
+      const requester = new PieceRoots(contents, new Map(), hash)
       const large = random.below(LARGE_ONE_IN) === 0
-      const wanted = asks.wanted(8).filter(({ piecesRoot }) => (piecesRoot === roots[1]) === large)
+      const wanted = requester.wanted(8).filter(({ piecesRoot }) => (piecesRoot === roots[1]) === large)
       const request: HashRequest =
         random.below(2) === 0
           ? wanted[random.below(wanted.length)]!
@@ -99,18 +98,18 @@ export const torrentTargets = (): FuzzTarget[] => {
               length: 2 ** random.below(11),
               proofLayers: random.below(12),
             }
-      const answer = knows.answer(request)
-      if (answer !== null && provenBy(request, answer, hash) === null) throw new Error('a wrong answer')
-      const good = encodeHashes(request, answer ?? new Uint8Array())
+      const response = knows.answer(request)
+      if (response !== null && provenBy(request, response, hash) === null) throw new Error('a wrong answer')
+      const good = encodeHashes(request, response ?? new Uint8Array())
       const bytes = random.below(4) === 0 ? good : mutateBytes(random, good, good.length + 64)
       keep(bytes)
       const said = decodeHashes(bytes)
       if (said === null) return
       knows.answer(said.request)
-      if (!asks.take(said.request, said.hashes)) return
+      if (!requester.take(said.request, said.hashes)) return
       for (let piece = 0; piece < (large ? contents.piecesCount : PIECES[0]); piece++) {
-        const [believed, is] = [asks.of(piece), knows.of(piece)!]
-        if (believed !== null && Buffer.compare(believed.root, is.root) !== 0)
+        const [accepted, actual] = [requester.of(piece), knows.of(piece)!]
+        if (accepted !== null && Buffer.compare(accepted.root, actual.root) !== 0)
           throw new Error(`a wrong hash of piece ${piece} was believed`)
       }
     }),

@@ -1,14 +1,14 @@
-// What trackers answer an agent, against seeded rubbish: whatever they say, the agent comes again in 10
-// seconds at the earliest, its requests end once, and what is shown to people is a line of text. Refuses: to
-// know what a right answer is.
+// Fuzz targets for the agent's handling of tracker responses and URLs. Whatever a tracker sends, the agent
+// must wait at least 10 seconds before announcing again, complete each request exactly once, and show users
+// only one line of printable text.
 
 import type { Random } from '@skep/testing/random.ts'
-import { publicUrl, ticketOf } from '@skep/wire/announce-url.ts'
+import { publicUrl, skepPasskeyOf } from '@skep/wire/announce-url.ts'
 import { decode, type Encodable, encode } from '@skep/wire/bencode.ts'
 import { encodeAnnounceReply, encodeFailureReply } from '@skep/wire/http-tracker.ts'
-import { heed, readTrackerRecord } from '@skep/wire/tracker-records.ts'
-import { type Answer, decodeRequest, encodeAnswer } from '@skep/wire/udp-tracker.ts'
-import { placeOf } from '../agent/finding/reach.ts'
+import { applyTrackerRecord, readTrackerRecord } from '@skep/wire/tracker-records.ts'
+import { decodeRequest, encodeUdpResponse, type UdpResponse } from '@skep/wire/udp-tracker.ts'
+import { hostPortOf } from '../agent/finding/reach.ts'
 import { httpReply } from '../agent/finding/trackers/announce.ts'
 import { Hosts } from '../agent/finding/trackers/hosts.ts'
 import { Tiers } from '../agent/finding/trackers/tiers.ts'
@@ -16,7 +16,7 @@ import { type Outcome, UdpRequests } from '../agent/finding/trackers/udp-request
 import { type FuzzTarget, target } from './fuzz-parsers.ts'
 import { mutateBytes, mutateText } from './mutate.ts'
 
-const BYTES_MOST = 4000
+const MAX_BYTES = 4000
 const PEERS = [
   { address: '192.0.2.1', port: 6881 },
   { address: '2001:db8::1', port: 1 },
@@ -30,26 +30,37 @@ const REPLIES = [
   encodeFailureReply({ kind: 'failure', reason: 'not today', intervalSeconds: 60, retryIn: 5 }),
   encodeFailureReply({ kind: 'failure', reason: 'no', retryIn: 'never' }),
 ]
-const ODD: readonly Encodable[] = [0, 1, -1, 2 ** 53 - 1, 2n ** 64n, '', 'never', '\u0000\u202e\n', [], {}]
-const FACTS = { uploaded: 0, downloaded: 0, left: 1, wanted: 9 }
-const TICKET = '__4AB12HehRdzKVdNRDM5YZwr7Q'
+const EDGE_VALUES: readonly Encodable[] = [
+  0,
+  1,
+  -1,
+  2 ** 53 - 1,
+  2n ** 64n,
+  '',
+  'never',
+  '\u0000\u202e\n',
+  [],
+  {},
+]
+const TRANSFER_STATS = { uploaded: 0, downloaded: 0, left: 1, wanted: 9 }
+const PASSKEY = '__4AB12HehRdzKVdNRDM5YZwr7Q'
 const URLS = [
-  `https://me:x@t.example/t/${TICKET}/${'0a'.repeat(16)}/announce?passkey=1&t=${TICKET}#a`,
-  `udp://[2001:db8::1]:6969/announce?t=${TICKET}`,
-  `/t/${TICKET}/t/${TICKET}`,
+  `https://me:x@t.example/t/${PASSKEY}/${'0a'.repeat(16)}/announce?passkey=1&t=${PASSKEY}#a`,
+  `udp://[2001:db8::1]:6969/announce?t=${PASSKEY}`,
+  `/t/${PASSKEY}/t/${PASSKEY}`,
 ]
 const RECORD = 'BITTORRENT UDP:1337 TCP:80 DENY'
-const NOBODY = { same: () => false, silent: () => false }
-const LEAST_MS = 10_000
+const NO_HOST_STATE = { same: () => false, silent: () => false }
+const MIN_INTERVAL_MS = 10_000
 
 export const trackerTargets = (): FuzzTarget[] => [
   target('trackers: answers by HTTP', (random: Random, keep) => {
     let bytes: Uint8Array = random.pick(REPLIES)
-    if (random.chance(0.5)) bytes = mutateBytes(random, bytes, BYTES_MOST)
+    if (random.chance(0.5)) bytes = mutateBytes(random, bytes, MAX_BYTES)
     else {
       const members = (decode(bytes) as unknown as { value: Map<string, Encodable> }).value
       for (let i = random.below(3); i >= 0; i--)
-        members.set(random.pick([...members.keys()]), random.pick(ODD))
+        members.set(random.pick([...members.keys()]), random.pick(EDGE_VALUES))
       bytes = encode(members)
     }
     keep(bytes)
@@ -68,43 +79,45 @@ export const trackerTargets = (): FuzzTarget[] => [
     const reply = httpReply({ status, retryAfterSeconds, bytes, address: '192.0.2.1' }, listening)
     const text = reply.kind === 'answered' ? reply.warning : reply.reason
     if (/[\p{Cc}\p{Cf}]/u.test(text) || text.length > 400) throw new Error(`shown to people: ${text}`)
-    const tiers = new Tiers(false, () => random.unit(), NOBODY)
+    const tiers = new Tiers(false, () => random.unit(), NO_HOST_STATE)
     tiers.set([['a']], () => null)
-    const [ask] = tiers.due(0, FACTS)
-    tiers.asked(ask!.tracker, 0)
-    tiers.heard(ask!, reply, 1, FACTS)
-    const nextMs = tiers.nextMs(1, FACTS)
-    if (!(nextMs >= LEAST_MS)) throw new Error(`asked again after ${nextMs} ms by ${JSON.stringify(reply)}`)
+    const [request] = tiers.due(0, TRANSFER_STATS)
+    tiers.asked(request!.tracker, 0)
+    tiers.heard(request!, reply, 1, TRANSFER_STATS)
+    const nextMs = tiers.nextMs(1, TRANSFER_STATS)
+    if (!(nextMs >= MIN_INTERVAL_MS))
+      throw new Error(`asked again after ${nextMs} ms by ${JSON.stringify(reply)}`)
   }),
   target('trackers: personal URLs and records of hosts', (random, keep) => {
-    const url = mutateText(random, random.pick(URLS), BYTES_MOST)
-    const record = mutateText(random, RECORD, BYTES_MOST)
+    const url = mutateText(random, random.pick(URLS), MAX_BYTES)
+    const record = mutateText(random, RECORD, MAX_BYTES)
     keep(`${url} ${record}`)
     const open = publicUrl(url)
-    if (ticketOf(open) !== null || publicUrl(open) !== open) throw new Error(`a secret is left in ${open}`)
-    for (const to of heed(url, readTrackerRecord([record])))
-      if (to !== url && (placeOf(to) === null || (/^https:/i.test(url) && !to.startsWith('https:'))))
+    if (skepPasskeyOf(open) !== null || publicUrl(open) !== open)
+      throw new Error(`a secret is left in ${open}`)
+    for (const to of applyTrackerRecord(url, readTrackerRecord([record])))
+      if (to !== url && (hostPortOf(to) === null || (/^https:/i.test(url) && !to.startsWith('https:'))))
         throw new Error(`leads to ${to}`)
   }),
   target('trackers: datagrams', (random, keep) => {
     const from = { address: '192.0.2.1', port: 6969 }
     const outcomes: Outcome[] = []
-    let heard: Uint8Array[] = []
+    let received: Uint8Array[] = []
     const requests = new UdpRequests(
       (_to, bytes) => {
         const { kind, transactionId } = decodeRequest(bytes) as {
           kind: 'connect' | 'scrape'
           transactionId: number
         }
-        const answer: Answer =
+        const response: UdpResponse =
           kind === 'connect'
             ? { kind, transactionId, connectionId: 5n }
             : { kind, transactionId, counts: [{ seeders: 1, completed: 2, leechers: 3 }] }
-        const good = encodeAnswer(
-          random.chance(0.1) ? { kind: 'error', transactionId, message: 'no' } : answer,
+        const good = encodeUdpResponse(
+          random.chance(0.1) ? { kind: 'error', transactionId, message: 'no' } : response,
           4,
         )
-        heard.push(random.chance(0.3) ? good : mutateBytes(random, good, BYTES_MOST))
+        received.push(random.chance(0.3) ? good : mutateBytes(random, good, MAX_BYTES))
       },
       () => random.word(),
       new Hosts(),
@@ -117,13 +130,13 @@ export const trackerTargets = (): FuzzTarget[] => [
       done: (outcome) => outcomes.push(outcome),
     })
     for (let nowMs = 0; nowMs <= 60_000; nowMs = Math.min(requests.tick(nowMs), nowMs + 5000)) {
-      const now = heard
-      heard = []
+      const now = received
+      received = []
       for (const bytes of now) {
         keep(bytes)
         requests.heard(nowMs, from, bytes)
       }
-      if (outcomes.length > 0 && heard.length === 0) break
+      if (outcomes.length > 0 && received.length === 0) break
     }
     if (outcomes.length !== 1) throw new Error(`${outcomes.length} ends of a request`)
   }),

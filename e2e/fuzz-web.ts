@@ -1,5 +1,5 @@
-// Browsers' messages and other replicas' relays against seeded rubbish, through the whole tracker of browsers
-// with a table behind it. Refuses: sockets; those are the library's.
+// Fuzz target for the WebTorrent tracker. Feeds mutated browser messages and messages relayed by other
+// replicas through the tracker logic and a real peer table. The WebSocket library is not involved.
 
 import type { Random } from '@skep/testing/random.ts'
 import { PresentedCredential } from '../tracker/credentials/shown.ts'
@@ -10,15 +10,15 @@ import { WebTracker } from '../tracker/ws/tracker.ts'
 import { type FuzzTarget, target } from './fuzz-parsers.ts'
 import { mutateBytes, mutateText } from './mutate.ts'
 
-const MESSAGE_MOST = 4000
+const MAX_MESSAGE_LENGTH = 4000
 const id = (n: number): string => `-WW0210-${String(n).padStart(12, '\xff')}`
 
-class Ear implements Client {
+class FakeClient implements Client {
   readonly gone = false
   readonly from = { v6: false, words: new Int32Array(4) }
   readonly shown = new PresentedCredential()
   readonly browsers = new Set<Browser>()
-  /** What is said to a browser is JSON whose strings are bytes. */
+  /** Throws unless the message sent to the browser is valid JSON. */
   send(text: string): boolean {
     JSON.parse(text)
     return true
@@ -26,30 +26,30 @@ class Ear implements Client {
 }
 
 function good(random: Random): string {
-  const who = { info_hash: 'h'.repeat(19) + random.below(5), peer_id: id(random.below(50)) }
+  const ids = { info_hash: 'h'.repeat(19) + random.below(5), peer_id: id(random.below(50)) }
   const offer = { offer: { type: 'offer', sdp: 'v=0' }, offer_id: id(9) }
   const messages = [
     {
       action: 'announce',
-      ...who,
+      ...ids,
       left: random.below(2),
       event: 'started',
       numwant: 2,
       offers: [offer, offer],
     },
-    { action: 'announce', ...who, event: ['stopped', 'completed', ''][random.below(3)] },
+    { action: 'announce', ...ids, event: ['stopped', 'completed', ''][random.below(3)] },
     {
-      ...{ action: 'announce', ...who, to_peer_id: id(random.below(50)), offer_id: id(9) },
+      ...{ action: 'announce', ...ids, to_peer_id: id(random.below(50)), offer_id: id(9) },
       answer: { type: 'answer', sdp: 'v=0' },
     },
-    { action: 'scrape', info_hash: [who.info_hash, who.info_hash] },
+    { action: 'scrape', info_hash: [ids.info_hash, ids.info_hash] },
   ]
   return JSON.stringify(messages[random.below(messages.length)])
 }
 
 export function webTarget(): FuzzTarget {
   const replica = new LocalReplica()
-  // Its turns are taken here.
+  // Stop the replica's own loop. The target steps it manually.
   void replica.stop()
   const { store, control, producer } = replica
   const tracker = new WebTracker({
@@ -64,22 +64,22 @@ export function webTarget(): FuzzTarget {
     },
     ...{ self: { id: MEMBER, incarnation: 1 }, relay: () => {}, seed: 1 },
   })
-  const ears = Array.from({ length: 8 }, () => new Ear())
+  const clients = Array.from({ length: 8 }, () => new FakeClient())
   let nowMs = 0
   return target('browsers’ messages and relays', (random, keep) => {
-    const ear = ears[random.below(ears.length)]!
+    const client = clients[random.below(clients.length)]!
     nowMs += 10
     if (random.below(8) === 0) {
       const bytes = mutateBytes(random, Buffer.from(`${'h'.repeat(19)}1${id(1)}${id(2)}{}`, 'latin1'), 200)
       keep(bytes)
-      // Other replicas write JSON.
+      // Other replicas are trusted to send valid JSON, so skip inputs with a mutated payload.
       if (bytes.length <= 60 || Buffer.from(bytes.subarray(60)).toString() === '{}') tracker.relayed(bytes)
     } else {
-      const text = random.below(3) === 0 ? good(random) : mutateText(random, good(random), MESSAGE_MOST)
+      const text = random.below(3) === 0 ? good(random) : mutateText(random, good(random), MAX_MESSAGE_LENGTH)
       keep(text)
-      tracker.message(ear, text, nowMs)
+      tracker.message(client, text, nowMs)
     }
-    if (random.below(64) === 0) tracker.closed(ear)
+    if (random.below(64) === 0) tracker.closed(client)
     if (random.below(16) !== 0) return
     tracker.sweep(nowMs)
     tracker.tend(nowMs)

@@ -1,6 +1,6 @@
-// `npm run fuzz`: seeded rubbish for every parser, as much for one as for another; datagrams through the
-// real packet code, and a real process over a real socket. Refuses: to pass when something threw, grew,
-// flooded the log, or was not counted.
+// Entry point of `npm run fuzz`. Runs the same number of seeded cases for every parser, then fuzzes the UDP
+// packet handler, and finally a real tracker process over a socket. The run fails on an exception, memory
+// growth, log flooding or bad input that is not counted.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -17,7 +17,7 @@ import { localTargets } from './fuzz-local.ts'
 import { pairingTargets } from './fuzz-pairing.ts'
 import { type FuzzTarget, headerTarget, metainfoTarget, packetTarget, parserTargets } from './fuzz-parsers.ts'
 import { peerTargets } from './fuzz-peers.ts'
-import { sheetTarget } from './fuzz-sheets.ts'
+import { restoreChunkTarget } from './fuzz-sheets.ts'
 import { fuzzSocket } from './fuzz-socket.ts'
 import { torrentTargets } from './fuzz-torrents.ts'
 import { trackerTargets } from './fuzz-trackers.ts'
@@ -34,25 +34,28 @@ const HELP = `npm run fuzz -- [--minutes 5] [--each N] [--datagrams 10000000] [-
 
 Exit codes: 0 nothing found, 1 something found, 64 usage.`
 
-const EACH_A_MINUTE = 20_000
-const MINUTES_MOST = 600
-/** Heap that may be gained over a run: caches and warm code, not one thing a case. */
-const HEAP_MOST_BYTES = 32 << 20
-/** Of the time: parsers may take until the first, the packets until the second; the socket gets the rest. */
+const CASES_PER_MINUTE = 20_000
+const MAX_MINUTES = 600
+/** Maximum heap growth during a run. It allows for caches and compiled code, but not for a leak per case. */
+const MAX_HEAP_GROWTH_BYTES = 32 << 20
+/**
+ * Parsers must finish by this fraction of the total time, and packets by `PACKET_SHARE`. The socket test gets
+ * the rest.
+ */
 const PARSER_SHARE = 0.65
 const PACKET_SHARE = 0.85
-/** Cases that a target runs at once before another has its turn. */
+/** Number of cases that a target runs before the next target's turn. */
 const SLICE = 512
-/** So many turns of each fill caches. */
+/** Number of warm-up rounds before the baseline heap size is taken. */
 const WARM_TURNS = 32
-const TOLD_EVERY_MS = 60_000
-/** A parser that says no by throwing is not to spend its time on where it stood. */
+const PROGRESS_INTERVAL_MS = 60_000
+/** Short stack traces, so that parsers that reject input by throwing stay fast. */
 const STACK_FRAMES = 4
 
-type Found = { readonly name: string; readonly what: string }
+type Finding = { readonly name: string; readonly what: string }
 
 setFlagsFromString('--expose-gc')
-// A parser's warnings about rubbish are not what is looked for here.
+// Silence the warnings that parsers emit for malformed input.
 process.removeAllListeners('warning')
 const collect = runInNewContext('gc') as () => void
 
@@ -61,25 +64,26 @@ const heap = (): number => {
   return process.memoryUsage().heapUsed
 }
 
-/** A target with what it has done so far. */
-class Player {
+/** Runs one target and tracks its progress. */
+class TargetRunner {
   readonly target: FuzzTarget
   private readonly random: Random
   cases = 0
   milliseconds = 0
-  found: Found | null = null
+  found: Finding | null = null
 
   constructor(target: FuzzTarget, seed: number) {
     this.target = target
     this.random = new Random(seed)
   }
 
-  /** One turn; none after something was found. */
-  play(most: number): void {
+  /** Runs one slice of cases, up to `maxCases` in total. Stops at the first failure. */
+  play(maxCases: number): void {
     const { target, random } = this
     const begin = performance.now()
     try {
-      for (const end = Math.min(most, this.cases + SLICE); this.cases < end; this.cases++) target.run(random)
+      for (const end = Math.min(maxCases, this.cases + SLICE); this.cases < end; this.cases++)
+        target.run(random)
     } catch (error) {
       const { last } = target
       const shown = typeof last === 'string' ? JSON.stringify(last) : Buffer.from(last).toString('hex')
@@ -90,25 +94,28 @@ class Player {
   }
 }
 
-/** Turns of all, one after another, until each had `most` cases or it is `endMs`. */
-function play(name: string, players: readonly Player[], most: number, endMs: number): Found[] {
-  let [turns, warm, toldMs] = [0, 0, performance.now()]
-  const goOn = (one: Player): boolean => one.found === null && one.cases < most
-  while (players.some(goOn) && performance.now() < endMs) {
-    for (const one of players) if (goOn(one) && performance.now() < endMs) one.play(most)
+/**
+ * Runs the targets round-robin until each has run `maxCases` cases or `endMs` is reached. Returns the
+ * failures.
+ */
+function play(name: string, runners: readonly TargetRunner[], maxCases: number, endMs: number): Finding[] {
+  let [turns, warm, lastProgressMs] = [0, 0, performance.now()]
+  const isActive = (one: TargetRunner): boolean => one.found === null && one.cases < maxCases
+  while (runners.some(isActive) && performance.now() < endMs) {
+    for (const one of runners) if (isActive(one) && performance.now() < endMs) one.play(maxCases)
     if (++turns === WARM_TURNS) warm = heap()
-    if (performance.now() < toldMs + TOLD_EVERY_MS) continue
-    toldMs = performance.now()
-    process.stdout.write(`  so far ${Math.min(most, turns * SLICE)} cases each\n`)
+    if (performance.now() < lastProgressMs + PROGRESS_INTERVAL_MS) continue
+    lastProgressMs = performance.now()
+    process.stdout.write(`  so far ${Math.min(maxCases, turns * SLICE)} cases each\n`)
   }
   const grown = warm === 0 ? 0 : heap() - warm
-  for (const { target, cases, milliseconds, found } of players) {
+  for (const { target, cases, milliseconds, found } of runners) {
     const rate = ((cases / Math.max(1, milliseconds)) * 1000).toFixed(0)
     process.stdout.write(`${target.name}: ${cases} cases, ${rate}/s${found === null ? '' : ', FOUND'}\n`)
   }
-  if (players.some(goOn)) process.stdout.write(`  the time was up before ${most} cases\n`)
-  const found = players.flatMap((one) => one.found ?? [])
-  if (grown > HEAP_MOST_BYTES) found.push({ name, what: `the heap grew by ${grown} bytes` })
+  if (runners.some(isActive)) process.stdout.write(`  the time was up before ${maxCases} cases\n`)
+  const found = runners.flatMap((one) => one.found ?? [])
+  if (grown > MAX_HEAP_GROWTH_BYTES) found.push({ name, what: `the heap grew by ${grown} bytes` })
   return found
 }
 
@@ -116,7 +123,7 @@ const parsers = (): FuzzTarget[] => [
   ...parserTargets(),
   headerTarget(),
   metainfoTarget(),
-  sheetTarget(),
+  restoreChunkTarget(),
   webTarget(),
   ...callTargets(),
   ...credentialTargets(),
@@ -125,12 +132,12 @@ const parsers = (): FuzzTarget[] => [
   ...[...torrentTargets(), ...trackerTargets()],
 ]
 
-function inProcess({ seed, wanted, each, datagrams, milliseconds }: Settings): Found[] {
+function inProcess({ seed, wanted, each, datagrams, milliseconds }: Settings): Finding[] {
   const begin = performance.now()
-  const players = (targets: readonly FuzzTarget[]): Player[] =>
-    targets.map((target, i) => new Player(target, seed + i)).filter(({ target }) => wanted(target.name))
-  const [packets, others] = [players([packetTarget()]), players(parsers())]
-  // Alone they have all the time.
+  const runners = (targets: readonly FuzzTarget[]): TargetRunner[] =>
+    targets.map((target, i) => new TargetRunner(target, seed + i)).filter(({ target }) => wanted(target.name))
+  const [packets, others] = [runners([packetTarget()]), runners(parsers())]
+  // The parsers get all the time if the packet target is not selected.
   const share = packets.length > 0 ? PARSER_SHARE : 1
   return [
     ...play('parsers', others, each, begin + milliseconds * share),
@@ -138,7 +145,7 @@ function inProcess({ seed, wanted, each, datagrams, milliseconds }: Settings): F
   ]
 }
 
-async function overSocket(settings: Settings): Promise<Found[]> {
+async function overSocket(settings: Settings): Promise<Finding[]> {
   const folder = mkdtempSync(join(tmpdir(), 'skep-fuzz-'))
   try {
     const [udp, http] = await freePorts(2)
@@ -163,7 +170,7 @@ type Settings = {
   readonly wanted: (name: string) => boolean
 }
 
-function read(): Settings | number {
+function parseSettings(): Settings | number {
   try {
     const { values } = parseArgs({
       options: {
@@ -179,10 +186,10 @@ function read(): Settings | number {
       process.stdout.write(`${HELP}\n`)
       return 0
     }
-    const minutes = Number(values.minutes ?? (values.each === undefined ? 5 : MINUTES_MOST))
-    const each = Number(values.each ?? Math.ceil(minutes * EACH_A_MINUTE))
+    const minutes = Number(values.minutes ?? (values.each === undefined ? 5 : MAX_MINUTES))
+    const each = Number(values.each ?? Math.ceil(minutes * CASES_PER_MINUTE))
     const [datagrams, seed] = [Number(values.datagrams), Number(values.seed)]
-    if (!(minutes > 0 && minutes <= MINUTES_MOST)) throw new Error(`--minutes: from 0 to ${MINUTES_MOST}`)
+    if (!(minutes > 0 && minutes <= MAX_MINUTES)) throw new Error(`--minutes: from 0 to ${MAX_MINUTES}`)
     for (const [name, value] of Object.entries({ each, datagrams }))
       if (!Number.isInteger(value) || value < 1) throw new Error(`--${name}: a whole number above 0`)
     if (!Number.isInteger(seed)) throw new Error('--seed: a whole number')
@@ -195,7 +202,7 @@ function read(): Settings | number {
 }
 
 async function main(): Promise<number> {
-  const settings = read()
+  const settings = parseSettings()
   if (typeof settings === 'number') return settings
   process.stdout.write(`seed ${settings.seed}\n`)
   Error.stackTraceLimit = STACK_FRAMES

@@ -1,7 +1,7 @@
-// A BEP 15 client that takes a multicast group for its tracker: five announces a second, each datagram with a
-// transaction of its own, so that two answers to one show. A process of its own, for the network that it is
-// put into; a line on its standard input asks for the count since the last one. Refuses: to send anything
-// twice, which would excuse a second answer.
+// A BEP 15 client that uses a multicast group as its tracker. It sends five requests per second and never
+// retransmits. Each request has its own transaction ID, so duplicate responses are detectable. It runs as a
+// separate process, so that it can be placed in a network namespace. Each line on stdin requests a report for
+// the period since the previous one.
 
 import { spawn } from 'node:child_process'
 import { createSocket, type Socket } from 'node:dgram'
@@ -10,24 +10,24 @@ import { networkInterfaces } from 'node:os'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
-import { decodeAnswer, EVENT_NONE, encodeRequest } from '@skep/wire/udp-tracker.ts'
+import { decodeUdpResponse, EVENT_NONE, encodeRequest } from '@skep/wire/udp-tracker.ts'
 
 const GROUP = '239.192.69.69:5556'
-const EVERY_MS = 200
-/** A connection ID is taken for this long, milliseconds; trackers take one for two minutes. */
+const INTERVAL_MS = 200
+/** Age at which the connection ID is renewed. Trackers accept one for two minutes. */
 const ID_MS = 30_000
-/** A request that has not been answered for so long never will be, milliseconds. */
+/** A request without a response for this long counts as lost. */
 const LOST_MS = 5000
 
 export type GroupReport = {
-  /** Requests that had their time to be answered. */
+  /** Number of requests that got a response or timed out. */
   readonly asked: number
   readonly never: number
-  /** Answered more than once: at most one member of a cluster may. */
+  /** Number of requests with more than one response. At most one cluster member may respond. */
   readonly twice: number
-  /** Longest time without an answer, milliseconds. */
+  /** Longest gap between announce responses, in milliseconds. */
   readonly silenceMs: number
-  /** Announces answered, by the address that the answer came from. */
+  /** Number of announce responses by source address. */
   readonly by: Readonly<Record<string, number>>
 }
 
@@ -52,15 +52,15 @@ class Client {
     this.port = Number(group.slice(colon + 1))
     this.family = this.group.includes(':') ? 6 : 4
     this.socket = createSocket(this.family === 6 ? 'udp6' : 'udp4')
-    this.socket.on('message', (bytes, { address }) => this.answered(bytes, address))
+    this.socket.on('message', (bytes, { address }) => this.onResponse(bytes, address))
     this.socket.bind(0, from, () => {
       this.socket.setMulticastInterface(this.family === 6 ? `::%${nameOf(from)}` : from)
       this.socket.setMulticastTTL(1)
-      setInterval(() => this.ask(), EVERY_MS)
+      setInterval(() => this.sendRequest(), INTERVAL_MS)
     })
   }
 
-  private ask(): void {
+  private sendRequest(): void {
     const nowMs = performance.now()
     const transactionId = ++this.transaction
     const old = this.id === null || nowMs - this.id.atMs > ID_MS
@@ -86,24 +86,24 @@ class Client {
     this.socket.send(request, this.port, this.group)
   }
 
-  private answered(bytes: Uint8Array, address: string): void {
-    const answer = decodeAnswer(bytes, this.family)
-    if (answer.kind === 'refused') return
+  private onResponse(bytes: Uint8Array, address: string): void {
+    const response = decodeUdpResponse(bytes, this.family)
+    if (response.kind === 'refused') return
     const nowMs = performance.now()
-    const request = this.requests.get(answer.transactionId)
-    // Nobody waits for it any more: it is the second one.
+    const request = this.requests.get(response.transactionId)
+    // The request was already reported, so count this response as a duplicate.
     if (request === undefined) this.strays++
     else request.answers++
-    if (answer.kind === 'connect') this.id = { value: answer.connectionId, atMs: nowMs }
-    if (answer.kind !== 'announce') return
+    if (response.kind === 'connect') this.id = { value: response.connectionId, atMs: nowMs }
+    if (response.kind !== 'announce') return
     this.by[address] = (this.by[address] ?? 0) + 1
     this.silenceMs = Math.max(this.silenceMs, nowMs - this.lastMs)
     this.lastMs = nowMs
   }
 
   /**
-   * Since the last one; requests that may still be answered count to the next. `excused`: those of until now
-   * need not be answered any more, but none of them may be twice.
+   * Returns the statistics since the previous report. Pending requests are carried over to the next one. If
+   * `excused` is true, requests sent so far do not count as lost, but duplicate responses still count.
    */
   report(excused: boolean): GroupReport {
     const nowMs = performance.now()
@@ -124,18 +124,22 @@ class Client {
   }
 }
 
-export type Asker = {
-  /** What came of its requests since the last report; `excused`: those of until now may stay unanswered. */
+export type GroupClientProcess = {
+  /**
+   * Returns the statistics since the previous report. With `excused`, requests sent so far may go unanswered.
+   */
   report(excused?: 'excused'): Promise<GroupReport>
   stop(): void
 }
 
-/** Starts one on the host that `enter` leads to. `from`: an address of the interface that it sends by. */
-export function askGroup(
+/**
+ * Starts the client process with the command prefix `enter`. `from` is an address of the outgoing interface.
+ */
+export function startGroupClient(
   enter: readonly string[],
   from: string,
   { group = GROUP, env = process.env } = {},
-): Asker {
+): GroupClientProcess {
   const program = fileURLToPath(import.meta.url)
   const [first = '', ...more] = [...enter, process.execPath, program, '--from', from, '--group', group]
   const child = spawn(first, more, { env, stdio: ['pipe', 'pipe', 'inherit'] })
@@ -151,7 +155,7 @@ export function askGroup(
   }
 }
 
-/** Of the interface that has this address. */
+/** Returns the name of the interface that has this address. */
 const nameOf = (address: string): string =>
   Object.entries(networkInterfaces()).find(([, all]) => all?.some((one) => one.address === address))?.[0] ??
   ''
@@ -160,7 +164,7 @@ if (import.meta.main) {
   const { values } = parseArgs({
     options: {
       group: { type: 'string', default: GROUP },
-      /** Address of the interface that it sends by. */
+      /** Address of the outgoing interface. */
       from: { type: 'string', default: '127.0.0.1' },
     },
   })

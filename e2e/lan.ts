@@ -1,7 +1,6 @@
-// `npm run e2e:lan`: a cluster of three hosts on one network, each with a sidecar, and a host of clients that
-// know no address of it. They ask the groups all the time, five times a second by each family, and no request
-// may be answered twice, whatever dies meanwhile. Needs root, for hosts of their own. Refuses: to end without
-// counts, or to leave a process, a host or a mount behind.
+// Entry point of `npm run e2e:lan`. Runs three replicas, each with a multicast sidecar, and a client host
+// that knows none of their addresses. The clients announce to the IPv4 and IPv6 groups five times per second.
+// No request may get two responses, whichever process or link fails. Requires root for network namespaces.
 
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -9,9 +8,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import { canNamespace, enterWorld } from '@skep/testing/tools/world.ts'
+import { canNamespace, runInNamespaces } from '@skep/testing/tools/world.ts'
 import { type Replica, Replicas } from './cluster-replicas.ts'
-import { type Asker, askGroup, type GroupReport } from './group-client.ts'
+import { type GroupClientProcess, type GroupReport, startGroupClient } from './group-client.ts'
 import { buildNetwork, type Host, plug, unplug } from './network.ts'
 import { type Program, startProgram, until } from './processes.ts'
 import { startTracker } from './tracker-process.ts'
@@ -25,12 +24,12 @@ Exit codes: 0 all well, or not run for want of root; 1 something failed; 64 usag
 const SKEP = fileURLToPath(new URL('../skep.ts', import.meta.url))
 const GROUP_4 = '239.192.69.69:5556'
 const GROUP_6 = '[ff15::efc0:4545]:5556'
-/** Ended by a signal. */
+/** Exit code of a run that was interrupted by a signal. */
 const STOPPED = 130
-const PATIENCE_MS = 90_000
-/** A new leader answers what arrives a little later than it leads. */
-const REIGN_MS = 200
-/** A quiet time is so long, milliseconds. */
+const TIMEOUT_MS = 90_000
+/** Delay between a replica becoming leader and starting to respond. */
+const LEADER_WARMUP_MS = 200
+/** Length of a fault-free observation period. */
 const QUIET_MS = 2000
 
 type Cluster = {
@@ -40,15 +39,15 @@ type Cluster = {
   readonly announceList: readonly (readonly string[])[]
 }
 
-const say = (line: string): void => void process.stdout.write(`${line}\n`)
-const must = (holds: boolean, what: string): void => {
+const print = (line: string): void => void process.stdout.write(`${line}\n`)
+const ensure = (holds: boolean, what: string): void => {
   if (!holds) throw new Error(what)
 }
 
 class Lan {
   readonly replicas: Replicas
-  readonly askers: readonly Asker[]
-  /** And the stranger's replica. */
+  readonly askers: readonly GroupClientProcess[]
+  /** Sidecar processes by name. Also holds the replica with the wrong key. */
   private readonly sidecars = new Map<string, Program>()
   private readonly folder: string
   private readonly client: Host
@@ -61,8 +60,8 @@ class Lan {
     this.stranger = stranger
     this.replicas = new Replicas(folder, seats, false, ['--prefer-highest', 'off'])
     this.askers = [
-      askGroup(client.enter, client.address4),
-      askGroup(client.enter, client.address6, { group: GROUP_6 }),
+      startGroupClient(client.enter, client.address4),
+      startGroupClient(client.enter, client.address6, { group: GROUP_6 }),
     ]
   }
 
@@ -71,7 +70,10 @@ class Lan {
     for (const { name, seat } of this.replicas.all) this.startSidecar(name, seat.host, this.replicas.keyFile)
   }
 
-  /** `control`: address of the replica that it asks; that of its own host, if it is not said. */
+  /**
+   * Starts a sidecar. `control` is the address of the replica that it queries, by default the one on the same
+   * host.
+   */
   startSidecar(name: string, host: Host, keyFile: string, control = host.address4): void {
     const command = ['multicast', '--network-key-file', keyFile, '--control', `${control}:8169`]
     const program = startProgram(
@@ -85,7 +87,7 @@ class Lan {
     return this.sidecars.get(name)!
   }
 
-  /** A replica that wants to join with this key. */
+  /** Starts a replica that tries to join with the given key. */
   startStranger(keyFile: string, join: string): void {
     const { address4, enter } = this.stranger
     const { program } = startTracker({
@@ -99,17 +101,17 @@ class Lan {
     this.sidecars.set('r9', program)
   }
 
-  /** In the run's folder; with this text, if there is one. */
+  /** Returns a path in the run's folder, and writes `text` to it if given. */
   file(name: string, text?: string): string {
     const path = join(this.folder, name)
     if (text !== undefined) writeFileSync(path, text, { mode: 0o600 })
     return path
   }
 
-  /** What /readyz says; '' : nobody answers. */
+  /** Returns the body of the sidecar's /readyz, or '' if it is unreachable. */
   async ready(host: Host): Promise<string> {
-    const answer = await fetch(`http://${host.address4}:8170/readyz`).catch(() => undefined)
-    return (await answer?.text())?.trim() ?? ''
+    const response = await fetch(`http://${host.address4}:8170/readyz`).catch(() => undefined)
+    return (await response?.text())?.trim() ?? ''
   }
 
   discover(...more: readonly string[]): { readonly code: number | null; readonly found: readonly Cluster[] } {
@@ -117,31 +119,31 @@ class Lan {
     return { code: status, found: JSON.parse(stdout || '[]') as Cluster[] }
   }
 
-  /** `skep ...` on the host of clients. */
+  /** Runs `skep` with these arguments on the client host. */
   command(...words: readonly string[]): { readonly status: number | null; readonly stdout: string } {
     const [first = '', ...args] = [...this.client.enter, process.execPath, SKEP, ...words]
     return spawnSync(first, args, { encoding: 'utf8' })
   }
 
-  /** Nothing happens for a while: each request has one answer, by the leader's sidecar. */
+  /** Observes a fault-free period. Every request must get exactly one response, from the leader's sidecar. */
   async quiet(): Promise<void> {
     const leader = await this.leader()
-    // Of the time when nobody led.
+    // Excuse the requests that were sent while there was no leader.
     await Promise.all(this.askers.map((asker) => reportOf(asker, 'excused')))
     await sleep(QUIET_MS)
     for (const [i, asker] of this.askers.entries()) {
       const report = await reportOf(asker)
       const { host } = leader.seat
       const by = Object.keys(report.by).join(', ')
-      must(report.asked >= QUIET_MS / 400, `only ${report.asked} requests were answered`)
-      must(report.never === 0, `requests without an answer: ${JSON.stringify(report)}`)
-      must(by === (i === 0 ? host.address4 : host.address6), `${leader.name} leads, and ${by} answers`)
+      ensure(report.asked >= QUIET_MS / 400, `only ${report.asked} requests were answered`)
+      ensure(report.never === 0, `requests without an answer: ${JSON.stringify(report)}`)
+      ensure(by === (i === 0 ? host.address4 : host.address6), `${leader.name} leads, and ${by} answers`)
     }
   }
 
-  /** Of a cluster that is whole. */
+  /** Waits until the leader is connected to all members, and returns it. */
   leader(): Promise<Replica> {
-    return until('all have a leader', PATIENCE_MS, async () => {
+    return until('all have a leader', TIMEOUT_MS, async () => {
       const leader = await this.replicas.leader()
       const members = leader && (await this.replicas.status(leader))?.raft?.members
       const there = members?.filter(({ self, connection }) => self === true || connection === 'connected')
@@ -149,11 +151,14 @@ class Lan {
     })
   }
 
-  /** Does something, and waits until both clients are answered by another one, or again. */
-  async disturbed(what: () => unknown, answered: (by: string) => boolean): Promise<string> {
+  /**
+   * Injects a fault and waits until both clients get a response from an address that `accept` matches.
+   * Returns the outage times as text.
+   */
+  async disturbed(what: () => unknown, accept: (by: string) => boolean): Promise<string> {
     await Promise.all(this.askers.map((asker) => reportOf(asker)))
     await what()
-    const silences = await Promise.all(this.askers.map((asker) => heardAgain(asker, answered)))
+    const silences = await Promise.all(this.askers.map((asker) => waitForResponse(asker, accept)))
     return `silence ${silences.map((ms) => `${(ms / 1000).toFixed(2)} s`).join(' by IPv4, ')} by IPv6`
   }
 
@@ -164,25 +169,27 @@ class Lan {
   }
 }
 
-/** No request may ever have two answers. */
-async function reportOf(asker: Asker, excused?: 'excused'): Promise<GroupReport> {
+/** Returns the client's report, and throws if any request got two responses. */
+async function reportOf(asker: GroupClientProcess, excused?: 'excused'): Promise<GroupReport> {
   const report = await asker.report(excused)
-  must(report.twice === 0, `answered twice: ${JSON.stringify(report)}`)
+  ensure(report.twice === 0, `answered twice: ${JSON.stringify(report)}`)
   return report
 }
 
-/** The longest silence until somebody answers who is meant. */
-async function heardAgain(asker: Asker, answered: (by: string) => boolean): Promise<number> {
+/**
+ * Waits for a response from an address that `accept` matches, and returns the longest gap between responses.
+ */
+async function waitForResponse(asker: GroupClientProcess, accept: (by: string) => boolean): Promise<number> {
   let silenceMs = 0
-  await until('an answer again', PATIENCE_MS, async () => {
+  await until('an answer again', TIMEOUT_MS, async () => {
     const report = await reportOf(asker)
     silenceMs = Math.max(silenceMs, report.silenceMs)
-    return Object.keys(report.by).some(answered) ? true : undefined
+    return Object.keys(report.by).some(accept) ? true : undefined
   })
   return silenceMs
 }
 
-/** What is tried, in this order; each gives a figure to print, or nothing. */
+/** The checks in execution order. Each may return a measurement to print. */
 const CHECKS: readonly (readonly [string, (lan: Lan) => Promise<string | undefined>])[] = [
   ['skep discover finds the cluster, with the URLs of every replica', discovered],
   ['a request to the group has one answer, by IPv4 and IPv6', async (lan) => void (await lan.quiet())],
@@ -192,66 +199,66 @@ const CHECKS: readonly (readonly [string, (lan: Lan) => Promise<string | undefin
   ["the leader's sidecar is killed: it answers again once it is started", sidecarKilled],
   ["the leader's interface vanishes and comes back", interfaceVanished],
   ['leader and sidecar stand still while another one leads, and go on', frozen],
-  ['a replica and a sidecar with a wrong key stay out', strangers],
+  ['a replica and a sidecar with a wrong key stay out', wrongKeyRejected],
 ]
 
 async function discovered(lan: Lan): Promise<undefined> {
   const leader = await lan.leader()
-  // Sidecars need a moment to hear of each other.
+  // The sidecars need a moment to discover each other.
   const urlsOf = (found: readonly Cluster[]): number => found[0]?.announceList.length ?? 0
-  const { code, found } = await until('URLs of all replicas', PATIENCE_MS, () => {
-    const asked = lan.discover()
-    return urlsOf(asked.found) === 3 * lan.replicas.all.length ? asked : undefined
+  const { code, found } = await until('URLs of all replicas', TIMEOUT_MS, () => {
+    const result = lan.discover()
+    return urlsOf(result.found) === 3 * lan.replicas.all.length ? result : undefined
   })
   const [cluster] = found
-  must(code === 0 && found.length === 1, `exit code ${code}, ${found.length} clusters`)
-  must(cluster!.leader === leader.name, `${cluster!.leader} is said to lead`)
-  must(cluster!.members.join() === 'r0,r1,r2', `members ${cluster!.members}`)
+  ensure(code === 0 && found.length === 1, `exit code ${code}, ${found.length} clusters`)
+  ensure(cluster!.leader === leader.name, `${cluster!.leader} is said to lead`)
+  ensure(cluster!.members.join() === 'r0,r1,r2', `members ${cluster!.members}`)
   const urls = cluster!.announceList.flat()
   for (const { seat } of lan.replicas.all)
     for (const url of [`udp://${seat.address}:6969/announce`, `http://${seat.address}:8168/announce`])
-      must(urls.includes(url), `${url} is not among ${urls.join(', ')}`)
+      ensure(urls.includes(url), `${url} is not among ${urls.join(', ')}`)
   const elsewhere = lan.discover('--interface', 'lo', '--timeout', '500ms')
-  must(elsewhere.code === 69, `exit code ${elsewhere.code} where nothing is`)
+  ensure(elsewhere.code === 69, `exit code ${elsewhere.code} where nothing is`)
 }
 
 async function announced(lan: Lan): Promise<undefined> {
   const { status, stdout } = lan.command('announce', `udp://${GROUP_4}`, `udp://${GROUP_6}`)
-  must(status === 0, stdout)
+  ensure(status === 0, stdout)
 }
 
 async function leaderKilled(lan: Lan): Promise<string> {
   const leader = await lan.leader()
-  const figure = await lan.disturbed(() => lan.replicas.kill(leader), not(leader))
-  await until('its sidecar says so', PATIENCE_MS, async () =>
+  const measurement = await lan.disturbed(() => lan.replicas.kill(leader), isNotFrom(leader))
+  await until('its sidecar says so', TIMEOUT_MS, async () =>
     (await lan.ready(leader.seat.host)).includes('nothing answers at --replica') ? true : undefined,
   )
   lan.replicas.restart(leader)
   await lan.quiet()
-  return figure
+  return measurement
 }
 
 async function leadershipMoved(lan: Lan): Promise<string> {
   const leader = await lan.leader()
   const other = lan.replicas.all.find((replica) => replica !== leader)!
-  // It has requests in its socket that the former leader has answered.
+  // The paused sidecar queues requests that the old leader responds to. It must not respond to them again.
   const move = async (): Promise<void> => {
     lan.sidecarOf(other.name).kill('SIGSTOP')
     await sleep(QUIET_MS)
     await lan.replicas.control(leader, 'TransferLeadership', { member: other.name })
-    await until('it leads', PATIENCE_MS, async () => ((await lan.leader()) === other ? true : undefined))
-    await sleep(REIGN_MS)
+    await until('it leads', TIMEOUT_MS, async () => ((await lan.leader()) === other ? true : undefined))
+    await sleep(LEADER_WARMUP_MS)
     lan.sidecarOf(other.name).kill('SIGCONT')
   }
-  const figure = await lan.disturbed(move, not(leader))
+  const measurement = await lan.disturbed(move, isNotFrom(leader))
   await lan.quiet()
-  return figure
+  return measurement
 }
 
 async function sidecarKilled(lan: Lan): Promise<string> {
   const { name, seat } = await lan.leader()
   const program = lan.sidecarOf(name)
-  const figure = await lan.disturbed(
+  const measurement = await lan.disturbed(
     async () => {
       program.kill('SIGKILL')
       await program.stop()
@@ -261,52 +268,55 @@ async function sidecarKilled(lan: Lan): Promise<string> {
     () => true,
   )
   await lan.quiet()
-  return figure
+  return measurement
 }
 
 async function interfaceVanished(lan: Lan): Promise<string> {
   const leader = await lan.leader()
   const { host } = leader.seat
-  const figure = await lan.disturbed(() => unplug(host), not(leader))
+  const measurement = await lan.disturbed(() => unplug(host), isNotFrom(leader))
   plug(host)
-  await until('the sidecar is back', PATIENCE_MS, async () =>
+  await until('the sidecar is back', TIMEOUT_MS, async () =>
     (await lan.ready(host)) === 'ok' ? true : undefined,
   )
   await lan.quiet()
-  return figure
+  return measurement
 }
 
 async function frozen(lan: Lan): Promise<string> {
   const leader = await lan.leader()
   const both = [leader.program, lan.sidecarOf(leader.name)]
-  const figure = await lan.disturbed(() => both.map((program) => program.kill('SIGSTOP')), not(leader))
-  // The sidecar goes on first: what lay in its socket was answered by the other one.
+  const measurement = await lan.disturbed(
+    () => both.map((program) => program.kill('SIGSTOP')),
+    isNotFrom(leader),
+  )
+  // Resume the sidecar first. The new leader has already responded to the requests queued in its socket.
   for (const program of both.reverse()) program.kill('SIGCONT')
   await lan.quiet()
-  return figure
+  return measurement
 }
 
-async function strangers(lan: Lan): Promise<undefined> {
+async function wrongKeyRejected(lan: Lan): Promise<undefined> {
   const { stranger, replicas } = lan
   const [first] = replicas.all
   const keyFile = lan.file('wrong.key', `${'0123456789abcdef'.repeat(4)}\n`)
   lan.startStranger(keyFile, `${first!.seat.address}:5560`)
   lan.startSidecar('stranger', stranger, keyFile)
-  await until('the stranger is refused', PATIENCE_MS, async () =>
+  await until('the stranger is refused', TIMEOUT_MS, async () =>
     (await lan.ready(stranger)).includes('no member of a cluster') ? true : undefined,
   )
   await lan.sidecarOf('stranger').stop()
-  // Beside a replica of the cluster it is not let in either.
+  // A sidecar with the wrong key is also rejected when it is pointed at a cluster member.
   lan.startSidecar('stranger', stranger, keyFile, first!.seat.address)
-  await until('the sidecar is refused', PATIENCE_MS, async () =>
+  await until('the sidecar is refused', TIMEOUT_MS, async () =>
     (await lan.ready(stranger)).includes('another network key') ? true : undefined,
   )
   await lan.quiet()
   const { found } = lan.discover()
-  must(found.length === 1 && found[0]!.members.length === 3, `found ${JSON.stringify(found)}`)
+  ensure(found.length === 1 && found[0]!.members.length === 3, `found ${JSON.stringify(found)}`)
 }
 
-const not =
+const isNotFrom =
   ({ seat }: Replica) =>
   (by: string): boolean =>
     by !== seat.host.address4 && by !== seat.host.address6
@@ -319,39 +329,39 @@ async function run(folder: string): Promise<number> {
   try {
     lan.begin()
     for (const [name, check] of CHECKS) {
-      const figure = await check(lan)
+      const measurement = await check(lan)
       passed++
       const atSeconds = ((performance.now() - from) / 1000).toFixed(0)
-      say(`ok      ${name}${figure === undefined ? '' : `: ${figure}`} (${atSeconds} s)`)
+      print(`ok      ${name}${measurement === undefined ? '' : `: ${measurement}`} (${atSeconds} s)`)
     }
   } catch (error) {
-    say(`FAILED  ${CHECKS[passed]![0]}: ${(error as Error).message}`)
-    say(`logs: ${folder}`)
+    print(`FAILED  ${CHECKS[passed]![0]}: ${(error as Error).message}`)
+    print(`logs: ${folder}`)
   }
   await lan.end()
-  say(`${((performance.now() - from) / 1000).toFixed(0)} s`)
+  print(`${((performance.now() - from) / 1000).toFixed(0)} s`)
   const failed = passed < CHECKS.length ? 1 : 0
-  say(`lan: ${passed} passed, ${failed} failed`)
+  print(`lan: ${passed} passed, ${failed} failed`)
   return failed
 }
 
 async function main(): Promise<number> {
   const [first, folder = ''] = process.argv.slice(2)
   if (first === '--inside') return await run(folder)
-  if (first === '--help') say(HELP)
+  if (first === '--help') print(HELP)
   if (first === '--help') return 0
   if (first !== undefined && first !== '--keep') {
     process.stderr.write(`${HELP}\n`)
     return 64
   }
   if (!canNamespace()) {
-    say('not run: it needs Linux and root, for hosts of their own')
+    print('not run: it needs Linux and root, for hosts of their own')
     return 0
   }
-  const made = mkdtempSync(join(tmpdir(), 'skep-lan-'))
-  const code = await enterWorld(fileURLToPath(import.meta.url), ['--inside', made])
-  if (code === STOPPED || (code === 0 && first !== '--keep')) rmSync(made, { recursive: true, force: true })
-  else say(`logs: ${made}`)
+  const runDir = mkdtempSync(join(tmpdir(), 'skep-lan-'))
+  const code = await runInNamespaces(fileURLToPath(import.meta.url), ['--inside', runDir])
+  if (code === STOPPED || (code === 0 && first !== '--keep')) rmSync(runDir, { recursive: true, force: true })
+  else print(`logs: ${runDir}`)
   return code
 }
 

@@ -1,14 +1,16 @@
-// Bytes and texts that a parser should not like: seeded mutations of things it does.
-// Refuses: to be fair.
+// Seeded mutators for bytes and text, and generators of valid inputs, for the fuzz targets.
 
 import type { Random } from '@skep/testing/random.ts'
 import { encodeRequest, encodeUrlData } from '@skep/wire/udp-tracker.ts'
 
-/** Numbers at which arithmetic on lengths and counts goes wrong. */
+/** Boundary values that tend to break arithmetic on lengths and counts. */
 const EDGES = [0, 1, 0x7f, 0x80, 0xff, 0x7fff, 0x8000, 0xffff, 0x7fffffff, 0x80000000, 0xffffffff]
 
-/** A mutated copy: bits flipped, numbers put to their edges, cut, lengthened, doubled. */
-export function mutateBytes(random: Random, bytes: Uint8Array, most: number): Uint8Array {
+/**
+ * Returns a mutated copy of at most `maxLength` bytes, using bit flips, boundary values, truncation,
+ * extension and duplication.
+ */
+export function mutateBytes(random: Random, bytes: Uint8Array, maxLength: number): Uint8Array {
   let out = Uint8Array.from(bytes)
   for (let i = random.below(4); i >= 0; i--) {
     const at = random.below(Math.max(1, out.length))
@@ -35,7 +37,7 @@ export function mutateBytes(random: Random, bytes: Uint8Array, most: number): Ui
         if (out.length > 0) out.copyWithin(at, random.below(out.length))
     }
   }
-  return out.slice(0, most)
+  return out.slice(0, maxLength)
 }
 
 export function randomBytes(random: Random, length: number): Uint8Array {
@@ -47,11 +49,14 @@ export function randomBytes(random: Random, length: number): Uint8Array {
   return out
 }
 
-/** So many things of one making are there to choose from; each is made anew after so many choices. */
+/** Size of an input pool. One entry is regenerated every `POOL_USES` draws. */
 const POOL = 64
 const POOL_USES = 16
 
-/** One of the last that `make` made: good cases cost more than what becomes of them. */
+/**
+ * Wraps a generator with a pool of recent results, because generating a valid input costs more than parsing
+ * it.
+ */
 export function pooled<T>(make: (random: Random) => T): (random: Random) => T {
   const pool: T[] = []
   let uses = 0
@@ -69,8 +74,11 @@ const join = (a: Uint8Array, b: Uint8Array): Uint8Array<ArrayBuffer> => {
   return out
 }
 
-/** A text with characters exchanged, doubled, dropped, or from anywhere in Unicode. */
-export function mutateText(random: Random, text: string, most: number): string {
+/**
+ * Returns a mutated copy of at most `maxLength` characters, with characters inserted, replaced, duplicated or
+ * deleted.
+ */
+export function mutateText(random: Random, text: string, maxLength: number): string {
   let out = text
   for (let i = random.below(5); i >= 0; i--) {
     const at = random.below(out.length + 1)
@@ -94,13 +102,13 @@ export function mutateText(random: Random, text: string, most: number): string {
         out = out.slice(0, at) + EDGES[random.below(EDGES.length)] + out.slice(at)
     }
   }
-  return out.slice(0, most)
+  return out.slice(0, maxLength)
 }
 
-/** Requests a tracker likes, with the connection ID given. */
-export function goodRequests(random: Random, connectionId: bigint): Uint8Array[] {
+/** Returns valid BEP 15 requests that use the given connection ID. */
+export function validRequests(random: Random, connectionId: bigint): Uint8Array[] {
   const infoHash = randomBytes(random, 20)
-  // Few torrents, so that swarms grow and meet each other.
+  // Use few torrents, so that swarms grow.
   infoHash.fill(random.below(64), 0, 19)
   const announce = {
     kind: 'announce' as const,

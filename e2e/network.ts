@@ -1,30 +1,30 @@
-// Hosts of our own on one machine: network namespaces joined by a bridge, each with an IPv4 and an IPv6
-// address. They belong to processes (no names, nothing to clean): when the run ends, the kernel takes them
-// back. Refuses: to touch the machine's own network; the caller is already in a namespace of its own (see
-// testing/tools/world.ts).
+// Builds a virtual network of test hosts: network namespaces joined by a bridge, each with an IPv4 and an
+// IPv6 address. The namespaces are unnamed and held open by processes, so the kernel removes them when the
+// run ends. The caller must already be in its own namespace (see testing/tools/world.ts), or the machine's
+// network would be modified.
 
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 
-/** The bridge's addresses, where the tracker listens. */
+/** IPv4 address of the bridge, where the tracker listens. */
 export const HUB_4 = '10.87.0.1'
-/** Some clients use IPv6 only from an address of 2000::/3; nobody has this part of it any more. */
+/** Some clients use IPv6 only from an address in 2000::/3. This prefix is in the retired 6bone range. */
 const PREFIX_6 = '3ffe:87::'
 export const HUB_6 = `${PREFIX_6}1`
-/** A host that is forgotten ends by itself. */
+/** Lifetime of a host's holder process, so that a leaked host ends by itself. */
 const HOST_SECONDS = 3600
-/** Nobody has it: what is sent there is lost without a word. */
-const NOWHERE = '02:de:ad:00:00:01'
+/** An unused MAC address. Packets sent to it are silently dropped. */
+const BLACKHOLE_MAC = '02:de:ad:00:00:01'
 
 export type Host = {
   readonly name: string
   readonly address4: string
   readonly address6: string
-  /** Puts this before a command to run it on the host. */
+  /** Command prefix for running a program on this host. */
   readonly enter: readonly string[]
 }
 
-/** The machine itself: no namespace, addresses of loopback. */
+/** The local machine, with loopback addresses and no namespace. */
 export const loopback: Host = { name: 'loopback', address4: '127.0.0.1', address6: '::1', enter: [] }
 
 const holders: ChildProcess[] = []
@@ -37,7 +37,7 @@ function ip(...args: string[]): void {
   if (done.status !== 0) throw new Error(`ip ${args.join(' ')}: ${done.stderr.trim()}`)
 }
 
-/** Inside the own namespace: a bridge, and `names.length` hosts on it. */
+/** Creates a bridge in the current namespace, and one host on it per name. */
 export async function buildNetwork(names: readonly string[], seconds = HOST_SECONDS): Promise<Host[]> {
   ip('link', 'set', 'lo', 'up')
   ip('link', 'add', 'hub', 'type', 'bridge')
@@ -61,10 +61,10 @@ async function addHost(name: string, number: number, seconds: number): Promise<H
 
 const portOf = (host: Host): string => `port${host.address4.split('.')[3]}`
 
-/** The host's interface is gone, with its addresses and routes. */
+/** Deletes the host's interface, with its addresses and routes. */
 export const unplug = (host: Host): void => ip('link', 'del', portOf(host))
 
-/** The host gets its interface, as it has it at first. */
+/** Creates the host's interface, addresses and default routes. */
 export function plug(host: Host): void {
   const { name, enter } = host
   const inside = (...args: string[]): void => {
@@ -78,12 +78,12 @@ export function plug(host: Host): void {
   inside('addr', 'add', `${host.address4}/24`, 'dev', 'eth0')
   inside('addr', 'add', `${host.address6}/64`, 'dev', 'eth0', 'nodad')
   inside('link', 'set', 'eth0', 'up')
-  // Clients look for a default route before they believe that there is a network at all.
+  // Some clients consider the network down unless there is a default route.
   inside('route', 'add', 'default', 'via', HUB_4)
   inside('-6', 'route', 'add', 'default', 'via', HUB_6)
 }
 
-/** More addresses of the machine itself on the bridge, for clients that differ by address. */
+/** Adds `count` addresses to the bridge and returns them, for clients that need distinct source addresses. */
 export function hubAddresses(count: number): string[] {
   const addresses = Array.from({ length: count }, (_, i) => `10.87.0.${200 + i}`)
   for (const address of addresses) ip('addr', 'add', `${address}/24`, 'dev', 'hub')
@@ -91,13 +91,13 @@ export function hubAddresses(count: number): string[] {
 }
 
 /**
- * From now on what `host` sends to `others` is lost (IPv4), or no longer. One way only: what they send
- * arrives. Nothing refuses, so nobody is told: the neighbour's address is a wrong one.
+ * Starts or stops dropping the IPv4 packets from `host` to `others`. The reverse direction is not affected.
+ * It installs a wrong neighbor entry, so packets vanish without an ICMP error or reset.
  */
-export async function loseTo(host: Host, others: readonly Host[], lost: boolean): Promise<void> {
+export async function dropTrafficTo(host: Host, others: readonly Host[], lost: boolean): Promise<void> {
   const lines = others.map(({ address4 }) =>
     lost
-      ? `neigh replace ${address4} lladdr ${NOWHERE} dev eth0 nud permanent`
+      ? `neigh replace ${address4} lladdr ${BLACKHOLE_MAC} dev eth0 nud permanent`
       : `neigh del ${address4} dev eth0`,
   )
   const child = spawn(host.enter[0]!, [...host.enter.slice(1), 'ip', '-force', '-batch', '-'], {

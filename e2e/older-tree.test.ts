@@ -1,5 +1,4 @@
-// An older version is found in a clone with its tag, with its history only, and in a shallow one; where it
-// cannot be had, what to type is said.
+// Tests how the commit of a released version is resolved, in a full clone and in a shallow one.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -11,7 +10,7 @@ import { commitOf } from './older-tree.ts'
 
 const AUTHOR = ['-c', 'user.name=test', '-c', 'user.email=test@example.invalid']
 
-test('a shallow clone fetches the version that an upgrade begins with, or says what to type', (t) => {
+test('a shallow clone fetches a missing release tag, or the error gives the git command to run', (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-older-'))
   t.after(() => rmSync(folder, { recursive: true, force: true }))
   const git = (where: string, ...args: string[]): string =>

@@ -1,5 +1,5 @@
-// Programs an end-to-end run starts: in a process group of their own, logged, ended whatever happens.
-// Refuses: to leave one behind, to wait without bound.
+// Process helpers for end-to-end tests. Each program runs in its own process group, logs to a file, and is
+// killed when this process exits.
 
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
@@ -7,17 +7,17 @@ import { closeSync, existsSync, openSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-/** Grace between SIGTERM and SIGKILL. */
+/** Grace period between SIGTERM and SIGKILL. */
 const GRACE_MS = 10_000
 const POLL_MS = 100
 
 export type Program = {
   readonly pid: number
   readonly log: string
-  /** Exit code or signal once it ended. */
+  /** Returns the exit code or signal as text, or undefined while the program is running. */
   ended(): string | undefined
   kill(signal: NodeJS.Signals): void
-  /** Ends it and all it started. */
+  /** Stops the whole process group and waits for the program to exit. */
   stop(): Promise<void>
 }
 
@@ -32,7 +32,7 @@ process.on('exit', () => {
 })
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => process.exit(130))
 
-export const has = (program: string): boolean =>
+export const hasProgram = (program: string): boolean =>
   spawnSync('sh', ['-c', `command -v ${program}`], { stdio: 'ignore' }).status === 0
 
 export function startProgram(
@@ -76,16 +76,18 @@ export function startProgram(
   }
 }
 
-/** Asks until the answer is not undefined, at most `milliseconds`. */
+/**
+ * Polls until `poll` returns something other than undefined, and returns that. Throws after `milliseconds`.
+ */
 export async function until<T>(
   what: string,
   milliseconds: number,
-  ask: () => Promise<T | undefined> | T | undefined,
+  poll: () => Promise<T | undefined> | T | undefined,
 ): Promise<T> {
   const end = performance.now() + milliseconds
   for (;;) {
-    const answer = await ask()
-    if (answer !== undefined) return answer
+    const result = await poll()
+    if (result !== undefined) return result
     if (performance.now() > end) throw new Error(`${what}: not within ${milliseconds / 1000} s`)
     await sleep(POLL_MS)
   }
@@ -94,7 +96,7 @@ export async function until<T>(
 export const logTail = (path: string, lines = 6): string =>
   existsSync(path) ? readFileSync(path, 'utf8').trim().split('\n').slice(-lines).join('\n') : ''
 
-/** Ports that are free for TCP now; UDP ones of the same number nearly always are too. */
+/** Returns TCP ports that are currently free. The same UDP ports are almost always free too. */
 export async function freePorts(count: number): Promise<number[]> {
   const servers = await Promise.all(
     Array.from({ length: count }, async () => {

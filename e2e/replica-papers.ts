@@ -1,34 +1,34 @@
-// Certificates of replicas as files, one certificate for all of them, as a Secret has it; replaced as those
-// who renew them do: by another file of the same name. Refuses: half of a file.
+// Writes the replicas' TLS files: one certificate for all replicas, as in a Kubernetes Secret. Each file is
+// replaced atomically by a rename, as certificate renewal tools do.
 
 import { renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Authority } from '@skep/cli/authority.ts'
+import type { CertificateAuthority } from '@skep/cli/authority.ts'
 
-export class ReplicaPapers {
+export class ReplicaCertificates {
   private readonly folder: string
   private readonly names: readonly string[]
 
-  /** `names`: of the replicas. */
-  constructor(folder: string, names: readonly string[], by: Authority) {
+  /** Issues a certificate for the replica `names` from `ca`, and trusts that CA. */
+  constructor(folder: string, names: readonly string[], ca: CertificateAuthority) {
     this.folder = folder
     this.names = names
-    this.issue(by)
-    this.believe(by)
+    this.issue(ca)
+    this.believe(ca)
   }
 
-  /** For each replica. */
+  /** The flags that point a replica at these files. */
   get options(): string[] {
     return ['cert', 'key', 'ca'].map((what) => `--replica-tls-${what}=${join(this.folder, `tls.${what}`)}`)
   }
 
-  issue(by: Authority): void {
-    const { cert, key } = by.issue({ names: this.names, days: 30 })
+  issue(ca: CertificateAuthority): void {
+    const { cert, key } = ca.issue({ names: this.names, days: 30 })
     this.write('key', key)
     this.write('cert', cert)
   }
 
-  believe(...authorities: readonly Authority[]): void {
+  believe(...authorities: readonly CertificateAuthority[]): void {
     this.write('ca', authorities.map(({ pair }) => pair.cert).join(''))
   }
 

@@ -1,22 +1,21 @@
-// Asks a tracker how many are in a swarm, as any client may (BEP 15 scrape, BEP 48 over HTTP).
-// Refuses: to wait for ever; an unanswered question is undefined.
+// A one-shot UDP scrape (BEP 15), for checking the size of a swarm in tests.
 
 import { createSocket } from 'node:dgram'
 import { isIP } from 'node:net'
-import { type Counts, decodeAnswer, encodeRequest } from '@skep/wire/udp-tracker.ts'
+import { type Counts, decodeUdpResponse, encodeRequest } from '@skep/wire/udp-tracker.ts'
 
-const ANSWER_MS = 500
+const RESPONSE_TIMEOUT_MS = 500
 
-/** One request, one answer, over UDP. */
-function ask(address: string, port: number, bytes: Uint8Array): Promise<Uint8Array | undefined> {
+/** Sends one datagram and returns the response, or undefined on timeout or error. */
+function exchange(address: string, port: number, bytes: Uint8Array): Promise<Uint8Array | undefined> {
   const socket = createSocket(isIP(address) === 6 ? 'udp6' : 'udp4')
   return new Promise((done) => {
-    const end = (answer: Uint8Array | undefined): void => {
+    const end = (response: Uint8Array | undefined): void => {
       clearTimeout(timer)
       socket.close()
-      done(answer)
+      done(response)
     }
-    const timer = setTimeout(() => end(undefined), ANSWER_MS)
+    const timer = setTimeout(() => end(undefined), RESPONSE_TIMEOUT_MS)
     socket.once('error', () => end(undefined))
     socket.once('message', end)
     socket.send(bytes, port, address)
@@ -25,16 +24,20 @@ function ask(address: string, port: number, bytes: Uint8Array): Promise<Uint8Arr
 
 let transaction = 1
 
-/** Counts of one swarm, or undefined while the tracker does not answer. */
+/** Returns the counts of one swarm, or undefined if the tracker does not respond with them. */
 export async function scrape(
   address: string,
   port: number,
   infoHash: Uint8Array,
 ): Promise<Counts | undefined> {
   const family = isIP(address) === 6 ? 6 : 4
-  const first = await ask(address, port, encodeRequest({ kind: 'connect', transactionId: transaction++ }))
+  const first = await exchange(
+    address,
+    port,
+    encodeRequest({ kind: 'connect', transactionId: transaction++ }),
+  )
   if (first === undefined) return undefined
-  const connected = decodeAnswer(first, family)
+  const connected = decodeUdpResponse(first, family)
   if (connected.kind !== 'connect') return undefined
   const { connectionId } = connected
   const request = {
@@ -43,8 +46,8 @@ export async function scrape(
     transactionId: transaction++,
     infoHashes: [infoHash],
   } as const
-  const second = await ask(address, port, encodeRequest(request))
+  const second = await exchange(address, port, encodeRequest(request))
   if (second === undefined) return undefined
-  const answer = decodeAnswer(second, family)
-  return answer.kind === 'scrape' ? answer.counts[0] : undefined
+  const response = decodeUdpResponse(second, family)
+  return response.kind === 'scrape' ? response.counts[0] : undefined
 }

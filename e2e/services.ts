@@ -1,19 +1,19 @@
-// npm run e2e:services: programs in several languages and libraries, and the commands that people have, at
-// real trackers: all that docs/reference/tracker-api.md promises. Refuses: to pass where a client could not
-// be had.
+// Entry point of `npm run e2e:services`. Tests the gRPC/Connect API of real trackers, as documented in
+// docs/reference/tracker-api.md, from Node.js, Chromium, Python and command-line tools. A client that cannot
+// be installed is a failure.
 
 import { execFile } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs, promisify } from 'node:util'
-import { openBrowser, playBrowser, playPage, playStranger } from './services/browser.ts'
-import { playCluster } from './services/cluster.ts'
-import { playCommands } from './services/commands.ts'
+import { openBrowser, testApiInBrowser, testCrossOrigin, testStartPage } from './services/browser.ts'
+import { testClusterApi } from './services/cluster.ts'
+import { testCommands } from './services/commands.ts'
 import { chromium, npmPackages, python } from './services/install.ts'
-import { playNode } from './services/node.ts'
-import { type Step, stepOf } from './services/play.ts'
-import { type Served, serve } from './services/served.ts'
+import { testApiInNode } from './services/node.ts'
+import { runStep, type Step } from './services/play.ts'
+import { type RunningTracker, serve } from './services/served.ts'
 
 const HELP = `usage: npm run e2e:services -- [options]
   --only TEXT   only parts whose name contains it: node, browser, python, commands, cluster
@@ -23,20 +23,20 @@ Exit codes: 0 all passed, 1 something failed, 64 usage.`
 
 const PYTHON_MS = 60_000
 
-type Part = (served: Served, folder: string) => Promise<Step[]>
+type Part = (served: RunningTracker, folder: string) => Promise<Step[]>
 const inBrowser: Part = async ({ url, token }) => {
   const browser = await openBrowser()
   try {
-    const connect = await playBrowser(browser, url, token, 'createConnectTransport', 60)
-    const grpcWeb = await playBrowser(browser, url, token, 'createGrpcWebTransport', 70)
+    const connect = await testApiInBrowser(browser, url, token, 'createConnectTransport', 60)
+    const grpcWeb = await testApiInBrowser(browser, url, token, 'createGrpcWebTransport', 70)
     const swarm = { name: 'number 60', infoHash: '3c'.repeat(20) }
     return [
       ...connect.map(({ name, ...rest }) => ({ name: `by Connect: ${name}`, ...rest })),
       ...grpcWeb.map(({ name, ...rest }) => ({ name: `by gRPC-Web: ${name}`, ...rest })),
-      await stepOf('the start page shows swarms for a token only', () =>
-        playPage(browser, url, token, swarm),
+      await runStep('the start page shows swarms for a token only', () =>
+        testStartPage(browser, url, token, swarm),
       ),
-      await stepOf('pages of other origins are not answered', () => playStranger(browser, url)),
+      await runStep('pages of other origins are not answered', () => testCrossOrigin(browser, url)),
     ]
   } finally {
     await browser.close()
@@ -65,28 +65,31 @@ const inPython: Part = async ({ url, token }, folder) => {
 }
 
 const PARTS: readonly (readonly [string, Part])[] = [
-  ['node', playNode],
+  ['node', testApiInNode],
   ['browser', inBrowser],
   ['python', inPython],
-  ['cluster', playCluster],
+  ['cluster', testClusterApi],
 ]
-/** Installing blocks this process: it is over before anything plays. What could not be had fails its part. */
-const NEEDED: readonly (readonly [string, () => unknown])[] = [
+/**
+ * Installation blocks this process, so it is done before any part runs. A failed installation fails its part
+ * later.
+ */
+const PREREQUISITES: readonly (readonly [string, () => unknown])[] = [
   ['browser', chromium],
   ['browser', npmPackages],
   ['python', python],
 ]
-/** Changes who may publish: the others must be through. */
-const LAST = ['commands', playCommands] as const
+/** This part changes who may publish, so it runs after the others. */
+const LAST = ['commands', testCommands] as const
 
-async function all(only: string, keep: boolean): Promise<number> {
-  const begun = performance.now()
+async function runAll(only: string, keep: boolean): Promise<number> {
+  const startMs = performance.now()
   const folder = mkdtempSync(join(tmpdir(), 'skep-services-'))
-  const say = (line: string): void => void process.stdout.write(`${line}\n`)
+  const print = (line: string): void => void process.stdout.write(`${line}\n`)
   let [passed, failed] = [0, 0]
-  for (const [part, get] of NEEDED) if (part.includes(only)) await Promise.try(get).catch(() => {})
+  for (const [part, get] of PREREQUISITES) if (part.includes(only)) await Promise.try(get).catch(() => {})
   const served = await serve(join(folder, 'tracker'))
-  const playPart = async ([part, run]: readonly [string, Part]): Promise<void> => {
+  const runPart = async ([part, run]: readonly [string, Part]): Promise<void> => {
     if (!part.includes(only)) return
     const steps = await run(served, folder).catch((error: Error): Step[] => [
       { name: 'runs', failure: error.stack ?? error.message },
@@ -94,18 +97,20 @@ async function all(only: string, keep: boolean): Promise<number> {
     for (const { name, failure } of steps) {
       if (failure === null) passed++
       else failed++
-      say(failure === null ? `ok      ${part}: ${name}` : `FAILED  ${part}: ${name}\n        ${failure}`)
+      print(failure === null ? `ok      ${part}: ${name}` : `FAILED  ${part}: ${name}\n        ${failure}`)
     }
   }
   try {
-    await Promise.all(PARTS.map(playPart))
-    await playPart(LAST)
+    await Promise.all(PARTS.map(runPart))
+    await runPart(LAST)
   } finally {
     await served.stop()
-    if (keep) say(`kept: ${folder}`)
+    if (keep) print(`kept: ${folder}`)
     else rmSync(folder, { recursive: true, force: true })
   }
-  say(`services: ${passed} passed, ${failed} failed, ${((performance.now() - begun) / 1000).toFixed(0)} s`)
+  print(
+    `services: ${passed} passed, ${failed} failed, ${((performance.now() - startMs) / 1000).toFixed(0)} s`,
+  )
   return failed === 0 && passed > 0 ? 0 : 1
 }
 
@@ -114,7 +119,7 @@ async function main(): Promise<number> {
     const { values } = parseArgs({
       options: { only: { type: 'string' }, keep: { type: 'boolean' }, help: { type: 'boolean' } },
     })
-    if (values.help !== true) return await all(values.only ?? '', values.keep === true)
+    if (values.help !== true) return await runAll(values.only ?? '', values.keep === true)
     process.stdout.write(`${HELP}\n`)
     return 0
   } catch (error) {

@@ -1,5 +1,5 @@
-// A way between two programs that counts what goes through: bytes that the far side sent, whoever took them.
-// Refuses: to hold more than its sockets do.
+// A TCP proxy that counts the bytes sent by the upstream server. It applies backpressure, so it buffers no
+// more than its sockets do.
 
 import { once } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'
@@ -7,8 +7,8 @@ import { type AddressInfo, connect, createServer, type Server, type Socket } fro
 
 const TABLE = '/proc/net/tcp'
 
-export class Tap {
-  /** Sent by the far side since the beginning. */
+export class CountingProxy {
+  /** Total bytes received from the upstream server. */
   bytes = 0
   private readonly server: Server
   private readonly sockets = new Set<Socket>()
@@ -18,11 +18,11 @@ export class Tap {
     this.server = server
   }
 
-  /** Listens on that host; what connects is led to the port there. */
-  static async open(host: string, port: number): Promise<Tap> {
+  /** Listens on a free port of `host` and forwards connections to `port` on the same host. */
+  static async open(host: string, port: number): Promise<CountingProxy> {
     const server = createServer()
-    const tap = new Tap(server)
-    server.on('connection', (near) => tap.lead(near, connect(port, host)))
+    const tap = new CountingProxy(server)
+    server.on('connection', (near) => tap.forward(near, connect(port, host)))
     server.listen(0, host)
     await once(server, 'listening')
     return tap
@@ -32,15 +32,18 @@ export class Tap {
     return (this.server.address() as AddressInfo).port
   }
 
-  /** Resolves once so many bytes have been sent; one at a time waits. */
+  /** Resolves once the total reaches `bytes`. Only the most recent caller is notified. */
   reached(bytes: number): Promise<void> {
     return new Promise((reached) => {
       this.waiting = { bytes, reached }
-      this.look()
+      this.notifyIfReached()
     })
   }
 
-  /** Of those, what the near side has not read yet: here, and in the kernel (Linux tells; else 0). */
+  /**
+   * Returns the counted bytes that the client has not read yet. Kernel socket queues are included only on
+   * Linux.
+   */
   unread(): number {
     let bytes = 0
     for (const socket of this.sockets)
@@ -54,14 +57,14 @@ export class Tap {
     for (const socket of this.sockets) socket.destroy()
   }
 
-  private look(): void {
+  private notifyIfReached(): void {
     if (this.waiting !== null && this.bytes >= this.waiting.bytes) this.waiting.reached()
   }
 
-  private lead(near: Socket, far: Socket): void {
+  private forward(near: Socket, far: Socket): void {
     far.on('data', ({ length }) => {
       this.bytes += length
-      this.look()
+      this.notifyIfReached()
     })
     for (const [one, other] of [
       [near, far],
@@ -78,7 +81,9 @@ export class Tap {
   }
 }
 
-/** Between two ports of this machine: not yet sent, or not yet read (proc_net_tcp). */
+/**
+ * Returns the bytes in the kernel's send and receive queues between two local ports (see proc_net_tcp(5)).
+ */
 function queued(near: number, far: number): number {
   const hex = (port: number): string => port.toString(16).toUpperCase().padStart(4, '0')
   let bytes = 0

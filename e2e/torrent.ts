@@ -1,5 +1,4 @@
-// A file of chance and its .torrent (BEP 3), so that an end-to-end run needs nobody's content.
-// Refuses: several files, v2 torrents.
+// Generates a pseudo-random file and its single-file v1 torrent (BEP 3) for end-to-end tests.
 
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
@@ -14,11 +13,11 @@ export type Content = {
   readonly bytes: number
   readonly sha256: string
   readonly infoHash: Uint8Array
-  /** Bencoded info dictionary; a .torrent is this and announce URLs. */
+  /** The info dictionary, not yet bencoded. A .torrent file adds the announce URLs. */
   readonly info: Record<string, Uint8Array | string | number>
 }
 
-/** Writes `bytes` of seeded bytes to `path`; the name makes the torrent differ from others. */
+/** Writes `bytes` pseudo-random bytes from `seed` to `path`. `name` is part of the info hash. */
 export async function makeContent(path: string, name: string, bytes: number, seed: number): Promise<Content> {
   const out = createWriteStream(path)
   const whole = createHash('sha256')
@@ -62,7 +61,7 @@ export async function makeContent(path: string, name: string, bytes: number, see
   return { name, bytes, sha256: whole.digest('hex'), infoHash: sha1(encode(info)), info }
 }
 
-/** A torrent of the same content: same info_hash whatever the URLs, each of which is a tier. */
+/** Writes a .torrent file with one tier per URL (BEP 12). The URLs do not affect the info hash. */
 export const writeTorrent = (
   path: string,
   content: Pick<Content, 'info'>,

@@ -1,5 +1,4 @@
-// Our tracker as its users start it: a process with a data folder, ready when /readyz says so.
-// Refuses: to look inside; it is told by options and asked through its ports.
+// Starts a tracker as a child process through its normal command line, and queries it through its HTTP port.
 
 import { join } from 'node:path'
 import { flagsFor, THIS_TREE, type Tree } from './older-tree.ts'
@@ -14,15 +13,18 @@ export type TrackerOptions = {
   readonly httpPort: number
   readonly hosts: readonly string[]
   readonly more?: readonly string[]
-  /** Put before the command: taskset, prlimit. */
+  /** Command prefix, such as taskset or prlimit. */
   readonly before?: readonly string[]
-  /** Of another version: its sources and its Node. */
+  /** Source tree and Node.js binary of another version. Defaults to this tree. */
   readonly tree?: Tree
 }
 
 export type Tracker = { readonly program: Program; readonly udpPort: number; readonly httpPort: number }
 
-/** Ours refuses SKEP_* variables it does not know; none may change a test. */
+/**
+ * Returns the environment without SKEP_* variables, which could change the configuration or be rejected as
+ * unknown.
+ */
 export const environment = (): NodeJS.ProcessEnv =>
   Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('SKEP_')))
 
@@ -47,18 +49,18 @@ export const startTracker = (options: TrackerOptions): Tracker => ({
   httpPort: options.httpPort,
 })
 
-/** Waits until it serves; rejects with its last words if it ends before. */
+/** Waits until /readyz succeeds. Rejects with `TrackerEnded` if the process exits first. */
 export async function trackerReady(tracker: Tracker, host = '127.0.0.1'): Promise<void> {
   await until('the tracker is ready', READY_MS, async () => {
     const end = tracker.program.ended()
     if (end !== undefined) throw new TrackerEnded(end)
-    const answer = await fetch(`http://${host}:${tracker.httpPort}/readyz`).catch(() => undefined)
-    await answer?.arrayBuffer().catch(() => undefined)
-    return answer?.ok === true ? true : undefined
+    const response = await fetch(`http://${host}:${tracker.httpPort}/readyz`).catch(() => undefined)
+    await response?.arrayBuffer().catch(() => undefined)
+    return response?.ok === true ? true : undefined
   })
 }
 
-/** It ended where it should have served. */
+/** Thrown when the tracker exits before it becomes ready. */
 export class TrackerEnded extends Error {
   constructor(how: string) {
     super(`the tracker ended: ${how}`)
@@ -73,6 +75,6 @@ export type Stats = {
 }
 
 export async function trackerStats(tracker: Tracker, host = '127.0.0.1'): Promise<Stats | undefined> {
-  const answer = await fetch(`http://${host}:${tracker.httpPort}/stats`).catch(() => undefined)
-  return answer?.ok === true ? ((await answer.json()) as Stats) : undefined
+  const response = await fetch(`http://${host}:${tracker.httpPort}/stats`).catch(() => undefined)
+  return response?.ok === true ? ((await response.json()) as Stats) : undefined
 }

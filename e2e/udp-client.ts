@@ -1,28 +1,30 @@
-// A BEP 15 client for tests over node:dgram: many requests at once, each answered or given up after a while.
-// Refuses: speed (load/ has that) and retransmission; a request that gets nothing is undefined.
+// A BEP 15 client for tests, built on node:dgram. It supports many concurrent requests with timeouts and does
+// not retransmit. For high request rates, use the generator in load/.
 
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
-import { type Answer, decodeAnswer, encodeRequest, type Request } from '@skep/wire/udp-tracker.ts'
+import { decodeUdpResponse, encodeRequest, type Request, type UdpResponse } from '@skep/wire/udp-tracker.ts'
 
-/** Connection IDs are good for a minute (BEP 15); ours are renewed well before. */
-const ID_LIFE_MS = 45_000
-/** Requests that wait for an answer. */
-const WAITING_MOST = 4096
+/** Age at which the connection ID is renewed. BEP 15 lets a client use one for a minute. */
+const ID_RENEW_MS = 45_000
+/** Maximum number of requests in flight. */
+const MAX_IN_FLIGHT = 4096
 const BUFFER_BYTES = 4 << 20
 
-type Waiting = { done: (answer: Answer | undefined) => void; timer: NodeJS.Timeout }
+type Waiting = { done: (response: UdpResponse | undefined) => void; timer: NodeJS.Timeout }
 
 export type UdpClient = {
-  /** Answer, or undefined after `timeoutMs` (also while there is no connection ID to be had). */
+  /**
+   * Sends a request. Returns the response, or undefined on timeout or if no connection ID could be obtained.
+   */
   ask(
     make: (connectionId: bigint, transactionId: number) => Request,
     timeoutMs: number,
-  ): Promise<Answer | undefined>
+  ): Promise<UdpResponse | undefined>
   waiting(): number
-  /** All answers that had come by now have been looked at. */
+  /** Resolves once all datagrams received so far have been processed. */
   drained(): Promise<void>
-  /** The tracker was restarted, or should be asked for a new ID. */
+  /** Discards the connection ID, for example after a tracker restart. */
   forgetId(): void
   close(): void
 }
@@ -33,7 +35,7 @@ export async function openUdpClient(source: string, address: string, port: numbe
   socket.bind(0, source)
   await once(socket, 'listening')
   socket.setRecvBufferSize(BUFFER_BYTES)
-  // Not connected: a connected socket reports a tracker that is down as an error of ours.
+  // The socket stays unconnected, because a connected one reports ICMP errors when the tracker is down.
   socket.on('error', () => {})
   const waiting = new Map<number, Waiting>()
   let transaction = Math.floor(Math.random() * 2 ** 31)
@@ -47,15 +49,15 @@ export async function openUdpClient(source: string, address: string, port: numbe
       marks = []
       return
     }
-    const answer = decodeAnswer(message, family)
-    if (answer.kind === 'refused') return
-    const entry = waiting.get(answer.transactionId >>> 0)
+    const response = decodeUdpResponse(message, family)
+    if (response.kind === 'refused') return
+    const entry = waiting.get(response.transactionId >>> 0)
     if (entry === undefined) return
-    waiting.delete(answer.transactionId >>> 0)
+    waiting.delete(response.transactionId >>> 0)
     clearTimeout(entry.timer)
-    entry.done(answer)
+    entry.done(response)
   })
-  const send = (request: Request, timeoutMs: number): Promise<Answer | undefined> =>
+  const send = (request: Request, timeoutMs: number): Promise<UdpResponse | undefined> =>
     new Promise((done) => {
       const key = request.transactionId >>> 0
       const timer = setTimeout(() => {
@@ -67,13 +69,13 @@ export async function openUdpClient(source: string, address: string, port: numbe
     })
   const next = (): number => (transaction = (transaction + 1) & 0x7fffffff)
   const renew = async (timeoutMs: number): Promise<void> => {
-    const answer = await send({ kind: 'connect', transactionId: next() }, timeoutMs)
-    if (answer?.kind === 'connect') id = { value: answer.connectionId, at: performance.now() }
+    const response = await send({ kind: 'connect', transactionId: next() }, timeoutMs)
+    if (response?.kind === 'connect') id = { value: response.connectionId, at: performance.now() }
   }
   return {
     async ask(make, timeoutMs) {
-      if (waiting.size >= WAITING_MOST) return undefined
-      if (id === undefined || performance.now() - id.at > ID_LIFE_MS) {
+      if (waiting.size >= MAX_IN_FLIGHT) return undefined
+      if (id === undefined || performance.now() - id.at > ID_RENEW_MS) {
         renewing ??= renew(timeoutMs).finally(() => {
           renewing = undefined
         })
@@ -82,7 +84,7 @@ export async function openUdpClient(source: string, address: string, port: numbe
       return id === undefined ? undefined : send(make(id.value, next()), timeoutMs)
     },
     waiting: () => waiting.size,
-    // A datagram of ours comes out of the socket behind all that lay in it.
+    // Send a marker datagram to this socket. It is delivered after everything that is already queued.
     drained: () =>
       new Promise((done) => {
         marks.push(done)

@@ -1,6 +1,6 @@
-// What happens to a cluster while it is upgraded, step by step: one replica at a time is told to drain,
-// stopped, and started by the other version with the same data folder and options, followers first. After
-// each step every swarm is asked of every replica. Refuses: to go on after a fault was found.
+// The steps of the rolling upgrade test. One replica at a time, followers first, is drained, stopped and
+// restarted on the other version with the same data and flags. After each step, every swarm is checked at
+// every replica. The test stops at the first failure.
 
 import { execFile } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
@@ -8,10 +8,10 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { Random } from '@skep/testing/random.ts'
 import { MAX_CLUSTER_VERSION } from '../tracker/swarm/level.ts'
-import { ClusterClient, type Place } from './cluster-client.ts'
+import { ClusterClient, type ReplicaEndpoint } from './cluster-client.ts'
 import { memberReady, remove } from './cluster-faults.ts'
 import { History } from './cluster-history.ts'
-import { leaseOf, orEnded, serving } from './cluster-life.ts'
+import { assertNoneExited, leaseOf, serving } from './cluster-life.ts'
 import { type Replica, Replicas, type Status } from './cluster-replicas.ts'
 import { BOUND_MS, Users } from './cluster-users.ts'
 import type { Host } from './network.ts'
@@ -20,19 +20,19 @@ import { logTail, until } from './processes.ts'
 import { startTracker, trackerReady, trackerStats } from './tracker-process.ts'
 
 const TORRENTS = 200
-/** Acknowledged before a step begins, so that there is something new to lose. */
-const CALM_ACKNOWLEDGED = 150
-const BIRTH_MS = 180_000
-// Processes that start take their time on a busy machine; what is stuck stays so.
+/** Number of announces acknowledged before each step, so that the step has new data to lose. */
+const ACKS_BETWEEN_STEPS = 150
+const BOOTSTRAP_MS = 180_000
+// Generous, because processes start slowly on a busy machine and a stuck cluster fails with any timeout.
 const HEAL_MS = 180_000
 const STOP_MS = 60_000
 const KEEPALIVE_MS = 1000
-/** It goes on answering for so long after it says that it is not ready. */
+/** How long a replica keeps serving after it reports not ready. */
 const DRAIN_MS = 500
-/** The level of 0.1.0, which says nothing of it. */
-const FIRST_LEVEL = 1
-/** Replicas agree to the next level after so long, once nothing older is awaited any more. */
-const AGREE_AFTER = '5s'
+/** Cluster version of 0.1.0, which does not report one. */
+const FIRST_CLUSTER_VERSION = 1
+/** Delay before the replicas raise the cluster version, once all of them support the new one. */
+const RAISE_VERSION_AFTER = '5s'
 
 export type UpgradeOptions = {
   readonly older: Tree
@@ -41,10 +41,10 @@ export type UpgradeOptions = {
   readonly rate: number
   readonly folder: string
   readonly hosts: readonly Host[]
-  /** Hosts are addresses of loopback. */
+  /** True if the hosts are loopback addresses instead of network namespaces. */
   readonly alone: boolean
   readonly sources: readonly string[]
-  /** Write down what was asked and answered even if all was well. */
+  /** True to write the request history even if the run passes. */
   readonly keep: boolean
   readonly say: (line: string) => void
 }
@@ -55,30 +55,30 @@ const clusterVersionOf = (status: Status | undefined): number | undefined =>
 export type Row = {
   readonly what: string
   readonly tookMs: number
-  /** Longest time in which nobody got any answer. */
+  /** Longest period without any response. */
   readonly silenceMs: number
-  /** Longest wait of a request, asking again included. */
+  /** Highest request latency, including retries. */
   readonly worstMs: number
   readonly answers: number
   readonly unanswered: number
 }
 
-export type Upgraded = {
+export type UpgradeResult = {
   readonly rows: readonly Row[]
   readonly faults: readonly string[]
   readonly notes: readonly string[]
 }
 
-/** A fault ends the upgrade with what led to it. */
-class Fault extends Error {}
+/** An expected kind of test failure, reported without a stack trace. */
+class StepFailure extends Error {}
 
-export async function roll(options: UpgradeOptions): Promise<Upgraded> {
+export async function runUpgrade(options: UpgradeOptions): Promise<UpgradeResult> {
   const upgrade = new Upgrade(options)
   const faults: string[] = []
   try {
     await upgrade.story()
   } catch (error) {
-    faults.push(error instanceof Fault ? error.message : ((error as Error).stack ?? String(error)))
+    faults.push(error instanceof StepFailure ? error.message : ((error as Error).stack ?? String(error)))
   }
   faults.push(...(await upgrade.end(faults.length > 0 || options.keep)))
   return { rows: upgrade.rows, faults, notes: upgrade.notes }
@@ -98,15 +98,15 @@ class Upgrade {
   constructor(options: UpgradeOptions) {
     this.options = options
     this.client = new ClusterClient(this.history, options.seed)
-    // The last host is no replica's of this cluster.
+    // Reserve the last host for standalone trackers that restore a backup.
     this.spare = options.hosts.at(-1)
     const hosts = options.hosts.slice(0, -1)
     this.replicas = new Replicas(options.folder, hosts, options.alone, ['--keepalive', `${KEEPALIVE_MS}ms`])
     this.users = new Users(this.client, () => this.ready(), new Random(options.seed), options.rate)
   }
 
-  /** Whom a balancer would choose. */
-  private ready(): Place[] {
+  /** Returns the replicas that a load balancer would route to. */
+  private ready(): ReplicaEndpoint[] {
     return this.replicas.targets().filter(({ name, disturbed }) => {
       const replica = this.replicas.named(name)
       return !disturbed && !this.draining.has(replica)
@@ -119,12 +119,12 @@ class Upgrade {
     await this.client.open(this.options.sources)
     replicas.tree = older
     replicas.begin(3)
-    await this.whole(BIRTH_MS)
+    await this.waitUntilServing(BOOTSTRAP_MS)
     this.users.start()
     await this.step('three replicas of the older version', async () => {})
-    const kept = clusterVersionOf(await replicas.status(replicas.all[0]!)) ?? FIRST_LEVEL
+    const originalVersion = clusterVersionOf(await replicas.status(replicas.all[0]!)) ?? FIRST_CLUSTER_VERSION
 
-    // Forward until one is left: whatever is new stays off while it is there.
+    // Upgrade all replicas but one. New features must stay off while an old replica remains.
     const saved = await this.save(older, 'older.skep')
     await this.restore(THIS_TREE, saved, 'a table saved by the older version is restored by this one')
     const [first, second] = await this.followers()
@@ -133,41 +133,48 @@ class Upgrade {
     await this.move(second!, THIS_TREE, 'killed')
     const last = (await this.leader())!
     await this.transfer(second!)
-    await this.renew(last, 'an older replica that lost its disk is brought up by a leader of this version')
+    await this.wipeAndRejoin(
+      last,
+      'an older replica that lost its disk is brought up by a leader of this version',
+    )
     const later = await this.save(THIS_TREE, 'mixed.skep')
     await this.restore(older, later, 'a table saved by this version beside an older one is restored by that')
 
-    // And back.
+    // Roll back.
     await this.transfer(last)
     await this.move(first!, older, 'killed')
     await this.move(second!, older)
 
-    // Forward to the end; while the cluster keeps its level, the way back is open.
+    // Upgrade all replicas. Rollback remains possible while the cluster version is unchanged.
     for (const replica of [...(await this.followers()), (await this.leader())!])
       await this.move(replica, THIS_TREE)
     const returns = (await this.followers())[0]!
-    await this.step('three replicas of this version, which keep the level', () => this.levelIs(kept))
+    await this.step('three replicas of this version, which keep the level', () =>
+      this.waitForClusterVersion(originalVersion),
+    )
     await this.move(returns, older)
 
     // For good: all agree to the new level, and who does not know it stays out.
     // The deprecated flag is used on purpose: old command lines must keep working.
-    replicas.optionsOf = (tree) => (tree === THIS_TREE ? ['--raise-level-after', AGREE_AFTER] : [])
+    replicas.optionsOf = (tree) => (tree === THIS_TREE ? ['--raise-level-after', RAISE_VERSION_AFTER] : [])
     await this.move(returns, THIS_TREE)
     for (const replica of replicas.all.filter((each) => each !== returns)) await this.move(replica, THIS_TREE)
-    await this.step('the level rises', () => this.levelIs(MAX_CLUSTER_VERSION))
-    await this.refused((await this.followers())[0]!)
+    await this.step('the level rises', () => this.waitForClusterVersion(MAX_CLUSTER_VERSION))
+    await this.assertDowngradeRejected((await this.followers())[0]!)
     await this.transfer((await this.followers())[0]!)
   }
 
-  private async levelIs(level: number): Promise<void> {
+  private async waitForClusterVersion(level: number): Promise<void> {
     await until(`level ${level} everywhere`, HEAL_MS, async () => {
       const all = await Promise.all(this.replicas.all.map((each) => this.replicas.status(each)))
       return all.every((status) => clusterVersionOf(status) === level) || undefined
     })
   }
 
-  /** The older version on a data folder of the new level says why it cannot, and ends; nothing is lost. */
-  private async refused(replica: Replica): Promise<void> {
+  /**
+   * Starts the older version on data of the new cluster version. It must exit with an error and lose nothing.
+   */
+  private async assertDowngradeRejected(replica: Replica): Promise<void> {
     const { replicas, draining } = this
     const { older, folder } = this.options
     const what = `the older version is refused as ${replica.name}`
@@ -182,14 +189,14 @@ class Upgrade {
       replica.trouble = 'killed'
       const end = await until(`${what}: it ends`, HEAL_MS, () => replica.program.ended())
       if (end === 'exit code 0') throw new Error(`${what}: it ended as if all were well`)
-      this.notes.push(`${what}, ${end}: ${sentence(logTail(join(folder, `${replica.name}.log`), 1))}`)
+      this.notes.push(`${what}, ${end}: ${logMessage(logTail(join(folder, `${replica.name}.log`), 1))}`)
       replica.tree = THIS_TREE
       replicas.restart(replica)
       draining.delete(replica)
     })
   }
 
-  /** Adds what the history found; ends all. `keep`: what was asked and answered is written down. */
+  /** Stops everything and returns the history's violations. `keep` writes the request history to a file. */
   async end(keep: boolean): Promise<string[]> {
     const { users, client, replicas, history } = this
     const { folder } = this.options
@@ -216,34 +223,38 @@ class Upgrade {
     )
   }
 
-  /** `act`; then all are well, and nothing is lost. `harsh`: who is killed leaves questions behind. */
-  private async step(what: string, act: () => Promise<void>, harsh = false): Promise<void> {
+  /**
+   * Runs `act`, waits for a healthy cluster and checks that nothing was lost. `allowUnanswered` is for steps
+   * that kill a replica.
+   */
+  private async step(what: string, act: () => Promise<void>, allowUnanswered = false): Promise<void> {
     const { users, history, client } = this
-    await client.acknowledged(CALM_ACKNOWLEDGED, HEAL_MS)
+    await client.acknowledged(ACKS_BETWEEN_STEPS, HEAL_MS)
     users.mark()
     client.note({ step: what })
-    const begun = performance.now()
+    const startMs = performance.now()
     try {
       await act()
-      await this.whole(HEAL_MS)
+      await this.waitUntilServing(HEAL_MS)
     } catch (error) {
-      throw new Fault(`${what}: ${(error as Error).message}`, { cause: error })
+      throw new StepFailure(`${what}: ${(error as Error).message}`, { cause: error })
     }
     const { silenceMs, worstMs, answers } = users.report()
-    const tookMs = performance.now() - begun
-    // A request that is asked again may still be under way: it is counted when everything was looked at.
+    const tookMs = performance.now() - startMs
+    // A retry may still be in flight, so count unanswered requests only after the full check.
     await users.check()
     const { unanswered } = users.report()
     const row = { what, tookMs, silenceMs, worstMs, answers, unanswered }
     this.say(row)
-    if (history.faultCount > 0) throw new Fault(`${what}: answers were wrong`)
-    if (unanswered > 0 && !harsh) throw new Fault(`${what}: ${unanswered} requests were never answered`)
+    if (history.faultCount > 0) throw new StepFailure(`${what}: answers were wrong`)
+    if (unanswered > 0 && !allowUnanswered)
+      throw new StepFailure(`${what}: ${unanswered} requests were never answered`)
     this.rows.push(row)
   }
 
-  private whole(mostMs: number): Promise<unknown> {
-    return until('all replicas serve one leader', mostMs, async () => {
-      orEnded(this.replicas)
+  private waitUntilServing(timeoutMs: number): Promise<unknown> {
+    return until('all replicas serve one leader', timeoutMs, async () => {
+      assertNoneExited(this.replicas)
       return (await serving(this.replicas)) || undefined
     })
   }
@@ -261,7 +272,7 @@ class Upgrade {
     return tree === THIS_TREE ? 'this version' : 'the older version'
   }
 
-  /** One replica goes from one version to the other, with its data folder and its options. */
+  /** Restarts one replica on the version in `tree`, with the same data and flags. */
   private async move(replica: Replica, tree: Tree, how: 'drained' | 'killed' = 'drained'): Promise<void> {
     const { replicas, draining } = this
     const role = replica === (await this.leader()) ? 'leader' : 'follower'
@@ -291,17 +302,17 @@ class Upgrade {
   private async transfer(to: Replica): Promise<void> {
     const { replicas } = this
     await this.step(`leadership moves to ${to.name}, ${this.versionOf(to.tree)}`, async () => {
-      let said = ''
+      let lastError = ''
       await until(`leadership moves to ${to.name}`, HEAL_MS, async () => {
         const now = await replicas.leader()
         if (now === to) return true
         if (now === undefined) return undefined
         await replicas.control(now, 'TransferLeadership', { member: to.name }).catch((error: Error) => {
-          said = error.message
+          lastError = error.message
         })
         return undefined
       }).catch((error: Error) => {
-        throw new Error(`${error.message}; ${said}`)
+        throw new Error(`${error.message}; ${lastError}`)
       })
     })
   }
@@ -323,8 +334,8 @@ class Upgrade {
     })
   }
 
-  /** A replica loses its disk and comes back as its own version. */
-  private async renew(replica: Replica, what: string): Promise<void> {
+  /** Wipes a replica's data and lets it rejoin on the same version. */
+  private async wipeAndRejoin(replica: Replica, what: string): Promise<void> {
     const { replicas } = this
     const act = async (): Promise<void> => {
       const before = (await replicas.status(replica))?.raft?.memberId ?? ''
@@ -338,24 +349,24 @@ class Upgrade {
   private async ctl(tree: Tree, args: readonly string[]): Promise<void> {
     const command = [join(tree.root, 'skep.ts'), 'ctl', ...args]
     await promisify(execFile)(tree.node, command).catch(({ stdout, stderr }) => {
-      throw new Fault(`skep ctl ${args.join(' ')}: ${stdout}${stderr}`)
+      throw new StepFailure(`skep ctl ${args.join(' ')}: ${stdout}${stderr}`)
     })
   }
 
-  /** The leader's table as a file, and what is in it. */
+  /** Saves a backup from the leader. Returns the file and the numbers of torrents and peers in it. */
   private async save(tree: Tree, name: string): Promise<{ file: string; torrents: number; peers: number }> {
     const file = join(this.options.folder, name)
     const leader = await this.leader()
     return await this.users.quietly(async () => {
       const { address } = leader.seat
-      const asked = ['--control-host', address, '--network-key-file', this.replicas.keyFile]
-      await this.ctl(tree, ['snapshot', 'save', file, ...asked])
+      const connectionFlags = ['--control-host', address, '--network-key-file', this.replicas.keyFile]
+      await this.ctl(tree, ['snapshot', 'save', file, ...connectionFlags])
       const stats = await trackerStats({ program: leader.program, udpPort: 6969, httpPort: 8168 }, address)
       return { file, torrents: stats!.torrents, peers: stats!.peers }
     })
   }
 
-  /** A cluster of one begins from a saved table, and has all that was in it. */
+  /** Restores a backup into a new single-replica cluster and checks its torrent and peer counts. */
   private async restore(
     tree: Tree,
     saved: { file: string; torrents: number; peers: number },
@@ -384,11 +395,11 @@ class Upgrade {
   }
 }
 
-/** Longer than the users wait for one another. */
+/** The users' staleness bound must be longer than the lease. */
 if (BOUND_MS <= leaseOf(KEEPALIVE_MS)) throw new Error('users say something new before all know the last')
 
-/** What a line of a log says. */
-function sentence(line: string): string {
+/** Returns the message of a JSON log line, or the line itself if it is not JSON. */
+function logMessage(line: string): string {
   try {
     return (JSON.parse(line) as { msg: string }).msg
   } catch {

@@ -1,16 +1,15 @@
-// `npm run e2e:upgrade`: a cluster of an older version becomes one of this version, a replica at a time,
-// while its users go on announcing, and goes back as far as it can. Refuses: to end without counts, or to
-// leave a process, a host or a mount behind.
+// Entry point of `npm run e2e:upgrade`. Upgrades a cluster from an older version to this one, one replica at
+// a time and under client load, and tests rollback for as long as it is supported.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
-import { canNamespace, enterWorld } from '@skep/testing/tools/world.ts'
+import { canNamespace, runInNamespaces } from '@skep/testing/tools/world.ts'
 import { buildNetwork, type Host, hubAddresses } from './network.ts'
 import { olderTree, type Tree, versionOf } from './older-tree.ts'
-import { type Row, roll } from './upgrade-steps.ts'
+import { type Row, runUpgrade } from './upgrade-steps.ts'
 
 const HELP = `npm run e2e:upgrade -- [--from v0.3.0] [--seed N] [--rate 120] [--folder PATH] [--loopback] [--keep]
 
@@ -24,9 +23,9 @@ const HELP = `npm run e2e:upgrade -- [--from v0.3.0] [--seed N] [--rate 120] [--
 With root every replica has a network and a disk of its own; without it, addresses of loopback.
 Exit codes: 0 all well, 1 something lost, unanswered, wrong or stuck, 64 usage.`
 
-/** Ended by a signal. */
+/** Exit code of a run that was interrupted by a signal. */
 const STOPPED = 130
-/** One that joins and leaves, one that begins from a saved table. */
+/** Two extra hosts: one for a replica that joins and leaves, and one for restoring backups. */
 const SPARE = 2
 const SOURCES = 4
 
@@ -36,13 +35,13 @@ type Settings = {
   readonly rate: number
   readonly folder: string
   readonly keep: boolean
-  /** Run again by itself, with hosts of their own: the older tree's folder. */
+  /** Directory of the older tree. Set only when the script re-executes itself inside a network namespace. */
   readonly tree: string | undefined
 }
 
 const say = (line: string): void => void process.stdout.write(`${line}\n`)
 
-function read(): Settings | number {
+function parseSettings(): Settings | number {
   try {
     const { values } = parseArgs({
       options: {
@@ -80,7 +79,7 @@ async function run(settings: Settings, older: Tree, alone: boolean): Promise<num
     : hubAddresses(SOURCES)
   const { from, seed, rate, folder, keep } = settings
   say(`seed ${seed}`)
-  const { rows, faults, notes } = await roll({
+  const { rows, faults, notes } = await runUpgrade({
     older,
     from,
     seed,
@@ -117,14 +116,14 @@ function table(rows: readonly Row[]): string {
 }
 
 async function main(): Promise<number> {
-  const settings = read()
+  const settings = parseSettings()
   if (typeof settings === 'number') return settings
   const { tree, from, folder } = settings
   if (tree !== undefined) {
     const older = { root: tree, node: join(tree, 'node_modules/.bin/node'), version: versionOf(tree) }
     return run(settings, older, false)
   }
-  // Before it has a network of its own: packages come from outside.
+  // Build the older tree before entering the network namespace, which cannot reach a package registry.
   const older = await olderTree(from, say).catch((error: Error) => {
     for (const line of error.message.split('\n')) say(`FAILED  ${line}`)
     say('upgrade: 0 steps passed, 1 failed')
@@ -133,7 +132,7 @@ async function main(): Promise<number> {
   if (older === undefined) return 1
   if (process.argv.includes('--loopback') || !canNamespace()) return run(settings, older, true)
   const inside = ['--inside', folder, '--tree', older.root]
-  const code = await enterWorld(fileURLToPath(import.meta.url), [...process.argv.slice(2), ...inside])
+  const code = await runInNamespaces(fileURLToPath(import.meta.url), [...process.argv.slice(2), ...inside])
   if (code === STOPPED) rmSync(folder, { recursive: true, force: true })
   return code
 }

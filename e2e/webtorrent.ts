@@ -1,6 +1,6 @@
-// `npm run e2e:webtorrent`: WebTorrent's real clients, in Node and in Chromium, find each other through two
-// different replicas of a cluster and load a file browser to browser, also after one replica was killed.
-// Refuses: to find peers any other way, and to reach anything outside its own network.
+// Entry point of `npm run e2e:webtorrent`. Real WebTorrent clients, in Node.js and in Chromium, find each
+// other through different replicas and transfer a file over WebRTC, also after a replica is killed. The
+// cluster is their only peer source, and the test network is isolated.
 
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -9,15 +9,21 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
-import { canNamespace, enterWorld } from '@skep/testing/tools/world.ts'
+import { canNamespace, runInNamespaces } from '@skep/testing/tools/world.ts'
 import { serving } from './cluster-life.ts'
 import { type Replica, Replicas } from './cluster-replicas.ts'
 import { buildNetwork } from './network.ts'
 import { logTail, until } from './processes.ts'
 import { scrape } from './scrape.ts'
-import { playAnnouncers } from './webtorrent/announcers.ts'
+import { testTrackerClients } from './webtorrent/announcers.ts'
 import { chromium } from './webtorrent/install.ts'
-import { chromiumPages, nodeParty, type Pages, type Party, sha256Of } from './webtorrent/parties.ts'
+import {
+  chromiumPages,
+  type Pages,
+  sha256Of,
+  startNodePeer,
+  type WebTorrentPeer,
+} from './webtorrent/parties.ts'
 
 const HELP = `npm run e2e:webtorrent -- [--keep]
 
@@ -29,25 +35,31 @@ from Debian where it is missing, and pages are left out where it cannot be had.
 
 Exit codes: 0 all passed, 1 some failed, 64 usage.`
 
-const BIRTH_MS = 60_000
-/** A meeting takes a second or ten: WebRTC waits for the last of its addresses. */
-const MEET_MS = 45_000
+const BOOTSTRAP_MS = 60_000
+/** Timeout per step. Connecting takes 1 to 10 seconds, because WebRTC waits for ICE candidate gathering. */
+const STEP_TIMEOUT_MS = 45_000
 
 type Step = { readonly name: string; readonly play: () => Promise<unknown> }
-const say = (line: string): void => void process.stdout.write(`${line}\n`)
+const print = (line: string): void => void process.stdout.write(`${line}\n`)
 
-async function meet(from: Party, at: readonly string[], to: Party, by: readonly string[], salt: number) {
+async function transfer(
+  from: WebTorrentPeer,
+  at: readonly string[],
+  to: WebTorrentPeer,
+  by: readonly string[],
+  salt: number,
+) {
   const infoHash = await from.seed(salt, at)
   const got = await to.load(infoHash, by)
   if (got !== sha256Of(salt)) throw new Error('what was loaded is not what was seeded')
   return infoHash
 }
 
-/** What a replica counted of browsers, or why it does not say. */
+/** Returns a replica's WebSocket counters, or its log tail if it does not respond. */
 async function describe({ name, seat, program }: Replica): Promise<string> {
-  const answer = await fetch(`http://${seat.address}:8168/stats`).catch(() => undefined)
-  if (answer?.ok !== true) return `${name}: ${logTail(program.log)}`
-  const { seeders, leechers, webSocket } = (await answer.json()) as {
+  const response = await fetch(`http://${seat.address}:8168/stats`).catch(() => undefined)
+  if (response?.ok !== true) return `${name}: ${logTail(program.log)}`
+  const { seeders, leechers, webSocket } = (await response.json()) as {
     seeders: number
     leechers: number
     webSocket: Record<string, number>
@@ -56,7 +68,7 @@ async function describe({ name, seat, program }: Replica): Promise<string> {
   return `${name}: seeders ${seeders}, leechers ${leechers}, ${counted.map((one) => one.join(' ')).join(', ')}`
 }
 
-function steps(replicas: Replicas, packages: string, node: Party, pages: Pages | undefined): Step[] {
+function steps(replicas: Replicas, packages: string, node: WebTorrentPeer, pages: Pages | undefined): Step[] {
   const [first, second, third] = replicas.all.map(({ seat }) => `ws://${seat.address}:8168/announce`) as [
     string,
     string,
@@ -65,7 +77,7 @@ function steps(replicas: Replicas, packages: string, node: Party, pages: Pages |
   const all: Step[] = [
     {
       name: 'bittorrent-tracker in Node, two replicas',
-      play: () => playAnnouncers(packages, [first, second]),
+      play: () => testTrackerClients(packages, [first, second]),
     },
   ]
   if (pages === undefined) return all
@@ -74,13 +86,13 @@ function steps(replicas: Replicas, packages: string, node: Party, pages: Pages |
     ...all,
     {
       name: 'Node seeds, a page loads, two replicas',
-      play: async () => meet(node, [first], (await open)[1]!, [second], 3),
+      play: async () => transfer(node, [first], (await open)[1]!, [second], 3),
     },
     {
       name: 'a page seeds, another loads, two replicas; UDP clients see them counted',
       play: async () => {
         const [a, b] = await open
-        const infoHash = await meet(a!, [first, third], b!, [second], 5)
+        const infoHash = await transfer(a!, [first, third], b!, [second], 5)
         const { address } = replicas.all[2]!.seat
         await until('two seeders by UDP', 10_000, async () =>
           (await scrape(address, 6969, Buffer.from(infoHash, 'hex')))?.seeders === 2 ? true : undefined,
@@ -92,46 +104,46 @@ function steps(replicas: Replicas, packages: string, node: Party, pages: Pages |
       play: async () => {
         const [a, , c] = await open
         await replicas.kill(replicas.all[0]!)
-        await meet(a!, [first, third], c!, [second], 7)
+        await transfer(a!, [first, third], c!, [second], 7)
       },
     },
   ]
 }
 
 async function all(keep: boolean): Promise<number> {
-  const begun = performance.now()
+  const startMs = performance.now()
   const packages = process.env.SKEP_WEBTORRENT_PACKAGES!
   const folder = mkdtempSync(join(tmpdir(), 'skep-webtorrent-'))
   const replicas = new Replicas(folder, await buildNetwork(['r0', 'r1', 'r2']), false, [])
-  // Chromium tells pages the address of the default route, and no other.
+  // Chromium exposes only the address of the default route to pages, so add one.
   spawnSync('ip', ['route', 'add', 'default', 'dev', 'hub'])
   replicas.begin(3)
   const program = process.env.SKEP_CHROMIUM
   const pages = program === undefined ? undefined : await chromiumPages(packages, program)
-  const node = await nodeParty(packages, folder)
-  await until('all replicas serve', BIRTH_MS, async () => (await serving(replicas)) || undefined)
+  const node = await startNodePeer(packages, folder)
+  await until('all replicas serve', BOOTSTRAP_MS, async () => (await serving(replicas)) || undefined)
   let [passed, failed] = [0, 0]
   for (const { name, play } of steps(replicas, packages, node, pages)) {
     const from = performance.now()
-    const late = new Promise<never>((_, reject) => {
-      setTimeout(() => reject(new Error(`not within ${MEET_MS / 1000} s`)), MEET_MS).unref()
+    const timeout = new Promise<never>((_, reject) => {
+      setTimeout(() => reject(new Error(`not within ${STEP_TIMEOUT_MS / 1000} s`)), STEP_TIMEOUT_MS).unref()
     })
     try {
-      await Promise.race([play(), late])
+      await Promise.race([play(), timeout])
       passed++
-      say(`ok      ${name} (${((performance.now() - from) / 1000).toFixed(1)} s)`)
+      print(`ok      ${name} (${((performance.now() - from) / 1000).toFixed(1)} s)`)
     } catch (error) {
       failed++
-      const told = await Promise.all(replicas.all.map(describe))
-      say(`FAILED  ${name}: ${(error as Error).message}\n${told.join('\n')}`)
+      const descriptions = await Promise.all(replicas.all.map(describe))
+      print(`FAILED  ${name}: ${(error as Error).message}\n${descriptions.join('\n')}`)
     }
   }
   await pages?.close()
   await replicas.end()
-  if (keep) say(`kept: ${folder}`)
+  if (keep) print(`kept: ${folder}`)
   else rmSync(folder, { recursive: true, force: true })
-  const seconds = ((performance.now() - begun) / 1000).toFixed(0)
-  say(`e2e: ${passed} passed, ${failed} failed, ${seconds} s`)
+  const seconds = ((performance.now() - startMs) / 1000).toFixed(0)
+  print(`e2e: ${passed} passed, ${failed} failed, ${seconds} s`)
   return failed === 0 ? 0 : 1
 }
 
@@ -140,7 +152,7 @@ async function main(): Promise<number> {
   try {
     const { values } = parseArgs({ options: { keep: { type: 'boolean' }, help: { type: 'boolean' } } })
     if (values.help === true) {
-      say(HELP)
+      print(HELP)
       return 0
     }
     keep = values.keep === true
@@ -150,15 +162,15 @@ async function main(): Promise<number> {
   }
   if (process.env.SKEP_WEBTORRENT_PACKAGES !== undefined) return all(keep)
   if (!canNamespace()) {
-    say('left out: this needs Linux and root, for hosts of its own')
+    print('left out: this needs Linux and root, for hosts of its own')
     return 0
   }
-  // What is missing comes from outside, so it is fetched before the world of its own begins.
+  // Install the tools before entering the isolated network namespace.
   process.env.SKEP_WEBTORRENT_PACKAGES = await webTorrentPackages()
-  const program = chromium(say)
-  if (program === undefined) say('left out: pages, since there is no Chromium')
+  const program = chromium(print)
+  if (program === undefined) print('left out: pages, since there is no Chromium')
   else process.env.SKEP_CHROMIUM = program
-  return enterWorld(fileURLToPath(import.meta.url), process.argv.slice(2))
+  return runInNamespaces(fileURLToPath(import.meta.url), process.argv.slice(2))
 }
 
 process.exit(await main())

@@ -1,24 +1,24 @@
-// Remembers which joins a tracker answered, and asks it later whether they are all there.
-// Refuses: to count what was never answered as lost; such a join may have taken effect or not.
+// Records which joins a tracker acknowledged, and later checks that all of them are still present. A join
+// that got no response may or may not have taken effect.
 
-import { type AnnounceAnswer, EVENT_NONE, EVENT_STARTED } from '@skep/wire/udp-tracker.ts'
+import { EVENT_NONE, EVENT_STARTED, type UdpAnnounceResponse } from '@skep/wire/udp-tracker.ts'
 import type { UdpClient } from './udp-client.ts'
 
-/** Peers a swarm may have, so that one answer of at most 1,472 bytes names them all. */
-export const SWARM_MOST = 200
-/** Hashes of one scrape. */
-const SCRAPE_MOST = 70
-const ANSWER_MS = 3000
-/** Questions at once while checking. */
-const ABREAST = 64
+/** Maximum swarm size, small enough for one response of 1,472 bytes to list every peer. */
+export const MAX_SWARM_SIZE = 200
+/** Maximum number of info hashes per scrape. */
+const MAX_SCRAPE_HASHES = 70
+const RESPONSE_TIMEOUT_MS = 3000
+/** Number of concurrent requests during a check. */
+const CONCURRENCY = 64
 const TRIES = 4
-const PORT_FIRST = 2000
+const FIRST_PORT = 2000
 
-export type Fault = { readonly torrent: number; readonly what: string }
+export type Violation = { readonly torrent: number; readonly what: string }
 
-export class Witness {
+export class JoinRecorder {
   readonly torrents: number
-  /** Ports whose join was answered, and ports that were asked, by torrent. */
+  /** Ports of the acknowledged joins, by torrent. `asked` holds the ports of all attempted joins. */
   readonly answered: Set<number>[]
   readonly asked: Set<number>[]
   answeredJoins = 0
@@ -40,27 +40,29 @@ export class Witness {
     return new Uint8Array(bytes)
   }
 
-  /** One new peer; true when the tracker answered. Undefined: every swarm is full. */
+  /**
+   * Announces a new peer. Returns the response, the message of an error response, or undefined on timeout.
+   */
   async join(
     client: UdpClient,
     torrent: number,
     timeoutMs: number,
-  ): Promise<AnnounceAnswer | string | undefined> {
-    const port = PORT_FIRST + this.asked[torrent]!.size
+  ): Promise<UdpAnnounceResponse | string | undefined> {
+    const port = FIRST_PORT + this.asked[torrent]!.size
     this.asked[torrent]!.add(port)
-    const answer = await this.announce(client, torrent, port, EVENT_STARTED, 0, timeoutMs)
-    if (typeof answer === 'object') {
+    const response = await this.announce(client, torrent, port, EVENT_STARTED, 0, timeoutMs)
+    if (typeof response === 'object') {
       this.answered[torrent]!.add(port)
       this.answeredJoins++
     }
-    return answer
+    return response
   }
 
   isFull(torrent: number): boolean {
-    return this.asked[torrent]!.size >= SWARM_MOST
+    return this.asked[torrent]!.size >= MAX_SWARM_SIZE
   }
 
-  /** An answer, the text of an error answer, or undefined for silence. */
+  /** Returns the response, the message of an error response, or undefined on timeout. */
   async announce(
     client: UdpClient,
     torrent: number,
@@ -68,11 +70,11 @@ export class Witness {
     event: number,
     numWant: number,
     timeoutMs: number,
-  ): Promise<AnnounceAnswer | string | undefined> {
+  ): Promise<UdpAnnounceResponse | string | undefined> {
     const peerId = Buffer.alloc(20, 0x2d)
     peerId.writeUInt32BE(torrent, 8)
     peerId.writeUInt32BE(port, 12)
-    const answer = await client.ask(
+    const response = await client.ask(
       (connectionId, transactionId) => ({
         kind: 'announce',
         connectionId,
@@ -91,81 +93,96 @@ export class Witness {
       }),
       timeoutMs,
     )
-    if (answer?.kind === 'announce') return answer
-    return answer?.kind === 'error' ? answer.message : undefined
+    if (response?.kind === 'announce') return response
+    return response?.kind === 'error' ? response.message : undefined
   }
 
-  /** Everything that is wrong. Counts first: an announce of a lost peer would bring it back. */
-  async check(client: UdpClient): Promise<Fault[]> {
-    const faults: Fault[] = []
+  /** Returns all violations. Counts are checked first, because announcing as a lost peer would re-add it. */
+  async check(client: UdpClient): Promise<Violation[]> {
+    const faults: Violation[] = []
     const known = [...this.answered.keys()].filter((torrent) => this.answered[torrent]!.size > 0)
     const groups: number[][] = []
-    for (let i = 0; i < known.length; i += SCRAPE_MOST) groups.push(known.slice(i, i + SCRAPE_MOST))
-    await abreast(groups, async (torrents) => faults.push(...(await this.checkCounts(client, torrents))))
-    await abreast(known, async (torrent) => faults.push(...(await this.checkPeers(client, torrent))))
+    for (let i = 0; i < known.length; i += MAX_SCRAPE_HASHES)
+      groups.push(known.slice(i, i + MAX_SCRAPE_HASHES))
+    await forEachConcurrent(groups, async (torrents) =>
+      faults.push(...(await this.checkCounts(client, torrents))),
+    )
+    await forEachConcurrent(known, async (torrent) =>
+      faults.push(...(await this.checkPeers(client, torrent))),
+    )
     return faults
   }
 
-  private async checkCounts(client: UdpClient, torrents: readonly number[]): Promise<Fault[]> {
+  private async checkCounts(client: UdpClient, torrents: readonly number[]): Promise<Violation[]> {
     const infoHashes = torrents.map((torrent) => this.infoHash(torrent))
-    const answer = await again(() =>
+    const response = await withRetries(() =>
       client.ask(
         (connectionId, transactionId) => ({ kind: 'scrape', connectionId, transactionId, infoHashes }),
-        ANSWER_MS,
+        RESPONSE_TIMEOUT_MS,
       ),
     )
-    if (answer?.kind !== 'scrape') return [{ torrent: torrents[0]!, what: `no scrape: ${answer?.kind}` }]
-    const faults: Fault[] = []
+    if (response?.kind !== 'scrape') return [{ torrent: torrents[0]!, what: `no scrape: ${response?.kind}` }]
+    const faults: Violation[] = []
     for (const [i, torrent] of torrents.entries()) {
-      const counts = answer.counts[i]!
-      const there = counts.seeders + counts.leechers
-      const [least, most] = [this.answered[torrent]!.size, this.asked[torrent]!.size]
-      if (there < least) faults.push({ torrent, what: `counts ${there} of ${least} answered peers` })
-      if (there > most) faults.push({ torrent, what: `counts ${there} peers, only ${most} ever asked` })
+      const counts = response.counts[i]!
+      const total = counts.seeders + counts.leechers
+      const [min, max] = [this.answered[torrent]!.size, this.asked[torrent]!.size]
+      if (total < min) faults.push({ torrent, what: `counts ${total} of ${min} answered peers` })
+      if (total > max) faults.push({ torrent, what: `counts ${total} peers, only ${max} ever asked` })
     }
     return faults
   }
 
-  /** Two askers, each left out of its own answer: the first is known from elsewhere in the second's. */
-  private async checkPeers(client: UdpClient, torrent: number): Promise<Fault[]> {
+  /**
+   * Checks the peer list by announcing as two different peers, because a response never includes its
+   * requester.
+   */
+  private async checkPeers(client: UdpClient, torrent: number): Promise<Violation[]> {
     const answered = this.answered[torrent]!
     const ports = [...answered]
-    const askers = ports.length > 1 ? [ports.at(-1)!, ports[0]!] : [ports[0]!]
-    const faults: Fault[] = []
-    for (const asker of askers) {
-      const answer = await again(async () => {
-        const got = await this.announce(client, torrent, asker, EVENT_NONE, SWARM_MOST, ANSWER_MS)
+    const requesters = ports.length > 1 ? [ports.at(-1)!, ports[0]!] : [ports[0]!]
+    const faults: Violation[] = []
+    for (const requester of requesters) {
+      const response = await withRetries(async () => {
+        const got = await this.announce(
+          client,
+          torrent,
+          requester,
+          EVENT_NONE,
+          MAX_SWARM_SIZE,
+          RESPONSE_TIMEOUT_MS,
+        )
         return typeof got === 'object' ? got : undefined
       })
-      if (answer === undefined) {
-        faults.push({ torrent, what: `no answer to the peer at port ${asker}` })
+      if (response === undefined) {
+        faults.push({ torrent, what: `no answer to the peer at port ${requester}` })
         continue
       }
-      const shown = new Set(answer.peers.map((peer) => peer.port))
+      const shown = new Set(response.peers.map((peer) => peer.port))
       for (const port of ports)
-        if (port !== asker && !shown.has(port))
+        if (port !== requester && !shown.has(port))
           faults.push({ torrent, what: `lost the peer at port ${port}` })
-      for (const peer of answer.peers)
+      for (const peer of response.peers)
         if (peer.address !== this.source || !this.asked[torrent]!.has(peer.port))
           faults.push({ torrent, what: `names a peer nobody announced: ${peer.address}:${peer.port}` })
-      if (shown.has(asker)) faults.push({ torrent, what: 'returns the asker' })
+      if (shown.has(requester)) faults.push({ torrent, what: 'returns the asker' })
     }
     return faults
   }
 }
 
-async function again<T>(ask: () => Promise<T | undefined>): Promise<T | undefined> {
+async function withRetries<T>(attempt: () => Promise<T | undefined>): Promise<T | undefined> {
   for (let i = 0; i < TRIES; i++) {
-    const answer = await ask()
-    if (answer !== undefined) return answer
+    const response = await attempt()
+    if (response !== undefined) return response
   }
   return undefined
 }
 
-async function abreast<T>(items: readonly T[], each: (item: T) => Promise<unknown>): Promise<void> {
+async function forEachConcurrent<T>(items: readonly T[], each: (item: T) => Promise<unknown>): Promise<void> {
   let next = 0
   const work = async (): Promise<void> => {
     while (next < items.length) await each(items[next++]!)
   }
-  await Promise.all(Array.from({ length: Math.min(ABREAST, items.length) }, work))
+  await Promise.all(Array.from({ length: Math.min(CONCURRENCY, items.length) }, work))
 }

@@ -1,33 +1,33 @@
-// `npm run bench:agent`: files move between processes of our agent, of libtorrent and of other clients, in
-// one run, one after another; printed as medians, as ratios to libtorrent and with our goals. Refuses: any
-// address outside a network of its own, and to judge by a single number.
+// Entry point of `npm run bench:agent`. Measures file transfers between processes of Skep's agent, libtorrent
+// and other clients, in interleaved rounds inside an isolated network namespace. Prints medians, ratios to
+// libtorrent and the performance goals.
 
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
 import { complain, parseOr } from '@skep/cli/complain.ts'
-import { canNamespace, enterWorld } from '@skep/testing/tools/world.ts'
+import { canNamespace, runInNamespaces } from '@skep/testing/tools/world.ts'
 import { type Contender, findContenders, LIBTORRENT, OURS } from './agent/contenders.ts'
 import { makeContent, touchMemory } from './agent/content.ts'
 import { agentGoals, type Results } from './agent/goals.ts'
 import { limits } from './agent/limits.ts'
-import { HERE, makeNetwork } from './agent/network.ts'
+import { BENCH_ADDRESS, makeNetwork } from './agent/network.ts'
 import { printAgents } from './agent/report.ts'
 import { crowdRows, hostileRows, idleRow, memoryRow, type Settings, shapeRow } from './agent/rows.ts'
 import { openTracker } from './agent/tracker.ts'
 import { printGoals } from './bench/report.ts'
-import { machine, saveResult, typed } from './results.ts'
+import { invocationOf, machine, saveResult } from './results.ts'
 
 const ROWS = ['pair', 'two', 'three', 'memory', 'crowd', 'idle', 'hostile', 'limits'] as const
-const USUAL = ROWS.filter((name) => name !== 'hostile')
+const DEFAULT_ROWS = ROWS.filter((name) => name !== 'hostile')
 type RowName = (typeof ROWS)[number]
-/** A file system in memory: disks would be measured instead. */
-const MEMORY = '/dev/shm'
-const PORT_FIRST = 7000
-/** The file, and what leechers make of it. */
-const TOUCHED = 4
-const TOUCHED_LARGE_BYTES = 9 * 2 ** 30
+/** Default location of the files. It is a tmpfs, so that disk speed is not measured. */
+const TMPFS_DIR = '/dev/shm'
+const FIRST_PORT = 7000
+/** Amount of memory to pre-fault, as a multiple of the file size: the original and up to three copies. */
+const PREFAULT_FACTOR = 4
+const PREFAULT_LARGE_BYTES = 9 * 2 ** 30
 const PIECE_BYTES = 1 << 20
 
 type Options = {
@@ -54,7 +54,7 @@ const command = newCommand(
   'npm run bench:agent --',
   'Measures our agent beside libtorrent and other clients, over plain TCP in a network of its own.',
 )
-  .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, readRows, USUAL)
+  .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, readRows, DEFAULT_ROWS)
   .option('--hostile', 'only how fast downloads are with bad peers beside an honest one, and without')
   .option('--rounds <n>', 'interleaved rounds', wholeNumber(1), 5)
   .option('--size <MiB>', 'of the file that moves', wholeNumber(16, 16_384), 1024)
@@ -63,15 +63,15 @@ const command = newCommand(
   .option('--save', 'keep tables and raw figures in load/results')
   .option('--json <file>', 'results as JSON')
   .option('--seed <n>', 'order of the rounds', wholeNumber(0), 1)
-  .option('--folder <path>', 'where the files lie; needs twice their size', MEMORY)
+  .option('--folder <path>', 'where the files lie; needs twice their size', TMPFS_DIR)
   .option('--inside', 'internal: already in its own network')
   .addHelpText('after', '\nNeeds Linux and root. Exit codes: 0 measured, 1 ours did not finish, 64 usage.')
 
 const say = (line: string): void => void process.stderr.write(`${line}\n`)
 
 async function measure(options: Options, contenders: readonly Contender[], folder: string): Promise<Results> {
-  const tracker = await openTracker(HERE)
-  let port = PORT_FIRST
+  const tracker = await openTracker(BENCH_ADDRESS)
+  let port = FIRST_PORT
   const world = { folder, tracker, nextPort: () => port++ }
   const settings: Settings = { world, rounds: options.rounds, seed: options.seed, say }
   const results: Results = {}
@@ -79,7 +79,7 @@ async function measure(options: Options, contenders: readonly Contender[], folde
   const main = contenders.filter(({ name }) => name.startsWith(OURS) || name === LIBTORRENT)
   mkdirSync(join(folder, 'content'))
   const bytes = options.size * 2 ** 20
-  touchMemory(folder, rows.has('memory') ? TOUCHED_LARGE_BYTES : TOUCHED * bytes)
+  touchMemory(folder, rows.has('memory') ? PREFAULT_LARGE_BYTES : PREFAULT_FACTOR * bytes)
   const content = makeContent(join(folder, 'content'), 'file.bin', bytes, PIECE_BYTES, tracker.url)
   const shapes = { pair: ['1 to 1', 1, 1], two: ['2 to 1', 2, 1], three: ['1 to 3', 1, 3] } as const
   for (const key of ['pair', 'two', 'three'] as const) {
@@ -112,7 +112,12 @@ async function run(options: Options): Promise<number> {
     '',
   )
   process.stdout.write(`\n${machine()}\n${text}`)
-  const result = { title: 'The peer agent beside others', command: typed('bench:agent'), text, raw: results }
+  const result = {
+    title: 'The peer agent beside others',
+    command: invocationOf('bench:agent'),
+    text,
+    raw: results,
+  }
   if (options.save === true) say(`kept in ${saveResult('agent', result)}`)
   if (options.json !== undefined)
     writeFileSync(
@@ -127,17 +132,17 @@ async function run(options: Options): Promise<number> {
 }
 
 async function main(args: string[]): Promise<number> {
-  const wrong = parseOr(command, args)
-  if (wrong !== null) return wrong
+  const exitCode = parseOr(command, args)
+  if (exitCode !== null) return exitCode
   const options = command.opts<Options>()
   if (options.inside === true) return run(options)
   if (!canNamespace()) {
     complain('this needs Linux and root, for a network of its own')
     return 1
   }
-  // What is missing is fetched here, where there is a way out.
+  // Install missing clients before entering the isolated network namespace.
   await findContenders(options.only)
-  return enterWorld(fileURLToPath(import.meta.url), [...args, '--inside'])
+  return runInNamespaces(fileURLToPath(import.meta.url), [...args, '--inside'])
 }
 
 process.exit(await main(process.argv.slice(2)))

@@ -1,5 +1,4 @@
-// What `skep announce` says of a tracker that answers, one that does not, and one that lies. In the end it
-// leaves nobody.
+// Tests `skep announce` against working, silent and misbehaving trackers.
 
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -9,9 +8,9 @@ import { test } from 'node:test'
 import { freePorts } from '@skep/e2e/processes.ts'
 import { type Stats, startTracker, trackerReady } from '@skep/e2e/tracker-process.ts'
 import { announceTo } from './announce.ts'
-import { type Lie, openTracker } from './honest-tracker.case.ts'
+import { type Misbehavior, openTracker } from './honest-tracker.case.ts'
 
-test('two peers of our own tracker hear of each other by UDP and HTTP, IPv4 and IPv6, and leave', async (t) => {
+test('succeeds against Skep over UDP and HTTP on IPv4 and IPv6, and removes its peers', async (t) => {
   const [udpPort, httpPort] = (await freePorts(2)) as [number, number]
   const folder = mkdtempSync(join(tmpdir(), 'skep-announce-'))
   const tracker = startTracker({
@@ -44,13 +43,13 @@ test('two peers of our own tracker hear of each other by UDP and HTTP, IPv4 and 
   assert.equal(elsewhere.kind, 'failed')
 })
 
-/** Longer than any machine takes to answer, but for the one that never does. */
+/** A timeout that a responding tracker never reaches, even on a slow machine. */
 const LONG_MS = 30_000
 for (const [lie, patienceMs, reason] of [
   ['silence', 300, /no answer/],
   ['error', LONG_MS, /refused/],
-] as const satisfies readonly (readonly [Lie, number, RegExp])[])
-  test(`a tracker of which comes ${lie} fails, with the reason`, async () => {
+] as const satisfies readonly (readonly [Misbehavior, number, RegExp])[])
+  test(`fails with a reason when the tracker's behavior is ${lie}`, async () => {
     const tracker = await openTracker(lie, '127.0.0.1')
     const outcome = await announceTo([`udp://127.0.0.1:${tracker.port}`], patienceMs)
     await tracker.close()
@@ -58,7 +57,7 @@ for (const [lie, patienceMs, reason] of [
     assert.match(outcome.kind === 'failed' ? outcome.reason : '', reason)
   })
 
-test('a tracker that never heard of the peer of another URL fails: they are not one cluster', async () => {
+test('fails when a tracker does not return the peer announced at another URL', async () => {
   const [one, other] = [await openTracker('none', '127.0.0.1'), await openTracker('none', '127.0.0.1')]
   const urls = [one, other].map(({ port }) => `udp://127.0.0.1:${port}`)
   const outcome = await announceTo(urls, LONG_MS, 3)
@@ -67,7 +66,7 @@ test('a tracker that never heard of the peer of another URL fails: they are not 
   assert.match(outcome.kind === 'failed' ? outcome.reason : '', /not with the peer/)
 })
 
-test('each URL’s result is told as it comes, and a closed port fails at once', async () => {
+test("reports each URL's result as it arrives, and fails immediately on a closed port", async () => {
   const tracker = await openTracker('none', '127.0.0.1')
   const [closedUdp, closedHttp] = (await freePorts(2)) as [number, number]
   const dead = [`udp://127.0.0.1:${closedUdp}`, `http://127.0.0.1:${closedHttp}/announce`]

@@ -1,5 +1,6 @@
-// `skep bench bridge`: lets scripts that have no datagram sockets, k6's above all, load trackers over UDP.
-// Refuses: other machines' trackers unless they are called one's own, and whoever does not show the token.
+// `skep bench bridge` lets scripts without UDP sockets, mainly k6 scripts, load-test UDP trackers. Scripts
+// must present the bridge's token. Trackers on other machines are rejected unless `--i-own-this-tracker` is
+// given.
 
 import { randomBytes, randomInt } from 'node:crypto'
 import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs'
@@ -12,10 +13,10 @@ import { openBridge } from './bridge/doors.ts'
 import type { LoadSettings } from './bridge/load.ts'
 import { infoHashText } from './bridge/peers.ts'
 
-/** Whatever is asked for: a load is bounded. */
-const RATE_MOST = 1_000_000
-const SOURCES_MOST = 64
-const LIST_MOST = 1_000_000
+/** Upper limit of `--rate-most`, in requests per second. */
+const MAX_RATE = 1_000_000
+const MAX_SOURCES = 64
+const MAX_LIST_LENGTH = 1_000_000
 
 type Options = {
   port: number
@@ -44,13 +45,13 @@ function command(): Command {
     .option('--timeout <s>', 'a request without an answer for so long is lost', wholeNumber(1, 3600), 5)
     .option('--retransmit <s>', 'sent again after s x 2^n seconds, as BEP 15 says', wholeNumber(1, 3600), 15)
     .option('--window <n>', 'requests of a batch without a time that wait at once', wholeNumber(1, 8192), 192)
-    .option('--rate-most <n>', 'requests a second, at most', wholeNumber(1, RATE_MOST), 200_000)
-    .option('--sources <n>', 'addresses that peers have on this machine', wholeNumber(1, SOURCES_MOST), 8)
+    .option('--rate-most <n>', 'requests a second, at most', wholeNumber(1, MAX_RATE), 200_000)
+    .option('--sources <n>', 'addresses that peers have on this machine', wholeNumber(1, MAX_SOURCES), 8)
     .option('--seed <n>', 'torrents and peers follow from it; else drawn anew', wholeNumber(0, 2 ** 31 - 1))
     .option(
       '--list <n>',
       'print the first n info_hashes of the seed, for white lists, and end',
-      wholeNumber(1, LIST_MOST),
+      wholeNumber(1, MAX_LIST_LENGTH),
     )
     .addOption(
       new Flag('--engine <name>', 'batched calls or node:dgram')
@@ -71,38 +72,45 @@ const bridgeSettings = (options: Options, seed: number): LoadSettings => ({
   owned: options.iOwnThisTracker === true,
 })
 
-/** What a script finds the bridge by. */
+/** Returns the value of the `BRIDGE` variable, by which scripts find the bridge. */
 export const bridgeAddress = (port: number, token: string): string => `http://127.0.0.1:${port}#${token}`
 export const newToken = (): string => randomBytes(24).toString('base64url')
 
-/** Port and token of a file that has them already: who starts again is found by the same scripts. */
-function kept(file: string | undefined): [number, string] | undefined {
+/** Reads the port and token from an existing address file, so that a restarted bridge keeps its address. */
+function readAddressFile(file: string | undefined): [number, string] | undefined {
   if (file === undefined || !existsSync(file)) return undefined
   const [, port, token] = /^http:\/\/127\.0\.0\.1:(\d+)#(\S+)\s*$/.exec(readFileSync(file, 'utf8')) ?? []
   if (token === undefined) throw new UsageError(`${file} is there, and holds no address of a bridge`)
   return [Number(port), token]
 }
 
-const keep = (file: string, address: string): void => writeFileSync(file, `${address}\n`, { mode: 0o600 })
+const writeAddressFile = (file: string, address: string): void =>
+  writeFileSync(file, `${address}\n`, { mode: 0o600 })
 
-/** With a file that has no address yet, the one that a bridge will have which is started with it. */
+/**
+ * Copies the k6 scripts to `folder`. If `file` does not exist yet, writes the address that a bridge started
+ * with it will use.
+ */
 function writeScripts(folder: string, { file, port }: Options): number {
-  cpSync(join(import.meta.dirname, 'k6'), folder, { recursive: true, filter: (path) => !PROGRAMS.test(path) })
-  if (file !== undefined && kept(file) === undefined) {
+  cpSync(join(import.meta.dirname, 'k6'), folder, {
+    recursive: true,
+    filter: (path) => !NON_SCRIPT_FILES.test(path),
+  })
+  if (file !== undefined && readAddressFile(file) === undefined) {
     if (port === 0) throw new UsageError('--scripts with --file needs the --port that the bridge will have')
-    keep(file, bridgeAddress(port, newToken()))
+    writeAddressFile(file, bridgeAddress(port, newToken()))
   }
   return OK
 }
 
-/** What lies beside the scripts and is not for k6. */
-const PROGRAMS = /(page|program|cost[\w-]*|\.test)\.ts$/
+/** Matches the files in the k6 directory that are not k6 scripts. */
+const NON_SCRIPT_FILES = /(page|program|cost[\w-]*|\.test)\.ts$/
 
-/** Runs until it is told to stop. */
+/** Runs the bridge until SIGINT, SIGTERM or SIGHUP, and returns the exit code. */
 export async function benchBridge(args: string[]): Promise<number> {
   const program = command()
-  const wrong = parseOr(program, args)
-  if (wrong !== null) return wrong
+  const exitCode = parseOr(program, args)
+  if (exitCode !== null) return exitCode
   const options = program.opts<Options>()
   const seed = options.seed ?? randomInt(2 ** 31)
   if (options.list !== undefined) {
@@ -111,16 +119,16 @@ export async function benchBridge(args: string[]): Promise<number> {
     return OK
   }
   if (options.scripts !== undefined) return writeScripts(options.scripts, options)
-  // Nothing here outlives a request, yet V8 would let its young generation grow by tens of megabytes.
+  // All allocations are short-lived, but V8 would still grow the young generation by tens of megabytes.
   setFlagsFromString('--semi-space-growth-factor=1')
-  const [port, token] = kept(options.file) ?? [options.port, newToken()]
+  const [port, token] = readAddressFile(options.file) ?? [options.port, newToken()]
   const stopped = new Promise<void>((done) => {
     for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.once(signal, () => done())
   })
   try {
     const bridge = await openBridge(port, token, bridgeSettings(options, seed))
     const address = bridgeAddress(bridge.port, token)
-    if (options.file !== undefined) keep(options.file, address)
+    if (options.file !== undefined) writeAddressFile(options.file, address)
     process.stdout.write(`export BRIDGE='${address}'\n`)
     process.stderr.write('now run k6 with that in its environment; Ctrl-C ends the bridge\n')
     await stopped

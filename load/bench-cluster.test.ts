@@ -1,5 +1,5 @@
-// What the cluster's benchmark makes of what it saw: silences, goals, tables. The measuring itself is seen by
-// running it.
+// Tests the cluster benchmark's analysis: response gaps, goals and tables. The measurements themselves are
+// not run here.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -7,7 +7,7 @@ import { longestSilence } from './cluster/outage.ts'
 import { type ClusterResults, clusterGoals, printCluster } from './cluster/report.ts'
 import { Latency } from './udp/latency.ts'
 
-test('the longest silence is between answers, before the first and after the last', () => {
+test('the longest gap includes the time before the first response and after the last', () => {
   assert.equal(longestSilence([10, 20, 90], 0, 100), 70)
   assert.equal(longestSilence([60, 90], 0, 100), 60)
   assert.equal(longestSilence([10, 20], 0, 100), 80)
@@ -15,7 +15,7 @@ test('the longest silence is between answers, before the first and after the las
   assert.equal(longestSilence([-50, 50, 300], 0, 100), 50, 'only what lies between')
 })
 
-test('an outage is judged by joins, whatever keepalive it had', () => {
+test('the outage goal measures the gap in joins beyond the election timeout, for any keepalive', () => {
   const row = { kills: 2, silentMs: [100, 200], unanswered: 0, asked: 900 }
   const results: ClusterResults = {
     outages: [
@@ -34,7 +34,7 @@ test('an outage is judged by joins, whatever keepalive it had', () => {
   assert.match(printCluster(results), /keepalive 100 ms +2 +200 +\d+ +301 .* 0 of 900/)
 })
 
-test('what was not measured is no goal, and what has no figure is neither met nor missed', () => {
+test('an unmeasured row has no goal, and a NaN result is neither met nor missed', () => {
   assert.deepEqual(clusterGoals({ outages: [], missing: ['etcd is not installed'] }), [])
   const transfer = {
     ...{ millions: 1, megabytes: 30, sentMBs: Number.NaN, plainMBs: 100, takingPauseMs: 10 },
@@ -46,7 +46,7 @@ test('what was not measured is no goal, and what has no figure is neither met no
   )
 })
 
-test('waits of several loads are one histogram', () => {
+test('merging latency histograms preserves the quantiles and the total', () => {
   const [all, one, two] = [new Latency(), new Latency(), new Latency()]
   for (let i = 1; i <= 100; i++) {
     all.add(i)

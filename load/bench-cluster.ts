@@ -1,6 +1,6 @@
-// `npm run bench:cluster`: what replication costs and what failures cost clients, on real processes, with our
-// goals beside the figures and etcd beside ours. Refuses: to fail anything; a benchmark informs, tests
-// decide.
+// Entry point of `npm run bench:cluster`. Measures the cost of replication and the effect of failures on
+// clients, using real processes. Results are printed with the performance goals and an etcd comparison. A
+// missed goal does not fail the run.
 
 import { spawn } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -15,7 +15,7 @@ import { moveRow, outageRow } from './cluster/outage.ts'
 import { type ClusterResults, clusterGoals, printCluster } from './cluster/report.ts'
 import { bytesRows, type ClusterSettings, joinRows, mixRows } from './cluster/rows.ts'
 import { transferRow } from './cluster/transfer.ts'
-import { machine, saveResult, typed } from './results.ts'
+import { invocationOf, machine, saveResult } from './results.ts'
 
 const ROWS = ['joins', 'etcd', 'mix', 'bytes', 'kills', 'moves', 'transfer'] as const
 type RowName = (typeof ROWS)[number]
@@ -119,7 +119,12 @@ async function run(options: Options): Promise<number> {
   const missing = results.missing.map((why) => `left out: ${why}\n`).join('')
   const text = `${printCluster(results)}${printGoals(goals)}${missing}`
   process.stdout.write(`\n${machine()}\n${text}`)
-  const result = { title: 'What replication costs', command: typed('bench:cluster'), text, raw: results }
+  const result = {
+    title: 'What replication costs',
+    command: invocationOf('bench:cluster'),
+    text,
+    raw: results,
+  }
   if (options.save === true) say(`kept in ${saveResult('cluster', result)}`)
   if (options.json !== undefined)
     writeFileSync(
@@ -130,9 +135,10 @@ async function run(options: Options): Promise<number> {
 }
 
 /**
- * Starts this program again in a session of its own, whose weight is raised: all replicas belong to it, too.
+ * Re-executes this program in a new session with a higher scheduler autogroup priority. The replicas inherit
+ * it.
  */
-function raise(args: readonly string[]): Promise<number> {
+function runWithPriority(args: readonly string[]): Promise<number> {
   const script = 'echo -17 > /proc/self/autogroup 2>/dev/null; exec "$@"'
   const own = [process.execPath, fileURLToPath(import.meta.url), ...args]
   const child = spawn('setsid', ['-w', 'sh', '-c', script, 'sh', ...own], { stdio: 'inherit' })
@@ -141,11 +147,11 @@ function raise(args: readonly string[]): Promise<number> {
 }
 
 async function main(args: string[]): Promise<number> {
-  const wrong = parseOr(command, args)
-  if (wrong !== null) return wrong
+  const exitCode = parseOr(command, args)
+  if (exitCode !== null) return exitCode
   const options = command.opts<Options>()
   if (options.priority !== true) return run(options)
-  return raise(args.filter((arg) => arg !== '--priority'))
+  return runWithPriority(args.filter((arg) => arg !== '--priority'))
 }
 
 process.exit(await main(process.argv.slice(2)))

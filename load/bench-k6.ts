@@ -1,6 +1,6 @@
-// `npm run bench:k6`: what an announce costs k6 and the bridge together, in each way that scripts have,
-// beside the goals. CPU time and not speed, since that depends on what else the machine does. Refuses: to
-// fail anything.
+// Entry point of `npm run bench:k6`. Measures the CPU cost of an announce in k6 and the bridge together, for
+// each scripting style. It reports CPU time instead of throughput, which would depend on other load on the
+// machine. A missed goal does not fail the run.
 
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
@@ -21,56 +21,56 @@ import { MANY_ANNOUNCES } from './k6/records.ts'
 import { saveResult } from './results.ts'
 import { buildModel } from './udp/model.ts'
 
-type Way = {
+type Variant = {
   readonly name: string
   readonly script: 'cost' | 'cost-conversation'
   readonly vus: number
   readonly env: Record<string, string>
-  /** Announces a CPU second of both. */
+  /** Minimum announces per CPU second of k6 and the bridge together. */
   readonly goal?: number
-  /** Resident megabytes of k6. */
+  /** Maximum resident memory of k6, in megabytes. */
   readonly memoryMost?: number
 }
 
-/** k6's collector of unused memory (Go's GOGC): seldom, for speed; often, for thousands of VUs. */
-const [SELDOM, OFTEN] = [{ GOGC: '400' }, { GOGC: '25' }]
-const WAYS: readonly Way[] = [
-  { name: 'one an iteration', script: 'cost', vus: 10, env: { WAY: 'iteration', ...SELDOM }, goal: 3000 },
-  { name: '60 in a turn', script: 'cost', vus: 4, env: { WAY: 'coalesced', ...SELDOM }, goal: 25_000 },
+/** GOGC settings for k6: infrequent collection for speed, and frequent collection for thousands of VUs. */
+const [GC_RARELY, GC_OFTEN] = [{ GOGC: '400' }, { GOGC: '25' }]
+const VARIANTS: readonly Variant[] = [
+  { name: 'one an iteration', script: 'cost', vus: 10, env: { WAY: 'iteration', ...GC_RARELY }, goal: 3000 },
+  { name: '60 in a turn', script: 'cost', vus: 4, env: { WAY: 'coalesced', ...GC_RARELY }, goal: 25_000 },
   { name: 'batches, quantiles', script: 'cost', vus: 4, env: { WAY: 'quantiles' }, goal: 150_000 },
   { name: 'batches, each a sample', script: 'cost', vus: 4, env: { WAY: 'samples' }, goal: 60_000 },
   {
     name: 'conversation, one',
     script: 'cost-conversation',
     vus: 10,
-    env: { TOGETHER: '1', ...SELDOM },
+    env: { TOGETHER: '1', ...GC_RARELY },
     goal: 6000,
   },
   {
     name: 'conversation, 60',
     script: 'cost-conversation',
     vus: 4,
-    env: { TOGETHER: '60', ...SELDOM },
+    env: { TOGETHER: '60', ...GC_RARELY },
     goal: 25_000,
   },
-  { name: '1,000 VUs', script: 'cost', vus: 1000, env: { WAY: 'iteration', ...OFTEN }, memoryMost: 160 },
+  { name: '1,000 VUs', script: 'cost', vus: 1000, env: { WAY: 'iteration', ...GC_OFTEN }, memoryMost: 160 },
   {
     ...{ name: '1,000 VUs with a socket', script: 'cost-conversation', vus: 1000 },
-    ...{ env: { TOGETHER: '1', ...OFTEN }, memoryMost: 260 },
+    ...{ env: { TOGETHER: '1', ...GC_OFTEN }, memoryMost: 260 },
   },
 ]
 const MEGABYTE = 1e6
-const BRIDGE_MEMORY_MOST = 100
-const BEGIN_MS = 60_000
-/** Those of load/k6/cost.ts. */
+const MAX_BRIDGE_MEGABYTES = 100
+const START_TIMEOUT_MS = 60_000
+/** Must match the number of peers in load/k6/cost.ts. */
 const COST_PEERS = 10_000
 
 type Row = {
   readonly way: string
-  /** Announces a CPU second of k6 and the bridge. */
+  /** Announces per CPU second of k6 and the bridge together. */
   readonly perCpuSecond: number
   readonly goal: number | null
-  /** Microseconds an announce. */
+  /** CPU microseconds per announce. */
   readonly k6Us: number
   readonly bridgeUs: number
   readonly perSecond: number
@@ -78,7 +78,13 @@ type Row = {
   readonly bridgeMegabytes: number
 }
 
-async function measure(way: Way, k6: string, target: string, folder: string, seconds: number): Promise<Row> {
+async function measure(
+  variant: Variant,
+  k6: string,
+  target: string,
+  folder: string,
+  seconds: number,
+): Promise<Row> {
   const file = join(folder, 'bridge')
   rmSync(file, { force: true })
   const root = join(import.meta.dirname, '..')
@@ -87,27 +93,27 @@ async function measure(way: Way, k6: string, target: string, folder: string, sec
   })
   let script: ChildProcess | undefined
   try {
-    const [address, token] = (await appears(file)).trim().split('#')
+    const [address, token] = (await waitForFile(file)).trim().split('#')
     const headers = { authorization: `Bearer ${token}` }
     const to = `?to=${encodeURIComponent(target)}`
     const report = async (): Promise<Report> =>
       (await (await fetch(`${address}/report${to}`, { headers })).json()) as Report
-    // Peers that the tracker knows: a first announce waits for its disk.
+    // Register the peers first, because a peer's first announce waits for a disk write.
     const body = Uint32Array.of(MANY_ANNOUNCES | (EVENT_STARTED << 8), 0, 0, 0, 1, COST_PEERS + 1000, 0, 0)
     await fetch(`${address}/batch${to}`, { method: 'POST', headers, body })
     const filled = (await report()).waits.announce.count
     script = spawn(
       k6,
-      ['run', '--quiet', '--address', '', join(import.meta.dirname, `k6/${way.script}.ts`)],
+      ['run', '--quiet', '--address', '', join(import.meta.dirname, `k6/${variant.script}.ts`)],
       {
-        env: { ...process.env, BRIDGE: file, TARGET: target, VUS: String(way.vus), ...way.env },
+        env: { ...process.env, BRIDGE: file, TARGET: target, VUS: String(variant.vus), ...variant.env },
         stdio: 'ignore',
       },
     )
-    const until = performance.now() + BEGIN_MS
-    while ((await report()).waits.announce.count < filled + 10 * way.vus) {
+    const until = performance.now() + START_TIMEOUT_MS
+    while ((await report()).waits.announce.count < filled + 10 * variant.vus) {
       if (script.exitCode !== null || performance.now() > until)
-        throw new Error(`${way.name}: k6 does not begin; see k6 run load/k6/${way.script}.ts`)
+        throw new Error(`${variant.name}: k6 does not begin; see k6 run load/k6/${variant.script}.ts`)
       await sleep(100)
     }
     await sleep(1000)
@@ -121,9 +127,9 @@ async function measure(way: Way, k6: string, target: string, folder: string, sec
     const count = after.count - before.count
     const [ofK6, ofBridge] = [after.k6 - before.k6, after.bridge - before.bridge]
     return {
-      way: way.name,
+      way: variant.name,
       perCpuSecond: count / (ofK6 + ofBridge),
-      goal: way.goal ?? null,
+      goal: variant.goal ?? null,
       k6Us: (ofK6 * 1e6) / count,
       bridgeUs: (ofBridge * 1e6) / count,
       perSecond: (count * 1000) / (after.at - before.at),
@@ -132,14 +138,14 @@ async function measure(way: Way, k6: string, target: string, folder: string, sec
     }
   } finally {
     script?.kill('SIGKILL')
-    // Told to stop, it keeps what it has compiled for the next one.
+    // Use SIGTERM, so that the bridge saves its compile cache for the next run.
     bridge.kill()
     if (bridge.exitCode === null && bridge.signalCode === null) await once(bridge, 'exit')
   }
 }
 
-async function appears(file: string): Promise<string> {
-  for (const until = performance.now() + BEGIN_MS; performance.now() < until; await sleep(50))
+async function waitForFile(file: string): Promise<string> {
+  for (const until = performance.now() + START_TIMEOUT_MS; performance.now() < until; await sleep(50))
     try {
       const text = readFileSync(file, 'utf8')
       if (text.endsWith('\n')) return text
@@ -147,28 +153,30 @@ async function appears(file: string): Promise<string> {
   throw new Error('the bridge does not begin')
 }
 
-async function answers(url: string): Promise<void> {
-  for (const until = performance.now() + BEGIN_MS; performance.now() < until; await sleep(100))
+async function waitForTracker(url: string): Promise<void> {
+  for (const until = performance.now() + START_TIMEOUT_MS; performance.now() < until; await sleep(100))
     if ((await fetch(url).catch(() => undefined))?.ok === true) return
   throw new Error('the tracker does not begin')
 }
 
-const verdict = (row: Row, way: Way): string => {
+const verdict = (row: Row, variant: Variant): string => {
   const met =
-    row.perCpuSecond >= (way.goal ?? 0) &&
-    row.k6Megabytes <= (way.memoryMost ?? Number.POSITIVE_INFINITY) &&
-    row.bridgeMegabytes <= BRIDGE_MEMORY_MOST
+    row.perCpuSecond >= (variant.goal ?? 0) &&
+    row.k6Megabytes <= (variant.memoryMost ?? Number.POSITIVE_INFINITY) &&
+    row.bridgeMegabytes <= MAX_BRIDGE_MEGABYTES
   return met ? 'yes' : 'NO'
 }
 
 function describe(rows: readonly Row[]): string {
   const lines = rows.map((row) => {
-    const way = WAYS.find(({ name }) => name === row.way)!
+    const variant = VARIANTS.find(({ name }) => name === row.way)!
     return [
-      ...[row.way, short(row.perCpuSecond), way.goal === undefined ? '' : short(way.goal)],
+      ...[row.way, short(row.perCpuSecond), variant.goal === undefined ? '' : short(variant.goal)],
       ...[fixed(row.k6Us, 1), fixed(row.bridgeUs, 1), short(row.perSecond)],
-      ...[`${fixed(row.k6Megabytes, 0)}${way.memoryMost === undefined ? '' : ` of ${way.memoryMost}`}`],
-      ...[fixed(row.bridgeMegabytes, 0), verdict(row, way)],
+      ...[
+        `${fixed(row.k6Megabytes, 0)}${variant.memoryMost === undefined ? '' : ` of ${variant.memoryMost}`}`,
+      ],
+      ...[fixed(row.bridgeMegabytes, 0), verdict(row, variant)],
     ]
   })
   const head = [
@@ -189,8 +197,8 @@ async function main(args: string[]): Promise<number> {
   const program = newCommand('npm run bench:k6 --', 'What announces cost k6 and the bridge, a CPU second.')
     .option('--seconds <s>', 'measured for each way', wholeNumber(1, 30), 5)
     .option('--only <text>', 'ways whose name has this in it', '')
-  const wrong = parseOr(program, args)
-  if (wrong !== null) return wrong
+  const exitCode = parseOr(program, args)
+  if (exitCode !== null) return exitCode
   const { seconds, only } = program.opts<{ seconds: number; only: string }>()
   const k6 = findK6()
   if (k6 === undefined) {
@@ -205,14 +213,14 @@ async function main(args: string[]): Promise<number> {
   })
   const rows: Row[] = []
   try {
-    await answers(`http://127.0.0.1:${httpPort}/stats`)
-    for (const way of WAYS.filter(({ name }) => name.includes(only))) {
+    await waitForTracker(`http://127.0.0.1:${httpPort}/stats`)
+    for (const variant of VARIANTS.filter(({ name }) => name.includes(only))) {
       try {
-        rows.push(await measure(way, k6, `udp://127.0.0.1:${port}/announce`, folder, seconds))
+        rows.push(await measure(variant, k6, `udp://127.0.0.1:${port}/announce`, folder, seconds))
       } catch (error) {
         complain((error as Error).message)
       }
-      process.stderr.write(`${way.name}: done\n`)
+      process.stderr.write(`${variant.name}: done\n`)
     }
   } finally {
     await server.stop()

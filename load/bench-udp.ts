@@ -1,12 +1,11 @@
-// `skep bench udp TARGET`: a load for any BEP 15 tracker that checks every answer it gets.
-// Refuses: trackers of others (a target that is not this machine needs --i-own-this-tracker), and to run
-// without end.
+// `skep bench udp TARGET` is a load generator for any BEP 15 tracker, and verifies every response. A target
+// on another machine requires `--i-own-this-tracker`.
 
 import { writeFileSync } from 'node:fs'
 import { type Command, Flag, InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
 import { complain, parseOr } from '@skep/cli/complain.ts'
 import { FAILURE, OK, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
-import { type Live, type Measured, measure } from './bench/measure.ts'
+import { type Measured, measure, type Progress } from './bench/measure.ts'
 import { residentBytes } from './bench/process-cost.ts'
 import { fixed, short, table } from './bench/table.ts'
 import type { Work } from './udp/asks.ts'
@@ -15,13 +14,13 @@ import { buildModel, type Shape, swarmLimit } from './udp/model.ts'
 import { defaultSources, isLocal, openSources, readTarget, TargetError } from './udp/target.ts'
 import { FAULTS, REMARKS } from './udp/verify.ts'
 
-/** Longest run and largest population; a load is bounded whatever it is asked for. */
-const SECONDS_MOST = 3600
-const PEERS_MOST = 20_000_000
-/** Most sources: the sockets of one process. */
-const SOURCES_MOST = 512
-/** Joins a second of the population: a tracker may take more from a few addresses for a flood. */
-const LOAD_RATE = 30_000
+/** Upper limit of `--seconds`. */
+const MAX_SECONDS = 3600
+const MAX_PEERS = 20_000_000
+/** Upper limit of `--sources`. Each source is a socket of this process. */
+const MAX_SOURCES = 512
+/** Joins per second during the preload. A tracker may treat a higher rate from few addresses as a flood. */
+const PRELOAD_RATE = 30_000
 
 export type Options = {
   torrents: number
@@ -48,9 +47,9 @@ export type Options = {
   iOwnThisTracker?: boolean
 }
 
-const real = (least: number, most: number) => (text: string) => {
+const numberInRange = (min: number, max: number) => (text: string) => {
   const value = Number(text)
-  if (!(value >= least && value <= most)) throw new InvalidArgumentError(`a number from ${least} to ${most}`)
+  if (!(value >= min && value <= max)) throw new InvalidArgumentError(`a number from ${min} to ${max}`)
   return value
 }
 const readMix = (text: string): readonly [number, number, number] => {
@@ -71,9 +70,14 @@ function command(): Command {
     .argument('<target>', 'udp://host:port, host:port, [::1]:port or a port of this machine')
     .option('--mix <a:s:c>', 'shares of announces, scrapes, connects', readMix, [1000, 10, 1])
     .option('--torrents <n>', 'swarms', wholeNumber(1, 10_000_000), 10_000)
-    .option('--peers <n>', 'peers of the population', wholeNumber(1, PEERS_MOST), 100_000)
-    .option('--skew <x>', 'torrent = n x u^skew: 1 is even, 3 has a few large swarms', real(1, 10), 3)
-    .option('--seeders <share>', 'share of peers that have everything', real(0, 1), 0.75)
+    .option('--peers <n>', 'peers of the population', wholeNumber(1, MAX_PEERS), 100_000)
+    .option(
+      '--skew <x>',
+      'torrent = n x u^skew: 1 is even, 3 has a few large swarms',
+      numberInRange(1, 10),
+      3,
+    )
+    .option('--seeders <share>', 'share of peers that have everything', numberInRange(0, 1), 0.75)
     .option('--numwant <n>', 'peers asked for', wholeNumber(0, 1000), 30)
     .option('--joins <permille|all>', 'announces that are the first of a new peer', readJoins, 0)
     .option('--window <n>', 'requests outstanding a source', wholeNumber(1, 1024), 24)
@@ -84,12 +88,12 @@ function command(): Command {
       0,
     )
     .option('--burst <n>', 'with --rate: requests that leave together', wholeNumber(1, 60), 1)
-    .option('--seconds <s>', 'measured time', real(0.1, SECONDS_MOST), 10)
-    .option('--warm <s>', 'time before it', real(0, 600), 1)
-    .option('--timeout <s>', 'an answer after this is lost', real(0.01, 60), 1)
+    .option('--seconds <s>', 'measured time', numberInRange(0.1, MAX_SECONDS), 10)
+    .option('--warm <s>', 'time before it', numberInRange(0, 600), 1)
+    .option('--timeout <s>', 'an answer after this is lost', numberInRange(0.01, 60), 1)
     .option('--no-preload', 'the tracker knows the population already (same shape and seed, same sources)')
     .option('--no-verify', 'only count answers')
-    .option('--sources <n>', 'how many sources', wholeNumber(1, SOURCES_MOST), 8)
+    .option('--sources <n>', 'how many sources', wholeNumber(1, MAX_SOURCES), 8)
     .option('--source <addresses>', 'bind to these addresses, comma separated', list)
     .addOption(
       new Flag('--engine <name>', 'batched calls or node:dgram')
@@ -119,17 +123,17 @@ export type Report = {
   readonly shape: Shape
   readonly work: Work
   readonly preload?: { readonly missing: number; readonly seconds: number }
-  /** Resident bytes the population added, a peer; absent without --pid or preload. */
+  /** Resident bytes that the preload added per peer. Absent without `--pid` or with `--no-preload`. */
   readonly bytesPerPeer?: number
   readonly measured: Measured
   readonly errorTexts: Record<string, number>
 }
 
-/** Runs the command; resolves to its exit code. */
+/** Runs the command and returns its exit code. */
 export async function benchUdp(args: string[]): Promise<number> {
   const program = command()
-  const wrong = parseOr(program, args)
-  if (wrong !== null) return wrong
+  const exitCode = parseOr(program, args)
+  if (exitCode !== null) return exitCode
   const options = program.opts<Options>()
   try {
     const report = await load(program.args[0]!, options)
@@ -146,11 +150,11 @@ export async function benchUdp(args: string[]): Promise<number> {
   } catch (error) {
     if (!(error instanceof TargetError)) throw error
     complain(error.message)
-    return error instanceof NoAnswer ? UNAVAILABLE : USAGE
+    return error instanceof NoResponseError ? UNAVAILABLE : USAGE
   }
 }
 
-class NoAnswer extends TargetError {}
+class NoResponseError extends TargetError {}
 
 async function load(text: string, options: Options): Promise<Report> {
   const target = await readTarget(text)
@@ -171,11 +175,13 @@ async function load(text: string, options: Options): Promise<Report> {
     )
   const generator = new Generator(io, model, { homes, family, raw, loaded: !options.preload, seed })
   const work = workOf(options)
-  const say = process.stderr.isTTY ? (line: string) => process.stderr.write(`\r\x1b[K${line}`) : () => true
+  const showProgress = process.stderr.isTTY
+    ? (line: string) => process.stderr.write(`\r\x1b[K${line}`)
+    : () => true
   try {
     const missing = await generator.connect(5000)
     if (missing === io.count)
-      throw new NoAnswer(
+      throw new NoResponseError(
         `nothing answers connects at ${target.address} port ${target.port}. Does the tracker run, and take UDP there?`,
       )
     let preload: Report['preload']
@@ -184,8 +190,8 @@ async function load(text: string, options: Options): Promise<Report> {
     if (options.preload) {
       const begin = Date.now()
       const left = await generator.preload(
-        { ...work, window: Math.max(work.window, 64), rate: LOAD_RATE },
-        (done) => say(`preload ${short(done)} of ${short(peers)}`),
+        { ...work, window: Math.max(work.window, 64), rate: PRELOAD_RATE },
+        (done) => showProgress(`preload ${short(done)} of ${short(peers)}`),
         Math.max(60_000, peers / 10),
       )
       preload = { missing: left, seconds: (Date.now() - begin) / 1000 }
@@ -195,10 +201,10 @@ async function load(text: string, options: Options): Promise<Report> {
       warmMs: options.warm * 1000,
       ms: options.seconds * 1000,
       pids: options.pid,
-      progress: (live) => say(progressLine(live, options.seconds)),
+      progress: (live) => showProgress(progressLine(live, options.seconds)),
     })
     await generator.drain(work, 1000)
-    say('')
+    showProgress('')
     return {
       target: `${family === 6 ? `[${target.address}]` : target.address}:${target.port}`,
       engine: io.engine,
@@ -225,7 +231,7 @@ const workOf = (options: Options): Work => ({
   verify: options.verify,
 })
 
-const progressLine = (live: Live, seconds: number): string =>
+const progressLine = (live: Progress, seconds: number): string =>
   `${fixed(live.elapsedMs / 1000, 1)}/${seconds} s  ${short(live.answersPerSecond)} answers/s  p99 ${fixed(live.p99Ms)} ms  lost ${live.lost}  faults ${live.faults}`
 
 function describe(report: Report): string {

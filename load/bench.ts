@@ -1,6 +1,6 @@
-// `npm run bench`: ours beside the echo, opentracker and aquatic_udp in one run, printed as ratios, with our
-// goals. Refuses: to judge by a single number; medians of interleaved rounds only, and no number for a wrong
-// tracker.
+// Entry point of `npm run bench:rivals`. Compares Skep with a UDP echo server and with other trackers, such
+// as opentracker and aquatic_udp, in one run. Results are medians of interleaved rounds, printed as ratios
+// with the performance goals. A tracker that gives wrong responses gets no result.
 
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -22,7 +22,7 @@ import {
   scalingRows,
   shapeRow,
 } from './bench/rows.ts'
-import { machine, saveResult, typed } from './results.ts'
+import { invocationOf, machine, saveResult } from './results.ts'
 
 const ROWS = ['hot', 'cold', 'large', 'rates', 'latency', 'joins', 'memory', 'scaling', 'http'] as const
 type RowName = (typeof ROWS)[number]
@@ -110,7 +110,7 @@ async function run(options: Options): Promise<number> {
   const raw = { results, goals: reached, missing }
   if (options.save === true)
     say(
-      `kept in ${saveResult('rivals', { title: 'Ours beside other trackers', command: typed('bench:rivals'), text, raw })}`,
+      `kept in ${saveResult('rivals', { title: 'Ours beside other trackers', command: invocationOf('bench:rivals'), text, raw })}`,
     )
   if (options.json !== undefined)
     writeFileSync(
@@ -160,7 +160,7 @@ async function measureAll(
   if (rows.has('scaling')) results.scaling = await scalingRows(ours, settings)
 }
 
-/** The HTTP row has a program of its own. */
+/** Runs the HTTP benchmark, which is a separate program, and returns its output. */
 function http(): string {
   const program = fileURLToPath(new URL('./bench/http.ts', import.meta.url))
   const { stdout } = spawnSync(process.execPath, [program], {
@@ -175,8 +175,8 @@ async function main(args: string[]): Promise<number> {
     const engines = fileURLToPath(new URL('./engines.ts', import.meta.url))
     return spawnSync(process.execPath, [engines, ...args], { stdio: 'inherit' }).status ?? 1
   }
-  const wrong = parseOr(command, args)
-  if (wrong !== null) return wrong
+  const exitCode = parseOr(command, args)
+  if (exitCode !== null) return exitCode
   const options = command.opts<Options>()
   if (options.pinned !== true && canPin())
     return pin(fileURLToPath(import.meta.url), args, options.priority === true)

@@ -1,6 +1,6 @@
-// `npm run bench:engines`: what an answer costs by ordinary sockets and by AF_XDP, and what each still
-// answers in a flood, over cables between network namespaces, in one run. The kernel's work to receive
-// counts for both. Refuses: to stand beside the rows of `npm run bench:rivals`, which go by loopback.
+// Entry point of `npm run bench:engines`. Compares ordinary sockets with AF_XDP over veth pairs between
+// network namespaces: CPU cost per response, including the kernel's receive path, and throughput during a
+// flood. The results are not comparable with `npm run bench:rivals`, which uses loopback.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -10,23 +10,26 @@ import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command
 import { parseOr } from '@skep/cli/complain.ts'
 import { baseWork } from './bench/field.ts'
 import { measure } from './bench/measure.ts'
-import { has } from './bench/servers.ts'
+import { hasProgram } from './bench/servers.ts'
 import { short } from './bench/table.ts'
-import { atClients, cableOf } from './engines/cables.ts'
-import { buildsOf, type Entrant, enter, isTree } from './engines/entrants.ts'
+import { cableOf, runInClientNamespace } from './engines/cables.ts'
+import { buildsOf, type Entrant, isTree, startEntrant } from './engines/entrants.ts'
 import { FLOOD_TIMES, NUMWANT } from './engines/kernel-load.ts'
 import { costTable, floodTable, type Series } from './engines/report.ts'
 import { machine, saveResult } from './results.ts'
 import { buildModel } from './udp/model.ts'
 
 const ROWS = ['card', 'clients', 'flood']
-/** Before the first round, while the trackers' code is compiled; before each; and of each. */
+/** JIT warm-up before the first round, warm-up before each round, and the length of a round. */
 const [COMPILE_MS, WARM_MS, ROUND_MS] = [1500, 100, 400]
-/** Unanswered announces from which on the kernel begins no burst: a worker never runs dry. */
+/**
+ * The kernel-side generator starts no burst while this many announces are unanswered. It is enough to keep a
+ * worker busy.
+ */
 const WINDOW = 512
 const HONEST_PER_SECOND = [20_000, 50_000]
-/** A round of a flood lasts much longer than any buffer does. */
-const [FLOOD_MS, FLOOD_ROUNDS_MOST] = [1000, 3]
+/** A flood round lasts much longer than any buffer can absorb. */
+const [FLOOD_MS, MAX_FLOOD_ROUNDS] = [1000, 3]
 
 function readRows(text: string): string[] {
   const names = text.split(',')
@@ -69,17 +72,17 @@ type Options = {
 }
 type Row = { readonly title: string; readonly table: string; readonly series: Series }
 
-const say = (line: string): void => void process.stderr.write(`${line}\n`)
+const log = (line: string): void => void process.stderr.write(`${line}\n`)
 
-async function compare(options: Options, typed: string): Promise<number> {
+async function compare(options: Options, commandLine: string): Promise<number> {
   const { torrents, peers } = options
   const model = buildModel({ torrents, peers, skew: 1, seeders: 0.5, seed: 1 })
   const folder = mkdtempSync(join(tmpdir(), 'skep-engines-'))
   const all: Entrant[] = []
   try {
     for (const [i, build] of buildsOf(options.beside ?? []).entries()) {
-      all.push(await enter(build, cableOf(options.inside!, i), model, folder))
-      say(`${build.name}: ready`)
+      all.push(await startEntrant(build, cableOf(options.inside!, i), model, folder))
+      log(`${build.name}: ready`)
     }
     process.stdout.write(`\n${machine()}\n`)
     const rows: Row[] = []
@@ -90,7 +93,9 @@ async function compare(options: Options, typed: string): Promise<number> {
     const text = rows.map(({ title, table }) => `${title}\n${table}`).join('\n\n')
     const raw = rows.map(({ title, series }) => ({ title, series }))
     if (options.save === true)
-      say(`kept in ${saveResult('engines', { title: 'Sockets and AF_XDP', command: typed, text, raw })}`)
+      log(
+        `kept in ${saveResult('engines', { title: 'Sockets and AF_XDP', command: commandLine, text, raw })}`,
+      )
     const rounds = rows.flatMap(({ series }) => series.flatMap((entrant) => entrant.rounds))
     return rounds.some(({ faults }) => faults > 0) ? 1 : 0
   } finally {
@@ -110,7 +115,7 @@ async function* measureRows(all: readonly Entrant[], { rows, rounds }: Options):
   }
   if (rows.includes('clients')) {
     const work = baseWork(NUMWANT)
-    // Scrapes and connects among the announces have the code compiled anew.
+    // Warm up again, because scrapes and connects trigger recompilation.
     for (const { generator } of all) {
       await generator.connect(work.timeoutMs)
       await generator.run(work, COMPILE_MS)
@@ -125,14 +130,16 @@ async function* measureRows(all: readonly Entrant[], { rows, rounds }: Options):
     yield { title: `Clients with ordinary sockets, ${rounds} rounds`, table: costTable(series), series }
   }
   for (const honest of rows.includes('flood') ? HONEST_PER_SECOND : []) {
-    const count = Math.min(rounds, FLOOD_ROUNDS_MOST)
+    const count = Math.min(rounds, MAX_FLOOD_ROUNDS)
     const series = await interleave(all, count, ({ kernel, pids }) => kernel.flood(honest, FLOOD_MS, pids))
     const title = `${short(honest)} honest announces a second among ${short(honest * FLOOD_TIMES)} forged ones`
     yield { title: `${title}, ${count} rounds`, table: floodTable(series), series }
   }
 }
 
-/** Forwards and backwards in turn, so that a machine that changes its speed favours nobody. */
+/**
+ * Runs `count` rounds, reversing the order each time so that drift in the machine's speed favors no build.
+ */
 async function interleave<R>(
   all: readonly Entrant[],
   count: number,
@@ -146,17 +153,17 @@ async function interleave<R>(
 }
 
 async function main(args: string[]): Promise<number> {
-  const wrong = parseOr(command, args)
-  if (wrong !== null) return wrong
+  const exitCode = parseOr(command, args)
+  if (exitCode !== null) return exitCode
   const options = command.opts<Options>()
   if (options.inside !== undefined)
     return await compare(options, ['npm run bench:engines --', ...args.slice(2)].join(' '))
-  if (process.getuid?.() !== 0 || !has('ip') || !has('ethtool')) {
-    say('it needs Linux, root, ip (iproute2) and ethtool')
+  if (process.getuid?.() !== 0 || !hasProgram('ip') || !hasProgram('ethtool')) {
+    log('it needs Linux, root, ip (iproute2) and ethtool')
     return 77
   }
   const again = [process.execPath, fileURLToPath(import.meta.url), '--inside', String(process.pid), ...args]
-  return atClients(buildsOf(options.beside ?? []).length, again)
+  return runInClientNamespace(buildsOf(options.beside ?? []).length, again)
 }
 
 process.exit(await main(process.argv.slice(2)))

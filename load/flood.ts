@@ -1,8 +1,7 @@
-// `npm run bench:flood`: what honest clients notice of a flood of ten times their rate from a thousand
-// addresses, at trackers that are not at their limit: ours beside opentracker and aquatic_udp, each alone on
-// one core; and an echo that decides nothing, whose figures are those of the machine and of this generator.
-// Refuses: to count a flood that a tracker could not have taken anyway: all together are 60 % of
-// what it was just measured to answer.
+// Entry point of `npm run bench:flood`. Measures how legitimate clients are affected by a flood of ten times
+// their rate from 1,000 addresses. It compares Skep, opentracker and aquatic_udp, each on one core, with an
+// echo server as the baseline for the machine and the generator. The total load is 60 % of each tracker's
+// measured capacity, so none is simply overloaded.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -18,25 +17,29 @@ import { cpuMicroseconds, stolenMs } from './bench/process-cost.ts'
 import { fixed, short, table } from './bench/table.ts'
 import { WANTED } from './flood/asking.ts'
 import { Attack, attackByHttp, KINDS, type Kind } from './flood/attack.ts'
-import { Honest, PATIENCE_MS } from './flood/honest.ts'
-import { machine, saveResult, typed } from './results.ts'
+import { LegitimateClients, RESPONSE_TIMEOUT_MS } from './flood/honest.ts'
+import { invocationOf, machine, saveResult } from './results.ts'
 import { buildModel, type Model } from './udp/model.ts'
 
-/** Of what a core was measured to answer, honest and flood together. */
+/** Total load, legitimate plus flood, as a fraction of the measured capacity. */
 const SHARE = 0.6
-/** The flood's rate, in honest ones. */
+/** Flood rate as a multiple of the legitimate rate. */
 const TIMES = 10
-/** Of the flood between two looks for answers: while they are sent, answers seem to take longer. */
-const AT_ONCE = 32
+/** Maximum flood datagrams between two receive calls. Time spent sending inflates the measured latency. */
+const FLOOD_BATCH = 32
 const QUIET_MS = 3000
-const MOST_MS = 6000
+const CAPACITY_MS = 6000
 const WARM_MS = 5000
 const CONNECT_MS = 20_000
-/** Goals: unanswered at most, and p99 over its undisturbed value. */
-const UNANSWERED_MOST = 0.001
+/**
+ * Goal for the unanswered fraction. `P99_TIMES` is the goal for p99 relative to its value without a flood.
+ */
+const MAX_UNANSWERED = 0.001
 const P99_TIMES = 3
-/** Where the host takes more of a virtual machine's time, p99 is the host's: so often a row is measured. */
-const STOLEN_MOST = 0.02
+/**
+ * Above this fraction of steal time, p99 reflects the hypervisor, so the row is measured up to `TRIES` times.
+ */
+const MAX_STOLEN = 0.02
 const TRIES = 2
 
 type Options = {
@@ -75,21 +78,26 @@ type Row = {
   readonly kind: Kind
   readonly honest: number
   readonly unanswered: number
-  /** p99 without and with the flood, milliseconds: of all honest announces, and of either kind. */
+  /**
+   * p99 in milliseconds without and with the flood, for all legitimate announces. `known` and `joins` split
+   * it into refreshes and joins.
+   */
   readonly all: readonly [number, number]
   readonly known: readonly [number, number]
   readonly joins: readonly [number, number]
   readonly cores: number
   readonly floodRate: number
-  /** Share of the time that the host took away, without or with the flood: the larger one. */
+  /** Fraction of steal time, the larger of the runs without and with the flood. */
   readonly stolen: number
-  /** That was too much, and the next row is the same once more. */
+  /** True if the steal time was too high. The next row repeats this measurement. */
   readonly again: boolean
 }
 
-/** Honest and flood at their rates for so long; then the last answers get their time. */
-async function play(
-  honest: Honest,
+/**
+ * Sends legitimate and flood traffic at their rates for `milliseconds`, then waits for the last responses.
+ */
+async function runTraffic(
+  honest: LegitimateClients,
   rate: number,
   milliseconds: number,
   flood: (count: number) => void,
@@ -97,14 +105,14 @@ async function play(
 ): Promise<{ elapsedMs: number; flooded: number }> {
   const begin = performance.now()
   const end = begin + milliseconds
-  let [asked, flooded] = [0, 0]
+  let [sent, flooded] = [0, 0]
   let yielded = begin
   for (let now = begin; now < end; now = performance.now()) {
     const due = Math.floor(((now - begin) / 1000) * rate)
-    if (due > asked) honest.ask(due - asked, now)
-    asked = Math.max(asked, due)
+    if (due > sent) honest.ask(due - sent, now)
+    sent = Math.max(sent, due)
     const dueFlood = Math.floor(((now - begin) / 1000) * floodRate)
-    const some = Math.min(dueFlood - flooded, AT_ONCE)
+    const some = Math.min(dueFlood - flooded, FLOOD_BATCH)
     if (some > 0) flood(some)
     flooded += Math.max(0, some)
     honest.take()
@@ -113,31 +121,31 @@ async function play(
     await new Promise((done) => setImmediate(done))
   }
   const elapsedMs = performance.now() - begin
-  const patience = performance.now() + PATIENCE_MS
-  while (honest.answered < honest.sent && performance.now() < patience) honest.take()
+  const deadline = performance.now() + RESPONSE_TIMEOUT_MS
+  while (honest.answered < honest.sent && performance.now() < deadline) honest.take()
   return { elapsedMs, flooded }
 }
 
-/** Honest clients go on while the flood comes. */
+/** Runs the legitimate clients during one kind of flood. */
 async function flood(
   { name, port, httpPort }: Running,
-  honest: Honest,
+  honest: LegitimateClients,
   attack: Attack,
   kind: Kind,
   rate: number,
   milliseconds: number,
 ): Promise<{ elapsedMs: number; flooded: number }> {
-  if (kind !== 'http') return play(honest, rate, milliseconds, (n) => attack.ask(kind, n), rate * TIMES)
-  // One of these has as much in it as ten announces.
+  if (kind !== 'http') return runTraffic(honest, rate, milliseconds, (n) => attack.ask(kind, n), rate * TIMES)
+  // One HTTP flood request is as large as ten announces, so it is sent at a tenth of the UDP flood rate.
   const http = attackByHttp(name === OURS ? httpPort : port, rate)
-  const { elapsedMs } = await play(honest, rate, milliseconds, () => {}, 0)
+  const { elapsedMs } = await runTraffic(honest, rate, milliseconds, () => {}, 0)
   return { elapsedMs, flooded: await http.stop() }
 }
 
-/** Honest clients alone, then in the flood. */
+/** Measures the legitimate clients alone, and then during the flood. */
 async function rowOf(
   running: Running,
-  honest: Honest,
+  honest: LegitimateClients,
   attack: Attack,
   kind: Kind,
   rate: number,
@@ -147,28 +155,28 @@ async function rowOf(
   attack.connect(5000)
   honest.reset()
   const stolenBefore = stolenMs()
-  await play(honest, rate, QUIET_MS, () => {}, 0)
+  await runTraffic(honest, rate, QUIET_MS, () => {}, 0)
   const quiet = honest.p99()
   honest.reset()
   const [cpu, stolenBetween] = [cpuMicroseconds([running.server.pid]), stolenMs()]
   const { elapsedMs, flooded } = await flood(running, honest, attack, kind, rate, milliseconds)
-  const loud = honest.p99()
+  const underFlood = honest.p99()
   return {
     name: running.name,
     kind,
     honest: honest.sent,
     unanswered: 1 - honest.answered / honest.sent,
-    all: [quiet.all, loud.all],
-    known: [quiet.known, loud.known],
-    joins: [quiet.joins, loud.joins],
+    all: [quiet.all, underFlood.all],
+    known: [quiet.known, underFlood.known],
+    joins: [quiet.joins, underFlood.joins],
     cores: (cpuMicroseconds([running.server.pid]) - cpu) / 1000 / elapsedMs,
     floodRate: (flooded / elapsedMs) * 1000,
     stolen: Math.max((stolenBetween - stolenBefore) / QUIET_MS, (stolenMs() - stolenBetween) / elapsedMs),
   }
 }
 
-async function visit(running: Running, model: Model, options: Options, say: (line: string) => void) {
-  const honest = new Honest(running.port, model, options.seed)
+async function measureTracker(running: Running, model: Model, options: Options, log: (line: string) => void) {
+  const honest = new LegitimateClients(running.port, model, options.seed)
   const attack = new Attack(running.port, model, options.seed + 1)
   const rows: Row[] = []
   const gone = running.server.ended.then((why) => {
@@ -178,21 +186,21 @@ async function visit(running: Running, model: Model, options: Options, say: (lin
   const speaksHttp = running.name !== 'aquatic' && running.name !== ECHO
   const work = async (): Promise<Row[]> => {
     const silent = (await honest.connect(CONNECT_MS)) + (await honest.join(CONNECT_MS))
-    if (silent > 0) say(`${running.name}: ${silent} connects and joins were never answered`)
-    // The first seconds are not steady: compilation, and what joining left to do.
+    if (silent > 0) log(`${running.name}: ${silent} connects and joins were never answered`)
+    // Warm up first. JIT compilation and leftover work from the joins distort the first seconds.
     await honest.most(WARM_MS)
-    const most = await honest.most(MOST_MS)
-    const rate = Math.round((most * SHARE) / (TIMES + 1))
-    say(
-      `${running.name}: ${short(most)} answers/s at most; honest ${short(rate)}/s, flood ${short(rate * TIMES)}/s`,
+    const capacity = await honest.most(CAPACITY_MS)
+    const rate = Math.round((capacity * SHARE) / (TIMES + 1))
+    log(
+      `${running.name}: ${short(capacity)} answers/s at most; honest ${short(rate)}/s, flood ${short(rate * TIMES)}/s`,
     )
     for (const kind of options.kinds) {
       if (kind === 'http' && !speaksHttp) continue
       const ms = 1000 * Math.max(options.seconds, options.announces / rate) + 10
       for (let tries = 1; ; tries++) {
         const row = await rowOf(running, honest, attack, kind, rate, ms)
-        rows.push({ ...row, again: row.stolen > STOLEN_MOST && tries < TRIES })
-        say(cells(rows.at(-1)!).join('  '))
+        rows.push({ ...row, again: row.stolen > MAX_STOLEN && tries < TRIES })
+        log(cells(rows.at(-1)!).join('  '))
         await sleep(1000)
         if (!rows.at(-1)!.again) break
       }
@@ -207,10 +215,10 @@ async function visit(running: Running, model: Model, options: Options, say: (lin
   }
 }
 
-/** How much longer honest clients wait. */
+/** Returns the factor by which the flood increases p99. */
 const times = ({ all }: Row): number => all[1] / all[0]
 
-const reached = (row: Row): boolean => row.unanswered <= UNANSWERED_MOST && times(row) < P99_TIMES
+const reached = (row: Row): boolean => row.unanswered <= MAX_UNANSWERED && times(row) < P99_TIMES
 
 const cells = (row: Row): string[] => [
   row.name,
@@ -241,10 +249,10 @@ const HEAD = [
 ]
 
 async function run(options: Options): Promise<number> {
-  const say = (line: string): void => void process.stderr.write(`${line}\n`)
+  const log = (line: string): void => void process.stderr.write(`${line}\n`)
   const only = options.only ?? [ECHO, OURS, 'opentracker', 'aquatic']
   const { contenders, missing } = await findContenders({ build: false, only })
-  for (const why of missing) say(`left out: ${why}`)
+  for (const why of missing) log(`left out: ${why}`)
   const model = buildModel({ torrents: 10_000, peers: 10_000, skew: 3, seeders: 0.75, seed: options.seed })
   const folder = mkdtempSync(join(tmpdir(), 'skep-flood-'))
   const rows: Row[] = []
@@ -254,7 +262,7 @@ async function run(options: Options): Promise<number> {
       ...{ model, cores, echoPeers: WANTED, workers: 1, peerDetails: false, memory: '1GiB', defended: true },
     })
     try {
-      rows.push(...(await visit(running, model, options, say)))
+      rows.push(...(await measureTracker(running, model, options, log)))
     } finally {
       await running.server.stop()
     }
@@ -267,14 +275,14 @@ async function run(options: Options): Promise<number> {
   const lines = [table(HEAD, rows.map(cells), ['left', 'left']), ...missing.map((why) => `left out: ${why}`)]
   const text = lines.join('\n')
   process.stdout.write(`${machine()}\n${text}\n`)
-  const result = { title: 'Honest clients in a flood', command: typed('bench:flood'), text, raw: rows }
-  if (options.save === true) say(`kept in ${saveResult('flood', result)}`)
+  const result = { title: 'Honest clients in a flood', command: invocationOf('bench:flood'), text, raw: rows }
+  if (options.save === true) log(`kept in ${saveResult('flood', result)}`)
   return rows.every((row) => row.name !== OURS || row.again || reached(row)) ? 0 : 1
 }
 
 async function main(args: string[]): Promise<number> {
-  const wrong = parseOr(command, args)
-  if (wrong !== null) return wrong
+  const exitCode = parseOr(command, args)
+  if (exitCode !== null) return exitCode
   const options = command.opts<Options>()
   if (options.pinned !== true && canPin())
     return pin(fileURLToPath(import.meta.url), args, options.priority === true)

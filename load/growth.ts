@@ -1,6 +1,6 @@
-// `npm run bench:growth`: how a tracker grows: peers, torrents, one large swarm, replicas. What a peer costs
-// is a line through the measured sizes, and where the machine leaves it is said. Refuses: to guess beyond
-// them; docs/performance/sizing.md does that, and says so.
+// Entry point of `npm run bench:growth`. Measures how the tracker scales with peers, torrents, one large
+// swarm and replicas. It fits a line to the memory use and reports the largest deviation.
+// docs/performance/sizing.md extrapolates from these results.
 
 import { mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs'
 import { tmpdir, totalmem } from 'node:os'
@@ -9,21 +9,21 @@ import { fileURLToPath } from 'node:url'
 import { newCommand, wholeNumber } from '@skep/cli/command.ts'
 import { parseOr } from '@skep/cli/complain.ts'
 import { type Contender, findContenders, OURS } from './bench/contenders.ts'
-import { baseWork, openField } from './bench/field.ts'
+import { baseWork, openServerSet } from './bench/field.ts'
 import { fit } from './bench/line.ts'
 import { canPin, PINNED, pin, unpin } from './bench/pin.ts'
-import { playRounds } from './bench/rounds.ts'
+import { runRounds } from './bench/rounds.ts'
 import { shapeOf } from './bench/rows.ts'
 import { fixed, short, table } from './bench/table.ts'
 import { joinRows } from './cluster/rows.ts'
 import { linePlot } from './plot.ts'
-import { machine, saveResult, typed } from './results.ts'
+import { invocationOf, machine, saveResult } from './results.ts'
 
 const NUMWANT = 30
 const WINDOW_MS = 500
-/** Of the table: resident, with room for what else a replica needs. */
-const BYTES_A_PEER = 60
-/** [torrents, peers] */
+/** Estimated resident bytes per peer, including a margin for the rest of the replica. */
+const BYTES_PER_PEER = 60
+/** Populations to measure, as [torrents, peers]. */
 const PEERS: readonly (readonly [number, number])[] = [
   [1_000, 10_000],
   [10_000, 100_000],
@@ -77,20 +77,23 @@ async function sizeOf(
   { rounds, pinned }: Options,
 ): Promise<Size> {
   say(`== ${short(peers)} peers in ${short(torrents)} torrents`)
-  const field = await openField([ours], shapeOf(torrents, peers), NUMWANT, {
+  const servers = await openServerSet([ours], shapeOf(torrents, peers), NUMWANT, {
     ...{ folder, cores: pinned === true ? '0' : undefined, workers: 1, peerDetails: false, say },
     weighed: true,
-    memory: `${Math.max(1, Math.ceil((peers * 2 * BYTES_A_PEER) / 2 ** 30))}GiB`,
+    memory: `${Math.max(1, Math.ceil((peers * 2 * BYTES_PER_PEER) / 2 ** 30))}GiB`,
   })
   try {
-    const { running, failed, bytesPerPeer, insertUs: joinUs } = field.entrants[0]!
-    const [standing] = await playRounds(field, baseWork(NUMWANT), {
+    const { running, failed, bytesPerPeer, insertUs: joinUs } = servers.entrants[0]!
+    const [result] = await runRounds(servers, baseWork(NUMWANT), {
       ...{ rounds, warmMs: 100, ms: WINDOW_MS, seed: 1, say: () => {} },
     })
-    const { answersPerSecond = Number.NaN, cpuUs = Number.NaN } = standing ?? {}
+    const { answersPerSecond = Number.NaN, cpuUs = Number.NaN } = result ?? {}
     await running.server.stop()
-    const place = join(running.dataDir, 'data/replica')
-    const disk = { logBytes: bytesIn(join(place, 'store')), snapshotBytes: bytesIn(join(place, 'snapshots')) }
+    const replicaDir = join(running.dataDir, 'data/replica')
+    const disk = {
+      logBytes: bytesIn(join(replicaDir, 'store')),
+      snapshotBytes: bytesIn(join(replicaDir, 'snapshots')),
+    }
     const size = {
       torrents,
       peers,
@@ -99,12 +102,12 @@ async function sizeOf(
       joinUs,
       bytesPerPeer,
       ...disk,
-      failed: failed ?? standing?.failed,
+      failed: failed ?? result?.failed,
     }
     say(rowOf(size).join('  '))
     return size
   } finally {
-    await field.stop()
+    await servers.stop()
   }
 }
 
@@ -116,11 +119,14 @@ function rowOf(size: Size): string[] {
   return [...shape, short(size.answersPerSecond), ...costs, ...disk]
 }
 
-/** Replicas, first joins a second, CPU microseconds of each, p99 in milliseconds. */
+/**
+ * Returns one row per cluster size: replicas, joins per second, CPU microseconds per join and p99 in
+ * milliseconds.
+ */
 async function byReplicas(folder: string): Promise<[number, number, number, number][]> {
   const joins: [number, number, number, number][] = []
   const settings = { folder, say, seed: 1, rounds: 3, windowMs: 700, kills: 0, moves: 0, full: false }
-  // Replicas share all cores.
+  // The replicas share all cores.
   unpin()
   for (const replicas of REPLICAS) {
     const [saturated] = await joinRows({ ...settings, replicas }, 1)
@@ -134,7 +140,7 @@ async function run(options: Options): Promise<number> {
   const { contenders } = await findContenders({ build: false, only: [OURS] })
   const ours = contenders[0]!
   const fits = ([, peers]: readonly [number, number]): boolean =>
-    peers <= options.most && peers * 3 * BYTES_A_PEER < totalmem()
+    peers <= options.most && peers * 3 * BYTES_PER_PEER < totalmem()
   try {
     const sizes: Size[] = []
     for (const size of PEERS.filter(fits)) sizes.push(await sizeOf(ours, size, folder, options))
@@ -175,7 +181,7 @@ async function run(options: Options): Promise<number> {
       const raw = { sizes, shapes, joins, line }
       const pictures = { 'growth.svg': picture }
       say(
-        `kept in ${saveResult('growth', { title: 'How a tracker grows', command: typed('bench:growth'), text, raw, pictures })}`,
+        `kept in ${saveResult('growth', { title: 'How a tracker grows', command: invocationOf('bench:growth'), text, raw, pictures })}`,
       )
     }
     return [...sizes, ...shapes].some(({ failed }) => failed !== undefined) ? 1 : 0
@@ -185,8 +191,8 @@ async function run(options: Options): Promise<number> {
 }
 
 async function main(args: string[]): Promise<number> {
-  const wrong = parseOr(command, args)
-  if (wrong !== null) return wrong
+  const exitCode = parseOr(command, args)
+  if (exitCode !== null) return exitCode
   const options = command.opts<Options>()
   if (options.pinned !== true && canPin()) return pin(fileURLToPath(import.meta.url), args)
   return run(options)

@@ -1,11 +1,11 @@
-// A slow and obvious BEP 15 tracker in a thread, to test the generator against: honest, or lying in one
-// chosen way. Refuses: to be used for anything else; it forgets nothing and checks little.
+// A simple, slow BEP 15 tracker in a worker thread, for testing the load generators. It either behaves
+// correctly or misbehaves in one chosen way. It never expires peers and validates little.
 
 import { createSocket, type RemoteInfo } from 'node:dgram'
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
-import { type AnnounceRequest, decodeRequest, encodeAnswer } from '@skep/wire/udp-tracker.ts'
+import { type AnnounceRequest, decodeRequest, encodeUdpResponse } from '@skep/wire/udp-tracker.ts'
 
-export type Lie =
+export type Misbehavior =
   | 'none'
   | 'foreign peer'
   | 'duplicate peer'
@@ -19,8 +19,11 @@ export type Lie =
   | 'silence'
   | 'stale id'
 
-/** Starts one on a free port of `host`. */
-export async function openTracker(lie: Lie, host: string): Promise<{ port: number; close(): Promise<void> }> {
+/** Starts the tracker on a free port of `host`. */
+export async function openTracker(
+  lie: Misbehavior,
+  host: string,
+): Promise<{ port: number; close(): Promise<void> }> {
   const worker = new Worker(new URL(import.meta.url), { workerData: { lie, host } })
   const port = await new Promise<number>((done, fail) => {
     worker.once('message', done)
@@ -36,7 +39,7 @@ export async function openTracker(lie: Lie, host: string): Promise<{ port: numbe
 
 type Peer = { address: string; port: number; left: bigint }
 
-function serve({ lie, host }: { lie: Lie; host: string }): void {
+function serve({ lie, host }: { lie: Misbehavior; host: string }): void {
   const family = host.includes(':') ? 6 : 4
   const swarms = new Map<string, Map<string, Peer>>()
   const socket = createSocket(family === 6 ? 'udp6' : 'udp4')
@@ -62,33 +65,34 @@ function serve({ lie, host }: { lie: Lie; host: string }): void {
     if (lie === 'duplicate peer' && given.length > 1) given[1] = given[0]!
     const { seeders, leechers } = counts(swarm, lie === 'count' ? 5 : 0)
     const { transactionId } = request
-    return encodeAnswer(
+    return encodeUdpResponse(
       { kind: 'announce', transactionId, intervalSeconds: 1800, leechers, seeders, peers: given },
       family,
     )
   }
-  const answer = (bytes: Uint8Array, from: RemoteInfo): Uint8Array | undefined => {
+  const respond = (bytes: Uint8Array, from: RemoteInfo): Uint8Array | undefined => {
     const request = decodeRequest(bytes)
     if (request.kind === 'refused') return undefined
     const { transactionId } = request
     if (request.kind === 'connect')
-      return encodeAnswer({ kind: 'connect', transactionId, connectionId: 77n }, family)
+      return encodeUdpResponse({ kind: 'connect', transactionId, connectionId: 77n }, family)
     announces++
-    if (lie === 'error') return encodeAnswer({ kind: 'error', transactionId, message: 'go away' }, family)
+    if (lie === 'error')
+      return encodeUdpResponse({ kind: 'error', transactionId, message: 'go away' }, family)
     if (lie === 'stale id' && announces % 50 === 0)
-      return encodeAnswer({ kind: 'error', transactionId, message: 'bad connection id' }, family)
+      return encodeUdpResponse({ kind: 'error', transactionId, message: 'bad connection id' }, family)
     if (request.kind === 'announce') return announce(request, from)
     const found = request.infoHashes.map((infoHash) => counts(swarmOf(infoHash), lie === 'scrape' ? 3 : 0))
-    return encodeAnswer({ kind: 'scrape', transactionId, counts: found }, family)
+    return encodeUdpResponse({ kind: 'scrape', transactionId, counts: found }, family)
   }
   socket.on('message', (bytes, from) => {
-    const said = lie === 'silence' ? undefined : answer(bytes, from)
-    if (said === undefined) return
-    // A turn that is still to come: not late, never ours.
-    if (said[3] === 1 && lie === 'transaction') said[4] = (said[4]! + 0x20) & 0xff
-    if (said[3] === 1 && lie === 'action') said[3] = 2
+    const response = lie === 'silence' ? undefined : respond(bytes, from)
+    if (response === undefined) return
+    // Change the transaction ID to a future one, so that it counts as unknown and not as late.
+    if (response[3] === 1 && lie === 'transaction') response[4] = (response[4]! + 0x20) & 0xff
+    if (response[3] === 1 && lie === 'action') response[3] = 2
     socket.send(
-      lie === 'short' && said[3] === 1 ? said.subarray(0, said.length - 1) : said,
+      lie === 'short' && response[3] === 1 ? response.subarray(0, response.length - 1) : response,
       from.port,
       from.address,
     )
@@ -96,4 +100,4 @@ function serve({ lie, host }: { lie: Lie; host: string }): void {
   socket.bind(0, host, () => parentPort!.postMessage(socket.address().port))
 }
 
-if (!isMainThread && parentPort !== null) serve(workerData as { lie: Lie; host: string })
+if (!isMainThread && parentPort !== null) serve(workerData as { lie: Misbehavior; host: string })

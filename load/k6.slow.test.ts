@@ -1,5 +1,5 @@
-// k6 itself, an unmodified one, against a real replica: its thresholds hold, and a run fails, and ends, when
-// the tracker dies, when the bridge dies, and when k6 cannot keep up. Skipped where there is no k6.
+// Runs an unmodified k6 against a real tracker. The thresholds must hold, and a run must fail and terminate
+// when the tracker dies, the bridge dies or k6 cannot keep up. Skipped if k6 is not installed.
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
@@ -18,7 +18,7 @@ import { findK6, HOW_TO_GET_K6 } from './k6/program.ts'
 
 const k6 = findK6()
 const skip = k6 === undefined ? HOW_TO_GET_K6 : false
-/** k6 may outlast its own time: then it is killed, and the test fails. */
+/** k6 is killed after this time, which fails the test. */
 const TIMEOUT_MS = 120_000
 const THRESHOLD_FAILED = 99
 
@@ -28,7 +28,9 @@ function scratch(t: TestContext): string {
   return folder
 }
 
-test('steady, life and conversations hold against a replica, by npm run k6', { skip }, async (t) => {
+test('the steady, life, sessions and http scenarios pass against a real tracker through npm run k6', {
+  skip,
+}, async (t) => {
   const folder = scratch(t)
   const [udpPort, httpPort] = (await freePorts(2)) as [number, number]
   const tracker = startTracker({
@@ -48,7 +50,7 @@ test('steady, life and conversations hold against a replica, by npm run k6', { s
     const args = ['--target', target, '--rate', String(rate), '--duration', '5s', '--report', folder]
     const child = spawn(
       process.execPath,
-      // No times are asserted here.
+      // A very high p99 threshold, so that the test does not depend on timing.
       [join(import.meta.dirname, 'k6.ts'), scenario, ...args, '--p99', '60000'],
       { stdio: 'ignore', timeout: TIMEOUT_MS },
     )
@@ -58,7 +60,7 @@ test('steady, life and conversations hold against a replica, by npm run k6', { s
   }
 })
 
-/** Its exit code and what it said. `meanwhile` is called once answers have come. */
+/** Runs a scenario and returns k6's exit code and output. `meanwhile` is called after the first responses. */
 async function run(
   t: TestContext,
   scenario: string,
@@ -84,41 +86,44 @@ async function run(
     timeout: TIMEOUT_MS,
     killSignal: 'SIGKILL',
   })
-  let said = ''
+  let output = ''
   for (const stream of [child.stdout, child.stderr])
     stream.setEncoding('utf8').on('data', (text: string) => {
-      said += text
+      output += text
     })
   const ended = once(child, 'close')
   while ((bridge.loads()[0]?.report().waits.announce.count ?? 0) === 0 && child.exitCode === null)
     await sleep(20)
   await meanwhile(bridge, tracker.close)
-  return [(await ended)[0], said]
+  return [(await ended)[0], output]
 }
 
-const failed = (said: string): string => /thresholds on metrics '([^']*)'/.exec(said)?.[1] ?? said
+const failedThresholds = (output: string): string =>
+  /thresholds on metrics '([^']*)'/.exec(output)?.[1] ?? output
 
-test('a tracker that dies fails the run', { skip }, async (t) => {
-  const [code, said] = await run(t, 'life', 5, (_, close) => close())
-  assert.equal(code, THRESHOLD_FAILED, said)
-  assert.match(failed(said), /tracker_loss/)
+test('the run fails with tracker_loss when the tracker dies', { skip }, async (t) => {
+  const [code, output] = await run(t, 'life', 5, (_, close) => close())
+  assert.equal(code, THRESHOLD_FAILED, output)
+  assert.match(failedThresholds(output), /tracker_loss/)
 })
 
-test('a bridge that dies fails the run', { skip }, async (t) => {
-  const [code, said] = await run(t, 'life', 5, (bridge) => bridge.close())
-  assert.equal(code, THRESHOLD_FAILED, said)
-  assert.match(failed(said), /tracker_bridge_errors/)
+test('the run fails with tracker_bridge_errors when the bridge dies', { skip }, async (t) => {
+  const [code, output] = await run(t, 'life', 5, (bridge) => bridge.close())
+  assert.equal(code, THRESHOLD_FAILED, output)
+  assert.match(failedThresholds(output), /tracker_bridge_errors/)
 })
 
-test('a bridge that dies ends every conversation, and fails the run', { skip }, async (t) => {
-  const [code, said] = await run(t, 'sessions', 20, (bridge) => bridge.close())
-  assert.equal(code, THRESHOLD_FAILED, said)
-  assert.match(failed(said), /tracker_bridge_errors/)
+test('WebSocket sessions end and the run fails when the bridge dies', { skip }, async (t) => {
+  const [code, output] = await run(t, 'sessions', 20, (bridge) => bridge.close())
+  assert.equal(code, THRESHOLD_FAILED, output)
+  assert.match(failedThresholds(output), /tracker_bridge_errors/)
 })
 
-test('a k6 that cannot keep up fails the run, and does not blame the tracker', { skip }, async (t) => {
-  const [code, said] = await run(t, 'life', 50_000, async () => {})
-  assert.equal(code, THRESHOLD_FAILED, said)
-  assert.match(failed(said), /dropped_iterations/)
-  assert.doesNotMatch(failed(said), /tracker_violations|tracker_loss/)
+test('the run fails with dropped_iterations, not tracker errors, when k6 cannot keep up', {
+  skip,
+}, async (t) => {
+  const [code, output] = await run(t, 'life', 50_000, async () => {})
+  assert.equal(code, THRESHOLD_FAILED, output)
+  assert.match(failedThresholds(output), /dropped_iterations/)
+  assert.doesNotMatch(failedThresholds(output), /tracker_violations|tracker_loss/)
 })

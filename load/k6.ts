@@ -1,6 +1,5 @@
-// `npm run k6 -- SCENARIO`: starts the bridge, runs a scenario of load/k6/scenarios with the k6 that is
-// installed, and keeps what it came to as JSON, text and a page. Refuses: to outlast its time; a k6 that
-// hangs is ended.
+// Entry point of `npm run k6 -- SCENARIO`. Starts the bridge, runs a scenario from load/k6/scenarios with the
+// installed k6, and saves the results as JSON, text and HTML. A k6 that overruns its time is killed.
 
 import { spawn } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -15,9 +14,9 @@ import { describe, renderPage, type Summary } from './k6/page.ts'
 import { buildK6, fetchK6, findK6, HOW_TO_GET_K6 } from './k6/program.ts'
 
 const SCENARIOS = join(import.meta.dirname, 'k6/scenarios')
-/** Beyond its duration k6 has so long for its beginning, its end and what still waits, milliseconds. */
+/** Time allowed beyond the test duration for setup, teardown and pending requests. Then k6 gets SIGINT. */
 const GRACE_MS = 90_000
-/** Then it is told to stop, and killed after this. */
+/** Delay between SIGINT and SIGKILL. */
 const KILL_MS = 20_000
 
 type Options = {
@@ -38,7 +37,7 @@ const names = (): string[] =>
     .map((file) => file.replace(/\.ts$/, ''))
     .sort()
 
-/** `60s`, `5m` or `1h` in seconds. */
+/** Parses a duration such as `60s`, `5m` or `1h` into seconds. */
 function readDuration(text: string): number {
   const [, count, unit = 's'] = /^(\d+)([smh])?$/.exec(text) ?? []
   const seconds = Number(count) * { s: 1, m: 60, h: 3600 }[unit as 's']
@@ -70,22 +69,22 @@ function command(): Command {
 
 async function main(args: string[]): Promise<number> {
   const program = command()
-  const wrong = parseOr(program, args)
-  if (wrong !== null) return wrong
+  const usageExitCode = parseOr(program, args)
+  if (usageExitCode !== null) return usageExitCode
   const options = program.opts<Options>()
   const [scenario] = program.args
   const get = options.get === true || options.build === true
   const failed = get && findK6() === undefined ? (options.build === true ? buildK6() : fetchK6()) : undefined
-  if (failed !== undefined) return refuse(failed, UNAVAILABLE)
+  if (failed !== undefined) return exitWith(failed, UNAVAILABLE)
   const k6 = findK6()
-  if (k6 === undefined) return refuse(HOW_TO_GET_K6, UNAVAILABLE)
-  if (scenario === undefined && get) return refuse(`k6 is here: ${k6}`, 0)
+  if (k6 === undefined) return exitWith(HOW_TO_GET_K6, UNAVAILABLE)
+  if (scenario === undefined && get) return exitWith(`k6 is here: ${k6}`, 0)
   if (scenario === undefined || !names().includes(scenario))
-    return refuse(`name a scenario: ${names().join(', ')}`, USAGE)
+    return exitWith(`name a scenario: ${names().join(', ')}`, USAGE)
   return await run(k6, scenario, options)
 }
 
-function refuse(text: string, code: number): number {
+function exitWith(text: string, code: number): number {
   complain(text)
   return code
 }
@@ -137,7 +136,7 @@ async function run(k6: string, scenario: string, options: Options): Promise<numb
   }
 }
 
-/** Metrics that k6 has exported; none when it did not come so far. */
+/** Returns the metrics that k6 exported, or an empty object if it exported none. */
 function readMetrics(path: string): Summary['metrics'] {
   try {
     return JSON.parse(readFileSync(path, 'utf8')).metrics
@@ -146,7 +145,7 @@ function readMetrics(path: string): Summary['metrics'] {
   }
 }
 
-/** Its exit code: 0, 99 for failed thresholds, or what else it ended with. */
+/** Runs k6 and returns its exit code. 99 means that a threshold failed. */
 async function runK6(
   k6: string,
   [exported, script]: readonly [string, string],
@@ -159,9 +158,9 @@ async function runK6(
   ]
   const child = spawn(k6, args, { stdio: 'inherit', env: { ...process.env, ...settings } })
   const kill = (signal: NodeJS.Signals) => (): void => void child.kill(signal)
-  const most = seconds * 1000 + GRACE_MS
-  const timers = [setTimeout(kill('SIGINT'), most), setTimeout(kill('SIGKILL'), most + KILL_MS)]
-  // Ctrl-C reaches k6 as well; it ends its test and we write down how far it came.
+  const timeoutMs = seconds * 1000 + GRACE_MS
+  const timers = [setTimeout(kill('SIGINT'), timeoutMs), setTimeout(kill('SIGKILL'), timeoutMs + KILL_MS)]
+  // Ignore Ctrl-C here. k6 also receives it and ends its test, and the partial results are then saved.
   const wait = (): void => {}
   process.on('SIGINT', wait)
   const stop = kill('SIGTERM')

@@ -1,26 +1,25 @@
-// Lines over an axis as one SVG element, for reports that are read in a browser or on a page of a repository.
-// Refuses: scripts, fonts and colours from elsewhere.
+// Renders a line chart as one self-contained SVG element, for HTML and Markdown reports.
 
 export type Series = { readonly name: string; readonly points: readonly (readonly [number, number])[] }
 export type Plot = {
   readonly title: string
-  /** Of the values; that of the axis below. */
+  /** Label of the y axis. `across` is the label of the x axis. */
   readonly unit: string
   readonly across: string
-  /** At which text is as large as the page's; without it a whole page's. */
+  /** Width of the view box. The default suits a full page width. */
   readonly width?: number
   readonly series: readonly Series[]
-  /** Steps of ten have the same height; what is not above 0 lies on the floor. */
+  /** True for a logarithmic y axis. Values of 0 or less are drawn at the bottom. */
   readonly log?: boolean
-  /** Upright lines where something happened. */
+  /** Events, drawn as labeled vertical lines. */
   readonly marks?: readonly { readonly x: number; readonly text: string }[]
 }
 
 const [PAGE_WIDTH, HEIGHT] = [760, 280]
 const [LEFT, RIGHT, TOP, BOTTOM] = [64, 16, 48, 40]
-/** Of a letter of a mark, about; rows of marks are so high. */
+/** Approximate character width and row height of the event labels. */
 const [LETTER, ROW] = [5.6, 13]
-/** Told apart by people who see few colours, on white and on black (Okabe and Ito). */
+/** The Okabe-Ito palette, which is colorblind-safe on light and dark backgrounds. */
 const COLOURS = ['#0072b2', '#d55e00', '#009e73', '#cc79a7', '#e69f00', '#56b4e9']
 const DASHES = ['', '6 3', '2 3', '8 3 2 3', '', '6 3']
 
@@ -52,12 +51,12 @@ export function linePlot(plot: Plot): string {
       ),
     `<text x="${width - RIGHT}" y="${HEIGHT - 6}" text-anchor="end">${escaped(across)}</text>`,
   ]
-  /** Where the last text of each row ends. */
+  /** The x position at which the last label of each row ends. */
   const ends: number[] = []
   for (const mark of marks) {
     const length = mark.text.length * LETTER
-    const turned = x(mark.x) + length > width
-    const begin = x(mark.x) - (turned ? length : 0)
+    const flipped = x(mark.x) + length > width
+    const begin = x(mark.x) - (flipped ? length : 0)
     const free = ends.findIndex((end) => end < begin)
     const row = free < 0 ? ends.length : free
     ends[row] = begin + length + 6
@@ -65,7 +64,7 @@ export function linePlot(plot: Plot): string {
     const height = TOP + 10 + row * ROW
     parts.push(
       `<path d="M${at} ${TOP}V${HEIGHT - BOTTOM}" stroke="currentColor" stroke-opacity=".5" stroke-dasharray="2 2"/>`,
-      `<text x="${at}" dx="${turned ? -3 : 3}" y="${height}" font-size="10"${turned ? ' text-anchor="end"' : ''}>${escaped(mark.text)}</text>`,
+      `<text x="${at}" dx="${flipped ? -3 : 3}" y="${height}" font-size="10"${flipped ? ' text-anchor="end"' : ''}>${escaped(mark.text)}</text>`,
     )
   }
   let legend = LEFT
@@ -87,7 +86,7 @@ export const escaped = (text: string): string => text.replace(/[&<>"]/g, (sign) 
 
 const fixed = (value: number): string => value.toFixed(1)
 
-/** From 0 in three to six even steps; the last is not below `high`, unless the axis ends there. */
+/** Returns evenly spaced, round tick values from 0 to at least `high`. */
 function steps(high: number): number[] {
   const rough = high / 5
   const ten = 10 ** Math.floor(Math.log10(rough || 1))

@@ -1,5 +1,5 @@
-// Keeps what a benchmark found: a dated page with the machine, the versions, the command, what was printed
-// and the raw figures. Refuses: to be written by hand; whoever wants other figures runs the command again.
+// Saves a benchmark's results as a dated Markdown page with the machine, versions, command, printed output
+// and raw data.
 
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -11,32 +11,34 @@ const FOLDER = join(import.meta.dirname, 'results')
 
 export type Result = {
   readonly title: string
-  /** As somebody types it to have the same again. */
+  /** The command line that reproduces the run. */
   readonly command: string
-  /** What was printed for people. */
+  /** The benchmark's printed report. */
   readonly text: string
   readonly raw: object
-  /** Pictures beside the page, by name: `failure-3.svg`. */
+  /** SVG images to save next to the page, by file name, such as `failure-3.svg`. */
   readonly pictures?: Readonly<Record<string, string>>
 }
 
 export const machine = (): string =>
   `${cpus()[0]?.model.trim() ?? 'unknown CPU'}, ${cpus().length} cores, ${Math.round(totalmem() / 2 ** 30)} GiB, Linux ${release()}, Node ${process.version}`
 
-/** Flags by which a benchmark starts itself again. */
+/** Flags that a benchmark uses only to re-execute itself. */
 const INTERNAL = ['--pinned', '--inside']
 
-/** How this run of an npm script was asked for. Other trees are named by commit, not by path. */
-export function typed(script: string, args = process.argv.slice(2)): string {
-  const words = args.map((word, i) => (args[i - 1] === '--beside' ? `../skep-${commitOf(word)}` : word))
-  return [`npm run ${script} --`, ...words.filter((word) => !INTERNAL.includes(word))].join(' ')
+/**
+ * Returns the command line of this npm script run. Other checkouts are named by commit instead of by path.
+ */
+export function invocationOf(script: string, args = process.argv.slice(2)): string {
+  const shownArgs = args.map((arg, i) => (args[i - 1] === '--beside' ? `../skep-${commitOf(arg)}` : arg))
+  return [`npm run ${script} --`, ...shownArgs.filter((arg) => !INTERNAL.includes(arg))].join(' ')
 }
 
 const commitOf = (tree: string): string =>
   spawnSync('git', ['-C', tree, 'rev-parse', '--short', 'HEAD'], { encoding: 'utf8' }).stdout?.trim() ||
   'unknown'
 
-/** Writes `load/results/DATE-NAME.md`; returns its path. */
+/** Writes `load/results/DATE-NAME.md` and returns its path. */
 export function saveResult(name: string, result: Result, at = new Date()): string {
   const date = at.toISOString().slice(0, 10)
   const { version } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as { version: string }

@@ -1,4 +1,5 @@
-// The small parts of a load: waiting requests, the histogram, targets, goals' arithmetic.
+// Tests small parts of the load generator: the in-flight table, latency histogram, target parsing and
+// statistics.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -10,7 +11,7 @@ import { InFlight, REFRESHING } from './udp/in-flight.ts'
 import { Latency } from './udp/latency.ts'
 import { isLocal, readTarget } from './udp/target.ts'
 
-test('a line through sizes names what each costs, and the size that bends away', () => {
+test('the linear fit recovers the fixed and per-peer cost, and finds the outlier', () => {
   const sizes = [1e4, 1e5, 1e6, 1e7].map((peers) => ({ peers, bytes: 5e6 + 25 * peers }))
   const straight = fit(sizes)
   assert.deepEqual([straight.fixed, straight.each].map(Math.round), [5e6, 25])
@@ -19,7 +20,7 @@ test('a line through sizes names what each costs, and the size that bends away',
   assert.equal(fit(sizes).bend.peers, 1e7)
 })
 
-test('a waiting request is found by its own transaction on its own socket, once', () => {
+test('an in-flight request matches only its own transaction ID and socket, and only once', () => {
   fc.assert(
     fc.property(fc.array(fc.boolean(), { maxLength: 300 }), fc.nat(), (turns, seed) => {
       const flights = new InFlight(64, 2, seed)
@@ -48,7 +49,7 @@ test('a waiting request is found by its own transaction on its own socket, once'
   )
 })
 
-test('quantiles of the histogram are within a step of the true ones', () => {
+test('histogram quantiles are within one bucket of the exact values', () => {
   fc.assert(
     fc.property(fc.array(fc.double({ min: 0.002, max: 5000, noNaN: true }), { minLength: 1 }), (values) => {
       const latency = new Latency()
@@ -63,7 +64,7 @@ test('quantiles of the histogram are within a step of the true ones', () => {
   )
 })
 
-test('targets: what people type', async () => {
+test('parses targets given as a URL, host and port, or port alone', async () => {
   assert.deepEqual(await readTarget('udp://127.0.0.1:80/announce'), {
     address: '127.0.0.1',
     port: 80,
@@ -77,14 +78,14 @@ test('targets: what people type', async () => {
   assert.ok(!isLocal(await readTarget('192.0.2.1:1')))
 })
 
-test('trackers of others are refused, and options are checked', async () => {
+test('rejects remote trackers and invalid options with a usage error', async () => {
   assert.equal(await benchUdp(['192.0.2.1:6969']), 64)
   assert.equal(await benchUdp(['6969', '--mix', '0:0:0']), 64)
   assert.equal(await benchUdp(['6969', '--seconds', '999999']), 64)
   assert.equal(await benchUdp(['--help']), 0)
 })
 
-test('tables and medians', () => {
+test('formats tables and numbers, and computes medians and quantiles', () => {
   assert.equal(
     table(
       ['a', 'b'],

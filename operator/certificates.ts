@@ -2,7 +2,7 @@
 // which signs short-lived certificates that are renewed well before they expire. Browsers trust them only if
 // the CA's ca.crt is installed.
 
-import { Authority, makeAuthority } from '@skep/cli/authority.ts'
+import { CertificateAuthority, createCertificateAuthority } from '@skep/cli/authority.ts'
 import type { MakeCertificate } from './desired/certificates.ts'
 
 const CA_DAYS = 3650
@@ -13,7 +13,7 @@ const DAY_MS = 86_400_000
 
 export const makeCertificate: MakeCertificate = (purpose, names, existing) => {
   const authority =
-    loadCa(existing) ?? makeAuthority(`Skep ${purpose} of ${names.at(-2) ?? names[0]}`, CA_DAYS)
+    loadCa(existing) ?? createCertificateAuthority(`Skep ${purpose} of ${names.at(-2) ?? names[0]}`, CA_DAYS)
   const { cert, key } = authority.issue({ names, days: DAYS })
   const { cert: ca, key: caKey } = authority.pair
   return { ca, caKey, cert, key, renewMs: Date.now() + RENEW_DAYS * DAY_MS }
@@ -23,10 +23,10 @@ export const makeCertificate: MakeCertificate = (purpose, names, existing) => {
  * Loads the CA from the existing Secret. Returns null if there is none or it is invalid, in which case a new
  * CA is created.
  */
-const loadCa = (existing: Parameters<MakeCertificate>[2]): Authority | null => {
+const loadCa = (existing: Parameters<MakeCertificate>[2]): CertificateAuthority | null => {
   if (existing === null) return null
   try {
-    return new Authority({ cert: existing.ca, key: existing.caKey })
+    return new CertificateAuthority({ cert: existing.ca, key: existing.caKey })
   } catch {
     return null
   }

@@ -8,7 +8,7 @@ import { readFileSync } from 'node:fs'
 import type { Server } from 'node:http'
 import { hostname } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { explain } from '@skep/cli/complain.ts'
+import { reportError } from '@skep/cli/complain.ts'
 import { FAILURE, OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
 import { serve } from '@skep/cli/serve.ts'
@@ -48,7 +48,7 @@ export async function operatorCommand(args: string[]): Promise<number> {
     }
     return await operate(config)
   } catch (error) {
-    return explain(error, 'skep operator')
+    return reportError(error, 'skep operator')
   }
 }
 

@@ -10,7 +10,7 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
-import { makeAuthority } from '@skep/cli/authority.ts'
+import { createCertificateAuthority } from '@skep/cli/authority.ts'
 import { networkKeyName } from '@skep/wire/network-key.ts'
 import { liveLists } from './lists.ts'
 import { controlClients, liveMembers, rateOf } from './members.ts'
@@ -37,7 +37,7 @@ test('reads status and changes lists and settings through a replica control API'
   const keyFile = join(folder, 'key')
   writeFileSync(keyFile, `${OLD}\n`)
   // Like a user-supplied certificate, it does not list the replica's name.
-  const { cert, key } = makeAuthority('test', 2).issue({ names: ['tracker.example'], days: 1 })
+  const { cert, key } = createCertificateAuthority('test', 2).issue({ names: ['tracker.example'], days: 1 })
   writeFileSync(join(folder, 'tls.crt'), cert)
   writeFileSync(join(folder, 'tls.key'), key)
   const ports = [

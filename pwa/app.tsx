@@ -1,5 +1,5 @@
-// The frame around every screen: how fast, whether the agent is there, and the way to the others. Wide
-// windows show a torrent beside the list.
+// The app shell: a header with transfer rates and connection state, the current screen, and navigation. Wide
+// windows show a torrent next to the list.
 
 import { signal } from '@preact/signals'
 import type { Settings } from '@skep/wire/control.ts'
@@ -8,34 +8,43 @@ import { rate } from './model/format.ts'
 import type { Route } from './model/route.ts'
 import { keptFiles } from './notice.ts'
 import { Icon } from './parts/icon.tsx'
-import { fetchScreen, Later } from './parts/later.tsx'
-import { NoticeBar } from './parts/notice-bar.tsx'
+import { fetchScreen, Lazy } from './parts/later.tsx'
+import { ToastBar } from './parts/notice-bar.tsx'
 import { picked } from './picked.ts'
-import { language, words } from './preferences.ts'
-import { agent, areSeveral, filterCounts, linkState, nameOf, paired, route, staleSince } from './store.ts'
+import { language, messages } from './preferences.ts'
+import {
+  agent,
+  filterCounts,
+  hasSeveralAgents,
+  linkState,
+  nameOf,
+  paired,
+  route,
+  staleSince,
+} from './store.ts'
 import { Transfers } from './views/transfers.tsx'
 
-const PLACES = ['transfers', 'cluster', 'settings'] as const
+const NAV_ITEMS = ['transfers', 'cluster', 'settings'] as const
 const loadTorrent = async () => (await import('./views/torrent.tsx')).Torrent
 const loadPairing = async () => (await import('./views/pairing.tsx')).Pairing
 const loadAdd = async () => (await import('./views/add.tsx')).Add
 const loadPublish = async () => (await import('./views/publish.tsx')).Publish
 const loadSettings = async () => (await import('./views/settings.tsx')).Settings
-const loadEverybody = async () => (await import('./views/everybody.tsx')).Everybody
+const loadAllAgents = async () => (await import('./views/everybody.tsx')).AllAgents
 const loadCluster = async () => (await import('./cluster/screen.tsx')).Cluster
 const loadKeptFiles = async () => (await import('./parts/kept-files.tsx')).KeptFilesDialog
 const loadSlowDown = async () => (await import('./parts/slow-down.tsx')).SlowDown
 
 /** The alternative limits while the user is asked for their values; otherwise null. */
 const unsetLimits = signal<Settings['alternative'] | null>(null)
-const stopAsking = (): void => {
+const closeLimitsDialog = (): void => {
   unsetLimits.value = null
 }
 
-const roomy = matchMedia('(min-width: 75rem)')
-const isWide = signal(roomy.matches)
-roomy.addEventListener('change', () => {
-  isWide.value = roomy.matches
+const wideQuery = matchMedia('(min-width: 75rem)')
+const isWide = signal(wideQuery.matches)
+wideQuery.addEventListener('change', () => {
+  isWide.value = wideQuery.matches
 })
 addEventListener('keydown', (event) => {
   const search = document.querySelector<HTMLInputElement>('input[type=search]')
@@ -44,24 +53,24 @@ addEventListener('keydown', (event) => {
   search.focus()
 })
 
-/** What most people open next is there when they do. */
-export const fetchNext = (): Promise<void> => fetchScreen(loadTorrent)
+/** Preloads the screen that users most often open next. */
+export const preloadNextScreen = (): Promise<void> => fetchScreen(loadTorrent)
 
 export function App() {
   const at = route.value
-  const isKnown = linkState.value !== 'refused' && paired.value !== null
+  const isPaired = linkState.value !== 'refused' && paired.value !== null
   const isList = at.screen === 'transfers' || at.screen === 'torrent'
-  const isPair = isWide.value && isKnown && isList && filterCounts.value.all > 0
+  const isSplitView = isWide.value && isPaired && isList && filterCounts.value.all > 0
   return (
     <>
       <Header />
-      {isPair ? (
+      {isSplitView ? (
         <main class="pair">
           <div class="scrolls">
             <Transfers beside={at.screen === 'torrent'} />
           </div>
           <div class="scrolls" key={at.screen === 'torrent' ? at.infoHash : ''}>
-            {at.screen === 'torrent' ? <Screen at={at} /> : <p class="nothing">{words.value.chooseOne}</p>}
+            {at.screen === 'torrent' ? <Screen at={at} /> : <p class="nothing">{messages.value.chooseOne}</p>}
           </div>
         </main>
       ) : (
@@ -69,18 +78,18 @@ export function App() {
           <Main at={at} />
         </main>
       )}
-      <NoticeBar />
-      {keptFiles.value && <Later load={loadKeptFiles} {...keptFiles.value} />}
+      <ToastBar />
+      {keptFiles.value && <Lazy load={loadKeptFiles} {...keptFiles.value} />}
       <nav class="places">
-        {!isKnown ? null : (
+        {!isPaired ? null : (
           <a class="floating" data-here={at.screen === 'transfers' && picked.value === null} href="#/add/">
-            <Icon name="add" /> {words.value.add}
+            <Icon name="add" /> {messages.value.add}
           </a>
         )}
-        {PLACES.filter((place) => place !== 'cluster' || (agent.value?.cluster && !paired.value?.key)).map(
-          (place) => (
-            <a key={place} href={`#/${place}`} aria-current={at.screen === place ? 'page' : undefined}>
-              <Icon name={place} /> {words.value[place]}
+        {NAV_ITEMS.filter((item) => item !== 'cluster' || (agent.value?.cluster && !paired.value?.key)).map(
+          (item) => (
+            <a key={item} href={`#/${item}`} aria-current={at.screen === item ? 'page' : undefined}>
+              <Icon name={item} /> {messages.value[item]}
             </a>
           ),
         )}
@@ -89,26 +98,26 @@ export function App() {
   )
 }
 
-/** Before anybody is known whose transfers these are, there is nothing to show or to ask. */
+/** Shows the pairing screen or a connecting message until an agent is paired. */
 function Main({ at }: { at: Route }) {
-  if (linkState.value === 'refused') return <Later load={loadPairing} />
-  return paired.value === null ? <p role="status">{words.value.connecting}</p> : <Screen at={at} />
+  if (linkState.value === 'refused') return <Lazy load={loadPairing} />
+  return paired.value === null ? <p role="status">{messages.value.connecting}</p> : <Screen at={at} />
 }
 
 function Screen({ at }: { at: Route }) {
   switch (at.screen) {
     case 'torrent':
-      return <Later key="torrent" load={loadTorrent} infoHash={at.infoHash} tab={at.tab} />
+      return <Lazy key="torrent" load={loadTorrent} infoHash={at.infoHash} tab={at.tab} />
     case 'add':
-      return <Later key={`add ${at.given}`} load={loadAdd} given={at.given} />
+      return <Lazy key={`add ${at.given}`} load={loadAdd} given={at.given} />
     case 'publish':
-      return <Later key="publish" load={loadPublish} />
+      return <Lazy key="publish" load={loadPublish} />
     case 'settings':
-      return <Later key="settings" load={loadSettings} />
+      return <Lazy key="settings" load={loadSettings} />
     case 'agents':
-      return <Later key="agents" load={loadEverybody} />
+      return <Lazy key="agents" load={loadAllAgents} />
     case 'cluster':
-      return <Later key="cluster" load={loadCluster} />
+      return <Lazy key="cluster" load={loadCluster} />
     default:
       return <Transfers />
   }
@@ -116,11 +125,11 @@ function Screen({ at }: { at: Route }) {
 
 function Header() {
   const row = agent.value
-  const w = words.value
-  const tongue = language.value
+  const w = messages.value
+  const locale = language.value
   return (
     <header>
-      {areSeveral.value && paired.value !== null ? (
+      {hasSeveralAgents.value && paired.value !== null ? (
         <a class="brand" href="#/agents" title={w.allAgents}>
           {nameOf(paired.value)}
         </a>
@@ -130,10 +139,10 @@ function Header() {
       {row === null ? null : (
         <>
           <span class="speed" title={w.down}>
-            <Icon name="down" /> {rate(row.downBytesPerSecond, tongue)}
+            <Icon name="down" /> {rate(row.downBytesPerSecond, locale)}
           </span>
           <span class="speed" title={w.up}>
-            <Icon name="up" /> {rate(row.upBytesPerSecond, tongue)}
+            <Icon name="up" /> {rate(row.upBytesPerSecond, locale)}
           </span>
           <button
             type="button"
@@ -146,14 +155,16 @@ function Header() {
           </button>
         </>
       )}
-      {unsetLimits.value && <Later load={loadSlowDown} alternative={unsetLimits.value} close={stopAsking} />}
+      {unsetLimits.value && (
+        <Lazy load={loadSlowDown} alternative={unsetLimits.value} close={closeLimitsDialog} />
+      )}
       <p class="state" role="status">
         {linkState.value === 'closed' || staleSince.value !== null ? (
           <>
             {linkState.value === 'closed' ? w.offline : w.connecting}{' '}
             {staleSince.value === null
               ? null
-              : w.asOf(new Date(staleSince.value).toLocaleTimeString(tongue, { timeStyle: 'short' }))}
+              : w.asOf(new Date(staleSince.value).toLocaleTimeString(locale, { timeStyle: 'short' }))}
           </>
         ) : null}
       </p>

@@ -1,6 +1,6 @@
-// Builds the page into `built/`, which is committed, so that it is there after any installation; prints what
-// its parts weigh, and fails where the first load is too heavy. `--dev` serves it instead, as it is edited;
-// `--check` fails where `built/` is not what the sources make.
+// Builds the web UI into `built/`, which is committed so that every installation has it. Prints the bundle
+// sizes and fails if the first load exceeds its budget. `--dev` runs a development server instead. `--check`
+// fails if `built/` is out of date.
 
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -12,11 +12,14 @@ import { VitePWA } from 'vite-plugin-pwa'
 import { drawIcons } from './icons.ts'
 import { manifest } from './manifest.ts'
 
-/** JavaScript and CSS that the first screen needs, compressed, bytes. */
-const FIRST_LOAD_MOST = 30 * 1024
+/** Budget for the gzipped JavaScript and CSS of the first screen, in bytes. */
+const MAX_FIRST_LOAD_BYTES = 30 * 1024
 const BUILT = join(import.meta.dirname, 'built')
 
-/** Modules that a page's own screens stand on. With an entry, its screens would come into both pages. */
+/**
+ * True for modules that both entry pages may share. Entries and screens are excluded, or they would end up in
+ * both pages.
+ */
 const isCommon = (path: string): boolean =>
   !/^(main|app|tracker|launch|views|cluster)\b|cluster|\.(css|html)$/.test(
     relative(import.meta.dirname, path),
@@ -30,12 +33,13 @@ const config = (outDir: string): InlineConfig => ({
   build: {
     rolldownOptions: {
       input: ['index.html', 'tracker.html'].map((name) => join(import.meta.dirname, name)),
-      // No hashes: they would tell where it was built, and each build would be another one.
+      // No content hashes in file names: they depend on the build directory, which would make builds
+      // irreproducible.
       output: {
         entryFileNames: 'assets/[name].js',
         chunkFileNames: 'assets/[name].js',
         assetFileNames: 'assets/[name][extname]',
-        // What both pages begin with, as one file: many small ones pack badly.
+        // Bundle the shared startup code into one chunk, because many small files compress badly.
         codeSplitting: { groups: [{ name: 'page', tags: ['$initial'], test: isCommon }] },
       },
     },
@@ -54,7 +58,8 @@ const config = (outDir: string): InlineConfig => ({
       manifest,
       injectManifest: {
         globPatterns: ['**/*.{js,css,html,svg}'],
-        // `assets/` becomes another address in each version (files.ts), and so a revision of the others.
+        // files.ts rewrites `assets/` to a versioned path, so that string also serves as the revision of the
+        // other files.
         manifestTransforms: [
           (entries) => ({
             manifest: entries.map(({ url, size }) => ({
@@ -77,8 +82,11 @@ const files = (folder: string): Map<string, Buffer> =>
       .map((path) => [path.slice(folder.length + 1), readFileSync(path)]),
   )
 
-/** What index.html names: the rest comes when somebody asks for it. */
-function weigh(built: ReadonlyMap<string, Buffer>): number {
+/**
+ * Prints the gzipped sizes and returns the total of the files that index.html references. The rest load
+ * lazily.
+ */
+function reportSizes(built: ReadonlyMap<string, Buffer>): number {
   const first = String(built.get('index.html'))
   let sum = 0
   for (const [path, content] of built) {
@@ -88,7 +96,7 @@ function weigh(built: ReadonlyMap<string, Buffer>): number {
     if (isFirst) sum += bytes
     console.log(`${String(bytes).padStart(7)} B  ${path}${isFirst ? '  (first load)' : ''}`)
   }
-  console.log(`${String(sum).padStart(7)} B  first load, gzip; at most ${FIRST_LOAD_MOST}`)
+  console.log(`${String(sum).padStart(7)} B  first load, gzip; at most ${MAX_FIRST_LOAD_BYTES}`)
   return sum
 }
 
@@ -96,13 +104,13 @@ async function check(): Promise<boolean> {
   const folder = mkdtempSync(join(tmpdir(), 'skep-page-'))
   try {
     await build(config(folder))
-    const [made, kept] = [files(folder), files(BUILT)]
-    const other = [...new Set([...made.keys(), ...kept.keys()])].filter(
-      (path) => made.get(path)?.equals(kept.get(path) ?? Buffer.alloc(0)) !== true,
+    const [fresh, committed] = [files(folder), files(BUILT)]
+    const differing = [...new Set([...fresh.keys(), ...committed.keys()])].filter(
+      (path) => fresh.get(path)?.equals(committed.get(path) ?? Buffer.alloc(0)) !== true,
     )
-    if (other.length > 0)
-      console.error(`pwa/built is not of these sources (${other[0]}): npm --prefix pwa run build`)
-    return other.length === 0 && weigh(made) <= FIRST_LOAD_MOST
+    if (differing.length > 0)
+      console.error(`pwa/built is not of these sources (${differing[0]}): npm --prefix pwa run build`)
+    return differing.length === 0 && reportSizes(fresh) <= MAX_FIRST_LOAD_BYTES
   } finally {
     rmSync(folder, { recursive: true })
   }
@@ -118,5 +126,5 @@ if (dev) {
 } else if (checks) process.exitCode = (await check()) ? 0 : 1
 else {
   await build(config(BUILT))
-  process.exitCode = weigh(files(BUILT)) <= FIRST_LOAD_MOST ? 0 : 1
+  process.exitCode = reportSizes(files(BUILT)) <= MAX_FIRST_LOAD_BYTES ? 0 : 1
 }

@@ -1,29 +1,33 @@
-// The outbox: commands that change something wait here until they are answered, over closed sockets, reloads
-// and tunnels. Each has a key, so that one that was sent twice takes effect once. What cannot be undone waits
-// a little before it is sent. Refuses: to keep questions; they are asked again by whoever wants to know.
+// The outbox. Mutating commands are stored until the agent replies, so they survive disconnects and reloads.
+// Each has an idempotency key, so a resend takes effect only once. Destructive commands can be delayed to
+// allow undo. Queries are not persisted.
 
 import { signal } from '@preact/signals'
 import type { Command, CommandInput, ErrorCode, Reply, Results } from '@skep/wire/control.ts'
-import { showKept, tell } from './notice.ts'
-import { words } from './preferences.ts'
-import { all, forget, read, type Waiting, write } from './saved.ts'
+import { showKept, showToast } from './notice.ts'
+import { messages } from './preferences.ts'
+import { all, forget, type OutboxEntry, read, write } from './saved.ts'
 
 type Without<T, K extends PropertyKey> = T extends unknown ? Omit<T, K> : never
-/** A command as the views say it. */
-export type Wish = Without<CommandInput, 'id' | 'key'>
+/** A command as the views submit it, without ID or key. */
+export type CommandRequest = Without<CommandInput, 'id' | 'key'>
 type Result = Results[keyof Results] | null
 
-/** Why the agent did not do it, in its words. */
-export class Refused extends Error {
+/** The agent rejected a command. */
+export class CommandRejectedError extends Error {
   override readonly name = 'Refused'
 }
 
-/** Says so at the foot of the page: for commands whose screen may be closed when their answer comes. */
-export const complain = ({ message }: Error): void => tell({ text: words.value.notDone(message) })
+/**
+ * Shows a command error in the notification bar, for commands whose screen may have closed by the time of the
+ * reply.
+ */
+export const showCommandError = ({ message }: Error): void =>
+  showToast({ text: messages.value.notDone(message) })
 
-type Open = { readonly waiting: Waiting; settle(reply: Reply): void }
+type PendingCommand = { readonly waiting: OutboxEntry; settle(reply: Reply): void }
 
-const QUESTIONS: readonly Command['command'][] = [
+const QUERIES: readonly Command['command'][] = [
   'browse',
   'devices',
   'export',
@@ -35,109 +39,120 @@ const QUESTIONS: readonly Command['command'][] = [
   'read',
   'show',
 ]
-const open = new Map<number, Open>()
-/** Info-hashes that something is under way for. */
+const open = new Map<number, PendingCommand>()
+/** Infohashes of the torrents that have a command pending. */
 export const pending = signal<ReadonlySet<string>>(new Set())
-/** Of the command that takes its time, 0 to 1. */
+/** Progress of the current long-running command, from 0 to 1, or null if there is none. */
 export const progress = signal<number | null>(null)
 let agent = ''
 let lastId = 0
-let say: (command: CommandInput) => boolean = () => false
+let transmit: (command: CommandInput) => boolean = () => false
 
-/** What was not answered when the page was closed. `sender`: false where nobody hears it now. */
-export async function openOutbox(ofAgent: string, sender: typeof say): Promise<void> {
+/**
+ * Loads the commands that were still pending when the app was closed. `sender` returns false while
+ * disconnected.
+ */
+export async function openOutbox(ofAgent: string, sender: typeof transmit): Promise<void> {
   agent = ofAgent
-  say = sender
+  transmit = sender
   open.clear()
-  const kept = (await all('outbox')).filter((each) => each.agent === ofAgent).sort((a, b) => a.at - b.at)
-  for (const waiting of kept) {
+  const stored = (await all('outbox')).filter((each) => each.agent === ofAgent).sort((a, b) => a.at - b.at)
+  for (const waiting of stored) {
     const id = ++lastId
     const command = { ...waiting.command, id }
     const settle = (reply: Reply): void => {
-      if ('error' in reply) complain(refused(reply.error))
+      if ('error' in reply) showCommandError(toError(reply.error))
     }
     open.set(id, { waiting: { ...waiting, command }, settle })
-    // Another window may have taken it back.
-    later(id, async () => (await read('outbox', command.key!)) !== undefined)
+    // Another tab may have undone it.
+    sendWhenDue(id, async () => (await read('outbox', command.key!)) !== undefined)
   }
-  count()
+  updatePending()
 }
 
 /**
- * Rejects with `Refused`. Without an agent within reach it waits, and so does its promise. `afterMs`: it can
- * be taken back for so long (`takeBack`).
+ * Sends a command. The promise stays pending while the agent is unreachable, and rejects if the agent rejects
+ * the command. `afterMs` delays sending, so that the command can be undone.
  */
-export function send(wish: Wish, afterMs = 0): Promise<Result> {
+export function send(request: CommandRequest, afterMs = 0): Promise<Result> {
   const id = ++lastId
-  const isQuestion = QUESTIONS.includes(wish.command)
+  const isQuery = QUERIES.includes(request.command)
   const key = newKey()
-  const command = { ...wish, id, ...(isQuestion ? {} : { key }) } as CommandInput
+  const command = { ...request, id, ...(isQuery ? {} : { key }) } as CommandInput
   const waiting = { agent, at: Date.now() + afterMs, command }
-  if (!isQuestion) void write('outbox', key, waiting)
+  if (!isQuery) void write('outbox', key, waiting)
   return new Promise((resolve, reject) => {
     const settle = (reply: Reply): void =>
-      'error' in reply ? reject(refused(reply.error)) : resolve(reply.result)
+      'error' in reply ? reject(toError(reply.error)) : resolve(reply.result)
     open.set(id, { waiting, settle })
-    count()
-    if (afterMs > 0) later(id, async () => true)
-    else say(command)
+    updatePending()
+    if (afterMs > 0) sendWhenDue(id, async () => true)
+    else transmit(command)
   })
 }
 
-/** The last command, if it has not been sent. */
-export function takeBack(): void {
+/** Undoes the last command if it has not been sent yet. */
+export function undoLastCommand(): void {
   const last = open.get(lastId)
   if (last === undefined || last.waiting.at <= Date.now()) return
   open.delete(lastId)
   void forget('outbox', last.waiting.command.key!)
-  count()
+  updatePending()
 }
 
-function later(id: number, holds: () => Promise<boolean>): void {
+function sendWhenDue(id: number, isStillWanted: () => Promise<boolean>): void {
   const { at, command } = open.get(id)!.waiting
   const ms = at - Date.now()
   if (ms > 0)
     setTimeout(async () => {
-      if (await holds()) {
-        if (open.has(id)) say(command)
-      } else if (open.delete(id)) count()
+      if (await isStillWanted()) {
+        if (open.has(id)) transmit(command)
+      } else if (open.delete(id)) updatePending()
     }, ms)
 }
 
-/** What is no longer there is so in every language. */
-const refused = ({ code, message }: { readonly code: ErrorCode; readonly message: string }): Refused =>
-  new Refused(code === 'unknown' ? words.value.gone : message)
+/** Converts an error reply. The `unknown` error gets a translated message. */
+const toError = ({
+  code,
+  message,
+}: {
+  readonly code: ErrorCode
+  readonly message: string
+}): CommandRejectedError => new CommandRejectedError(code === 'unknown' ? messages.value.gone : message)
 
-/** Everything that waits, in its order: the agent is there again. */
+/** Resends the pending commands in order after a reconnect. */
 export function resend(): void {
   const now = Date.now()
-  for (const { waiting } of open.values()) if (waiting.at <= now && !say(waiting.command)) return
+  for (const { waiting } of open.values()) if (waiting.at <= now && !transmit(waiting.command)) return
 }
 
-export function answered(reply: Reply): void {
+export function handleReply(reply: Reply): void {
   const one = open.get(reply.id)
   if (one === undefined) return
   open.delete(reply.id)
   const { key } = one.waiting.command
   if (key !== undefined) void forget('outbox', key)
   progress.value = null
-  count()
+  updatePending()
   // The screen that sent the command may be closed by now, or the page reloaded.
   if ('result' in reply && reply.result !== null && 'keptCount' in reply.result) showKept(reply.result)
   one.settle(reply)
 }
 
-/** `crypto.randomUUID` is for secure pages alone; an agent on the local network may be asked without TLS. */
+/**
+ * Generates an idempotency key. `crypto.randomUUID` needs a secure context, which an agent on plain HTTP
+ * lacks.
+ */
 const newKey = (): string =>
   Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, '0')).join(
     '',
   )
 
-function count(): void {
+function updatePending(): void {
   const found = new Set<string>()
   for (const { waiting } of open.values()) {
     const { command } = waiting
-    if (QUESTIONS.includes(command.command)) continue
+    if (QUERIES.includes(command.command)) continue
     if ('torrents' in command) for (const infoHash of command.torrents ?? []) found.add(infoHash)
     if ('torrent' in command && command.torrent !== null) found.add(command.torrent)
   }

@@ -1,37 +1,37 @@
-// What servers answer of the page: each version's parts at addresses of their own, and what the worker keeps.
+// Tests serving of the web UI's files: versioned asset URLs and the service worker's precache list.
 
 import assert from 'node:assert/strict'
 import { cpSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { PageFiles } from './files.ts'
+import { WebUiFiles } from './files.ts'
 
-const ASKED = { encoding: '', etag: '' }
-const textOf = (files: PageFiles, path: string): string => String(files.answer(path, ASKED)?.body)
-const scriptOf = (files: PageFiles): string => /src="(\S+index\.js)"/.exec(textOf(files, '/'))![1]!
+const REQUEST = { encoding: '', etag: '' }
+const textOf = (files: WebUiFiles, path: string): string => String(files.answer(path, REQUEST)?.body)
+const scriptOf = (files: WebUiFiles): string => /src="(\S+index\.js)"/.exec(textOf(files, '/'))![1]!
 
-test('an open page never gets a part of another version', (t) => {
+test("asset URLs differ between versions, so an open tab never loads another version's assets", (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-files-'))
   t.after(() => rmSync(folder, { recursive: true }))
   cpSync(join(import.meta.dirname, 'built'), folder, { recursive: true })
   writeFileSync(join(folder, 'icon.svg'), '<svg/>')
-  const [old, newer] = [new PageFiles(), new PageFiles(folder)]
+  const [old, newer] = [new WebUiFiles(), new WebUiFiles(folder)]
   assert.notEqual(scriptOf(old), scriptOf(newer))
-  assert.equal(old.answer(scriptOf(old), ASKED)?.code, 200)
-  assert.equal(newer.answer(scriptOf(old), ASKED), null)
+  assert.equal(old.answer(scriptOf(old), REQUEST)?.code, 200)
+  assert.equal(newer.answer(scriptOf(old), REQUEST), null)
 })
 
-test('the worker keeps files that are there, each once, and fetches them anew with each version', () => {
-  const files = new PageFiles()
+test('the precache list has only existing files, without duplicates, and changes with the version', () => {
+  const files = new WebUiFiles()
   const list = /\[\{"(?:revision|url)".*?\]/.exec(textOf(files, '/sw.js'))![0]
-  const kept = JSON.parse(list) as { url: string; revision: string | null }[]
-  for (const { url } of kept) assert.equal(files.answer(`/${url}`, ASKED)?.code, 200, url)
-  assert.equal(new Set(kept.map(({ url }) => url)).size, kept.length)
+  const precache = JSON.parse(list) as { url: string; revision: string | null }[]
+  for (const { url } of precache) assert.equal(files.answer(`/${url}`, REQUEST)?.code, 200, url)
+  assert.equal(new Set(precache.map(({ url }) => url)).size, precache.length)
   const version = scriptOf(files).slice(1).replace('index.js', '')
-  assert.equal(kept.find(({ url }) => url === 'index.html')?.revision, version)
+  assert.equal(precache.find(({ url }) => url === 'index.html')?.revision, version)
 })
 
-test('an installation without the page says what to run', () => {
-  assert.match(textOf(new PageFiles('/nowhere'), '/'), /npm --prefix pwa run build/)
+test('explains how to build the web UI when it is missing', () => {
+  assert.match(textOf(new WebUiFiles('/nowhere'), '/'), /npm --prefix pwa run build/)
 })

@@ -1,13 +1,12 @@
-// What a person drops anywhere on the page, or pastes where no text is written: links and .torrent files go
-// to the screen for new torrents. Refuses: to take a paste from a field, or what is no torrent.
+// Opens the add screen for links and .torrent files that are dropped anywhere or pasted outside a form field.
 
-import { bring } from './launch.ts'
+import { openAddScreen } from './launch.ts'
 import { sourcesOf } from './model/source.ts'
 
 const FIELDS = 'input, textarea, select'
 
-export function takeWhatIsHanded(): void {
-  // Else the browser opens a file that is dropped, and the page is gone.
+export function handleDropAndPaste(): void {
+  // Otherwise the browser would navigate to the dropped file.
   addEventListener('dragover', (event) => event.preventDefault())
   addEventListener('drop', (event) => {
     event.preventDefault()
@@ -21,6 +20,6 @@ export function takeWhatIsHanded(): void {
 
 function take(data: DataTransfer | null): void {
   const text = data?.getData('text') ?? ''
-  if (data && data.files.length > 0) bring('', [...data.files])
-  else if (sourcesOf(text).length > 0) bring(text, [])
+  if (data && data.files.length > 0) openAddScreen('', [...data.files])
+  else if (sourcesOf(text).length > 0) openAddScreen(text, [])
 }

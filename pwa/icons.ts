@@ -1,12 +1,12 @@
-// The app's icon: a skep, drawn once as SVG and as PNG for systems that take nothing else. The PNGs are
-// computed from the same shape, four samples a pixel each way, so that no image has to be kept.
+// Generates the app icon, a straw beehive, as SVG and as PNG for systems that require it. The PNGs are
+// rasterized from the same shape with 4x4 supersampling, so no image files are stored.
 
 import { crc32, deflateSync } from 'node:zlib'
 import type { Plugin } from 'vite'
 
-const GROUND = '#f7ab1e'
+const BACKGROUND = '#f7ab1e'
 const STRAW = '#241700'
-/** Rows of straw: height of the middle, and half its width; of a drawing that is 100 wide. */
+/** Rows of straw as [center y, half width], on a 100x100 canvas. */
 const ROWS = [
   [29, 11],
   [40, 19],
@@ -15,10 +15,10 @@ const ROWS = [
   [73, 28.5],
 ] as const
 const THICK = 7.6
-/** The way in: centre, half width and height. */
+/** The hive's entrance: center, half width and height. */
 const DOOR = { x: 50, y: 76.8, wide: 7, high: 12 }
 
-const svg = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 100 100"><path fill="${GROUND}" d="M0 0h100v100H0z"/><path stroke="${STRAW}" stroke-width="${THICK}" stroke-linecap="round" d="${ROWS.map(([y, half]) => `M${50 - half} ${y}h${half * 2}`).join('')}"/><path fill="${GROUND}" d="M${DOOR.x - DOOR.wide} ${DOOR.y}a${DOOR.wide} ${DOOR.high} 0 0 1 ${DOOR.wide * 2} 0z"/></svg>\n`
+const svg = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 100 100"><path fill="${BACKGROUND}" d="M0 0h100v100H0z"/><path stroke="${STRAW}" stroke-width="${THICK}" stroke-linecap="round" d="${ROWS.map(([y, half]) => `M${50 - half} ${y}h${half * 2}`).join('')}"/><path fill="${BACKGROUND}" d="M${DOOR.x - DOOR.wide} ${DOOR.y}a${DOOR.wide} ${DOOR.high} 0 0 1 ${DOOR.wide * 2} 0z"/></svg>\n`
 
 export const drawIcons = (): Plugin => ({
   name: 'skep-icons',
@@ -30,7 +30,7 @@ export const drawIcons = (): Plugin => ({
   },
 })
 
-/** Is there straw at this place of the drawing? */
+/** True if the point is covered by straw. */
 function isStraw(x: number, y: number): boolean {
   const inDoor = y <= DOOR.y && ((x - DOOR.x) / DOOR.wide) ** 2 + ((y - DOOR.y) / DOOR.high) ** 2 < 1
   if (inDoor) return false
@@ -42,13 +42,13 @@ function isStraw(x: number, y: number): boolean {
 
 const SAMPLES = 4
 
-/** PNG (ISO/IEC 15948): signature, IHDR, IDAT, IEND; 8 bits a channel, RGB. */
+/** Encodes the icon as an 8-bit RGB PNG (ISO/IEC 15948): signature, IHDR, IDAT, IEND. */
 function png(size: number): Buffer {
-  const ground = channels(GROUND)
+  const background = channels(BACKGROUND)
   const straw = channels(STRAW)
   const rows = Buffer.alloc(size * (size * 3 + 1))
   for (let y = 0, at = 0; y < size; y++) {
-    at++ // the row's filter: none
+    at++ // filter type 0 (none)
     for (let x = 0; x < size; x++) {
       let covered = 0
       for (let i = 0; i < SAMPLES * SAMPLES; i++) {
@@ -57,7 +57,7 @@ function png(size: number): Buffer {
         if (isStraw((u / size) * 100, (v / size) * 100)) covered++
       }
       const share = covered / SAMPLES ** 2
-      for (let c = 0; c < 3; c++) rows[at++] = Math.round(ground[c]! * (1 - share) + straw[c]! * share)
+      for (let c = 0; c < 3; c++) rows[at++] = Math.round(background[c]! * (1 - share) + straw[c]! * share)
     }
   }
   const head = Buffer.alloc(13)

@@ -1,21 +1,20 @@
-// What the system hands to the page: magnet links and files that were opened with it, and what other apps
-// share (kept by worker/sw.ts until the page is there). Refuses: to start anything; a person looks at it on
-// the screen for new torrents first.
+// Receives magnet links and files that the OS opens with the app or that other apps share (stored by
+// worker/sw.ts until the app runs). Nothing is added automatically: the user confirms on the add screen.
 
 import { signal } from '@preact/signals'
 import { addressOf } from './model/route.ts'
-import { comeBy } from './store.ts'
+import { pairFromFragment } from './store.ts'
 import { SHARED } from './worker/shared.ts'
 
 type Launch = { readonly targetURL?: string; readonly files: readonly { getFile(): Promise<File> }[] }
 declare global {
   interface Window {
-    /** Launch Handler API: also the first launch comes here. */
+    /** The Launch Handler API. The first launch is delivered through it too. */
     readonly launchQueue?: { setConsumer(consumer: (launch: Launch) => void): void }
   }
 }
 
-/** Files that wait to be added. */
+/** Files waiting on the add screen. */
 export const given = signal<readonly File[]>([])
 
 export function receive(): void {
@@ -24,27 +23,27 @@ export function receive(): void {
     window.launchQueue.setConsumer(({ targetURL, files }) => {
       void Promise.all(files.map((file) => file.getFile())).then((read) => take(targetURL ?? '', read))
     })
-    // Not every navigation is a launch: an address that was typed comes to nobody else.
+    // A typed URL is not a launch and never reaches the consumer.
     void take(location.href, [])
   }
 }
 
 async function take(address: string, files: readonly File[]): Promise<void> {
   const url = URL.parse(address)
-  if (comeBy(url?.hash ?? '')) return
-  const asked = url?.searchParams
-  let text = asked?.get('add') ?? ''
+  if (pairFromFragment(url?.hash ?? '')) return
+  const params = url?.searchParams
+  let text = params?.get('add') ?? ''
   let all = files
-  if (asked?.has('shared')) {
+  if (params?.has('shared')) {
     const shared = await sharedFiles()
     all = [...files, ...shared.files]
     text ||= shared.text
   }
-  if (text !== '' || all.length > 0) bring(text, all)
+  if (text !== '' || all.length > 0) openAddScreen(text, all)
 }
 
-/** To the screen for new torrents. */
-export function bring(text: string, files: readonly File[]): void {
+/** Opens the add screen with the given text and files. */
+export function openAddScreen(text: string, files: readonly File[]): void {
   given.value = files
   const { pathname } = location
   history.replaceState(null, '', `${pathname}${addressOf({ screen: 'add', given: text })}`)

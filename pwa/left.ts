@@ -1,5 +1,4 @@
-// How this window was left, so that it is the same after a reload: what was chosen of the list, and how far
-// it was scrolled. Refuses: to tell other windows.
+// Per-tab view state that survives a reload: the list's filter, order and scroll position.
 
 import type { Selection } from './model/selection.ts'
 
@@ -19,6 +18,6 @@ addEventListener('pagehide', () => {
   try {
     sessionStorage.setItem(KEY, JSON.stringify(left))
   } catch {
-    // A browser that keeps nothing begins at the top.
+    // Without session storage, the list starts at the top.
   }
 })

@@ -1,17 +1,17 @@
-// The WebSocket to an agent: opens it, opens it again, and notices when it is silent without being closed, as
-// mobile networks do it. Refuses: to keep commands; what has no answer yet is the outbox's (commands.ts).
+// The WebSocket connection to an agent. It reconnects with backoff and detects connections that go silent
+// without closing, as happens on mobile networks. Pending commands are kept by the outbox (commands.ts).
 
 import type { CommandInput, FromAgent } from '@skep/wire/control.ts'
 import { CLOSE, CONTROL_PATH, PROTOCOL, tokenProtocol } from '@skep/wire/control-socket.ts'
 
 export type LinkState = 'connecting' | 'open' | 'closed' | 'refused'
 
-export type LinkEnds = {
+export type LinkHandlers = {
   readonly heard: (message: FromAgent) => void
   readonly changed: (state: LinkState) => void
 }
 
-/** As much of a WebSocket as is needed here. */
+/** The subset of WebSocket that is used here. */
 export type Socket = {
   /** Either number changes while a long message is in transit. */
   readonly bufferedAmount?: number
@@ -23,40 +23,40 @@ export type Socket = {
   close(): void
 }
 
-/** Of the agent from which this page came. */
-export function dialHome(token: string): Socket {
+/** Connects to the agent that served the web UI. */
+export function connectToOwnAgent(token: string): Socket {
   const url = new URL(CONTROL_PATH, location.href)
   url.protocol = location.protocol === 'https:' ? 'wss:' : 'ws:'
   return new WebSocket(url, [PROTOCOL, tokenProtocol(token)]) as Socket
 }
 
-/** Between two tries, milliseconds: doubled each time. */
-const RETRY_LEAST_MS = 500
-const RETRY_MOST_MS = 15_000
-/** After so long without a word the agent is asked for one, and then has as long to answer. Milliseconds. */
-const SILENCE_MS = 12_000
-/** Ids of questions that only prove that somebody is there: beyond those of commands. */
-const KNOCK = Number.MAX_SAFE_INTEGER
+/** Initial reconnect delay in milliseconds. It doubles after each failure. */
+const MIN_RETRY_MS = 500
+const MAX_RETRY_MS = 15_000
+/** After this many milliseconds of silence the agent is pinged, and it then has as long again to reply. */
+const IDLE_TIMEOUT_MS = 12_000
+/** Command ID for pings, outside the range of real commands. */
+const PING_ID = Number.MAX_SAFE_INTEGER
 
 export class Link {
   private readonly dial: () => Socket
-  private readonly ends: LinkEnds
+  private readonly handlers: LinkHandlers
   private socket: Socket | null = null
   private timer = 0
-  private retryMs = RETRY_LEAST_MS
-  private knocked = false
+  private retryMs = MIN_RETRY_MS
+  private pinged = false
   private lastProgress: number | undefined
   private ended = false
 
-  constructor(dial: () => Socket, ends: LinkEnds) {
+  constructor(dial: () => Socket, handlers: LinkHandlers) {
     this.dial = dial
-    this.ends = ends
-    addEventListener('online', this.hurry)
-    document.addEventListener('visibilitychange', this.hurry)
+    this.handlers = handlers
+    addEventListener('online', this.checkNow)
+    document.addEventListener('visibilitychange', this.checkNow)
     this.open()
   }
 
-  /** False: nobody hears it now. */
+  /** Sends a command. Returns false if the socket is not open. */
   send(command: CommandInput): boolean {
     if (this.socket?.readyState !== WebSocket.OPEN) return false
     this.socket.send(JSON.stringify(command))
@@ -66,58 +66,58 @@ export class Link {
   end(): void {
     this.ended = true
     clearTimeout(this.timer)
-    removeEventListener('online', this.hurry)
-    document.removeEventListener('visibilitychange', this.hurry)
+    removeEventListener('online', this.checkNow)
+    document.removeEventListener('visibilitychange', this.checkNow)
     this.drop()
   }
 
   private open(): void {
-    this.ends.changed('connecting')
+    this.handlers.changed('connecting')
     const socket = this.dial()
     this.socket = socket
-    this.listen()
+    this.resetIdleTimer()
     socket.onmessage = ({ data }) => {
       if (socket !== this.socket) return
-      this.listen()
+      this.resetIdleTimer()
       const message = JSON.parse(data as string) as FromAgent
       if (message.kind === 'welcome') {
-        this.retryMs = RETRY_LEAST_MS
-        this.ends.changed('open')
+        this.retryMs = MIN_RETRY_MS
+        this.handlers.changed('open')
       }
-      if (message.kind !== 'reply' || message.id !== KNOCK) this.ends.heard(message)
+      if (message.kind !== 'reply' || message.id !== PING_ID) this.handlers.heard(message)
     }
     socket.onclose = ({ code }) => {
       if (socket !== this.socket) return
       this.socket = null
       clearTimeout(this.timer)
-      if (code === CLOSE.unauthorized) return this.ends.changed('refused')
-      this.ends.changed('closed')
+      if (code === CLOSE.unauthorized) return this.handlers.changed('refused')
+      this.handlers.changed('closed')
       this.timer = window.setTimeout(() => this.open(), this.retryMs * (0.75 + Math.random() / 2))
-      this.retryMs = Math.min(this.retryMs * 2, RETRY_MOST_MS)
+      this.retryMs = Math.min(this.retryMs * 2, MAX_RETRY_MS)
     }
   }
 
-  /** Something was heard: silence is counted from now on. */
-  private listen(): void {
-    this.knocked = false
+  /** Restarts the idle timer. */
+  private resetIdleTimer(): void {
+    this.pinged = false
     clearTimeout(this.timer)
-    this.timer = window.setTimeout(() => this.silent(), SILENCE_MS)
+    this.timer = window.setTimeout(() => this.onIdle(), IDLE_TIMEOUT_MS)
   }
 
   private progress(): number | undefined {
     return this.socket?.recordsReceived ?? this.socket?.bufferedAmount
   }
 
-  private silent(): void {
+  private onIdle(): void {
     // A large .torrent file can take minutes, and a reconnect would start it over.
-    if (this.knocked && this.progress() !== this.lastProgress) {
-      this.listen()
+    if (this.pinged && this.progress() !== this.lastProgress) {
+      this.resetIdleTimer()
       return
     }
-    if (!this.knocked && this.send({ id: KNOCK, command: 'settings' })) {
-      this.knocked = true
+    if (!this.pinged && this.send({ id: PING_ID, command: 'settings' })) {
+      this.pinged = true
       this.lastProgress = this.progress()
-      this.timer = window.setTimeout(() => this.silent(), SILENCE_MS)
+      this.timer = window.setTimeout(() => this.onIdle(), IDLE_TIMEOUT_MS)
       return
     }
     this.drop()
@@ -130,13 +130,13 @@ export class Link {
     socket?.close()
   }
 
-  /** The network is back, or somebody looks: nobody wants to see the rest of a pause. */
-  private readonly hurry = (): void => {
+  /** Reconnects or pings immediately when the network returns or the tab becomes visible. */
+  private readonly checkNow = (): void => {
     if (document.visibilityState === 'hidden' || this.ended) return
-    this.retryMs = RETRY_LEAST_MS
+    this.retryMs = MIN_RETRY_MS
     if (this.socket === null) {
       clearTimeout(this.timer)
       this.open()
-    } else if (this.socket.readyState === WebSocket.OPEN && !this.knocked) this.silent()
+    } else if (this.socket.readyState === WebSocket.OPEN && !this.pinged) this.onIdle()
   }
 }

@@ -1,22 +1,23 @@
-// The page begins: what this browser remembers is drawn first, then the agent is called.
+// Entry point of the web UI. It renders the cached state first and then connects to the agent.
 
 import { render } from 'preact'
-import { App, fetchNext } from './app.tsx'
+import { App, preloadNextScreen } from './app.tsx'
 import { receive } from './launch.ts'
 import { openPreferences } from './preferences.ts'
-import { begin, isAway } from './store.ts'
+import { begin, isServedByTracker } from './store.ts'
 import './styles/tokens.css'
 import './styles/frame.css'
 import './styles/transfers.css'
 
-/** After the first screen, which has the network to itself until then, milliseconds. */
+/** Delay before preloading, so that the first screen has the network to itself, in milliseconds. */
 const FETCH_NEXT_MS = 500
 
 await openPreferences()
 await begin()
 receive()
 render(<App />, document.getElementById('app')!)
-void import('./handed.ts').then(({ takeWhatIsHanded }) => takeWhatIsHanded())
-setTimeout(() => void fetchNext().catch(() => {}), FETCH_NEXT_MS)
-// Only an agent's own address has a worker.
-if (import.meta.env.PROD && !isAway) void import('./offline.ts').then(({ keep }) => keep())
+void import('./handed.ts').then(({ handleDropAndPaste: takeWhatIsHanded }) => takeWhatIsHanded())
+setTimeout(() => void preloadNextScreen().catch(() => {}), FETCH_NEXT_MS)
+// The service worker is used only when an agent serves the web UI.
+if (import.meta.env.PROD && !isServedByTracker)
+  void import('./offline.ts').then(({ enableOffline: keep }) => keep())

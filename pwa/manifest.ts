@@ -1,4 +1,4 @@
-// What the page is as an app: its name, its icons, and what of the system it opens.
+// The web app manifest: name, icons, and the protocols, files and shares that the app handles.
 
 import type { ManifestOptions } from 'vite-plugin-pwa'
 

@@ -1,22 +1,22 @@
-// One short sentence at the foot of the page, and the way to take back what it tells of.
+// The toast: a short message at the bottom of the screen, with an optional undo action.
 
 import { signal } from '@preact/signals'
 import type { KeptFiles } from '@skep/wire/control.ts'
 
-export type Notice = { readonly text: string; readonly undo?: () => void }
+export type Toast = { readonly text: string; readonly undo?: () => void }
 
-/** How long it can be read and taken back, milliseconds. */
-export const NOTICE_MS = 10_000
+/** Time for which a toast is shown and can be undone, in milliseconds. */
+export const TOAST_MS = 10_000
 
-export const notice = signal<Notice | null>(null)
+export const toast = signal<Toast | null>(null)
 let timer = 0
 
-export function tell(next: Notice): void {
+export function showToast(next: Toast): void {
   clearTimeout(timer)
-  notice.value = next
+  toast.value = next
   timer = window.setTimeout(() => {
-    notice.value = null
-  }, NOTICE_MS)
+    toast.value = null
+  }, TOAST_MS)
 }
 
 /** Files that commands have left in place. They are shown until the user closes the list. */

@@ -1,49 +1,51 @@
-// How this device is told what happens: by Web Push from the agent, or by the page itself while it is open,
-// where the browser has no push service. Refuses: to ask for the permission before somebody taps for it.
+// Notifications on this device. They arrive by Web Push from the agent or, if the browser has no push
+// service, are raised by the open web UI itself. Permission is requested only in response to a tap.
 
 import { signal } from '@preact/signals'
 import type { PushKey } from '@skep/wire/control.ts'
 import { type Notice, noticeOf } from '@skep/wire/notice.ts'
 import { send } from './commands.ts'
 import { textOf } from './model/notice-text.ts'
-import { tell } from './notice.ts'
+import { showToast } from './notice.ts'
 import { read, write } from './saved.ts'
-import { agent, news } from './store.ts'
+import { agent, torrentChangeHook } from './store.ts'
 import { subscribe } from './subscribe.ts'
-import { laterWords } from './words/later.ts'
-import type { Opening } from './worker/shared.ts'
+import { lazyMessages } from './words/later.ts'
+import type { OpenRouteMessage } from './worker/shared.ts'
 
-/** `page`: there is no push service, and only an open page can tell. */
-export type Telling = 'off' | 'push' | 'page'
-export const telling = signal<Telling>('off')
+/** `page` means that there is no push service, so notifications work only while the web UI is open. */
+export type NotificationMode = 'off' | 'push' | 'page'
+export const notificationMode = signal<NotificationMode>('off')
 
-/** Not in every browser's types: it offers to install the page. */
-type Offer = Event & { prompt(): Promise<unknown> }
-/** Null: the page is installed, or this browser lets people do that in its own menu only. */
-export const offer = signal<Offer | null>(null)
+/** The `beforeinstallprompt` event, which the standard DOM types lack. */
+type InstallPromptEvent = Event & { prompt(): Promise<unknown> }
+/** The pending install prompt, or null if the app is installed or the browser offers none. */
+export const installPrompt = signal<InstallPromptEvent | null>(null)
 
-/** From the beginning, as nothing is said twice. */
+/** Installs the event listeners. Call it at startup, because these events fire only once. */
 export function listen(): void {
   addEventListener('beforeinstallprompt', (event) => {
-    offer.value = event as Offer
+    installPrompt.value = event as InstallPromptEvent
   })
   addEventListener('appinstalled', () => {
-    offer.value = null
+    installPrompt.value = null
   })
   if (!('serviceWorker' in navigator)) return
-  navigator.serviceWorker.addEventListener('message', ({ data }: MessageEvent<Opening>) => {
+  navigator.serviceWorker.addEventListener('message', ({ data }: MessageEvent<OpenRouteMessage>) => {
     location.hash = data.open
   })
   navigator.serviceWorker.startMessages()
 }
 
-/** As it was chosen on this device, when the page opens. */
+/** Restores this device's notification setting at startup. */
 export async function resume(): Promise<void> {
-  const chosen = ((await read('preferences', 'notices')) as Telling | undefined) ?? 'off'
+  const chosen = ((await read('preferences', 'notices')) as NotificationMode | undefined) ?? 'off'
   if (chosen !== 'off' && Notification.permission === 'granted') await begin()
 }
 
-/** By a tap only. False: the device does not allow it. */
+/**
+ * Requests permission and enables notifications. Must be called from a user gesture. Returns false if denied.
+ */
 export async function allow(): Promise<boolean> {
   if ((await Notification.requestPermission()) !== 'granted') return false
   await begin()
@@ -54,35 +56,35 @@ async function begin(): Promise<void> {
   const { publicKey } = (await send({ command: 'push-key' })) as PushKey
   const place = await subscribe(await navigator.serviceWorker.ready, publicKey).catch(() => null)
   if (place !== null) await send({ command: 'push', subscription: place })
-  await choose(place === null ? 'page' : 'push')
+  await setMode(place === null ? 'page' : 'push')
   if (place !== null && agent.value?.cluster) await cluster((tell) => tell.begin())
 }
 
-/** A cluster that does not answer now hears of it when the page is opened next. */
-const cluster = (does: (tell: typeof import('./cluster/notices.ts')) => Promise<void>): Promise<void> =>
-  import('./cluster/notices.ts').then(does).catch(() => {})
+/** Runs an action against the cluster and ignores errors. Subscribing is retried at the next startup. */
+const cluster = (action: (tell: typeof import('./cluster/notices.ts')) => Promise<void>): Promise<void> =>
+  import('./cluster/notices.ts').then(action).catch(() => {})
 
 export async function end(): Promise<void> {
   const { pushManager } = await navigator.serviceWorker.ready
   const subscription = (await pushManager?.getSubscription()) ?? null
-  await choose('off')
+  await setMode('off')
   if (agent.value?.cluster) await cluster((tell) => tell.end())
   if (subscription === null) return
   void send({ command: 'push-end', endpoint: subscription.endpoint }).catch(() => {})
   await subscription.unsubscribe()
 }
 
-/** Rejects with why it does not arrive. */
+/** Sends a test notification. Rejects with the reason if it cannot be sent. */
 export async function test(): Promise<void> {
-  if (telling.value === 'page') return await show({ kind: 'test' })
+  if (notificationMode.value === 'page') return await show({ kind: 'test' })
   const { pushManager } = await navigator.serviceWorker.ready
   const subscription = await pushManager.getSubscription()
   await send({ command: 'push-test', endpoint: subscription?.endpoint ?? '-' })
 }
 
-async function choose(chosen: Telling): Promise<void> {
-  telling.value = chosen
-  news.hear =
+async function setMode(chosen: NotificationMode): Promise<void> {
+  notificationMode.value = chosen
+  torrentChangeHook.hear =
     chosen !== 'page'
       ? null
       : (before, after) => {
@@ -92,12 +94,12 @@ async function choose(chosen: Telling): Promise<void> {
   await write('preferences', 'notices', chosen)
 }
 
-/** Who looks at the page needs no notification of the system. */
+/** Shows a toast if the tab is visible, otherwise a system notification. */
 async function show(notice: Notice): Promise<void> {
-  const text = textOf(notice, laterWords.value.notices)
+  const text = textOf(notice, lazyMessages.value.notices)
   if (text === null) return
   const { title, body, tag, address } = text
-  if (document.visibilityState === 'visible') return tell({ text: `${title}: ${body}` })
+  if (document.visibilityState === 'visible') return showToast({ text: `${title}: ${body}` })
   const registration = await navigator.serviceWorker.ready
   await registration.showNotification(title, { body, tag, data: address, icon: '/icon-192.png' })
 }

@@ -1,38 +1,38 @@
-// Keeps the page for when there is no network, by its worker, and lets a newer page take the place of this
-// one at a pause: when nobody looks at any of its windows, and none holds something that is not finished.
+// Registers the service worker for offline use. A new version is activated only while no tab is visible and
+// none has unfinished input.
 
 import { listen, resume } from './notices.ts'
 import { linkState } from './store.ts'
 import { register } from './worker/register.ts'
 import { TAKE_OVER } from './worker/shared.ts'
 
-/** Of the browser's own locks: every window that is in use shares it. */
+/** Name of the Web Lock that every tab in use holds in shared mode. */
 const IN_USE = 'in use'
 const UNFINISHED = 'dialog[open], .picked'
 const TYPED = 'textarea, input[type=search], input:not([type], [readonly])'
 
 let held: { release(): void; readonly done: Promise<unknown> } | null = null
 
-export async function keep(): Promise<void> {
+export async function enableOffline(): Promise<void> {
   listen()
   if (!('serviceWorker' in navigator)) return
   const registration = await register('/').catch(() => null)
   if (registration === null) return
   void resume()
   navigator.serviceWorker.addEventListener('controllerchange', () => location.reload())
-  const look = (): void => void pause(registration)
-  document.addEventListener('visibilitychange', look)
+  const check = (): void => void activateUpdateIfIdle(registration)
+  document.addEventListener('visibilitychange', check)
   registration.addEventListener('updatefound', () =>
-    registration.installing?.addEventListener('statechange', look),
+    registration.installing?.addEventListener('statechange', check),
   )
-  look()
-  // An agent that was away may come back with another page.
+  check()
+  // An agent that restarts may serve a new version.
   linkState.subscribe((state) => {
     if (state === 'open') void registration.update().catch(() => {})
   })
 }
 
-async function pause(registration: ServiceWorkerRegistration): Promise<void> {
+async function activateUpdateIfIdle(registration: ServiceWorkerRegistration): Promise<void> {
   if (isInUse()) {
     held ??= hold()
     return

@@ -1,24 +1,28 @@
-// How this browser gets a token of its own: by a code that came in the page's address, or was typed.
+// Obtains a device token for this browser with a pairing code from the URL or from user input.
 
 import { PAIRING_PATH, type PairingRefusal, type PairingReply, readPairingCode } from '@skep/wire/pairing.ts'
 import { deviceName } from './model/device-name.ts'
 import type { Paired } from './saved.ts'
 
-/** `unreachable`: nobody heard the code, and it can be tried again. */
-export type Traded = Paired | { readonly refused: PairingRefusal | 'unreachable' }
+/** The pairing result. `unreachable` means that the code was not delivered and can be tried again. */
+export type PairingResult = Paired | { readonly refused: PairingRefusal | 'unreachable' }
 
 /**
- * `given`: a code, or one with the key of an agent that is reached through a cluster. `known`: those that
- * this browser may command already: it stays the device that it is there. `away`: no agent is at this
- * address.
+ * Redeems a pairing code. `given` is `CODE`, or `CODE.KEY` for an agent behind a relay. `known` lists the
+ * agents already paired, so that pairing again keeps the same device. `away` is true if a tracker serves this
+ * origin.
  */
-export async function trade(given: string, known: readonly Paired[], away: boolean): Promise<Traded> {
+export async function redeemPairingCode(
+  given: string,
+  known: readonly Paired[],
+  away: boolean,
+): Promise<PairingResult> {
   const [code = '', key] = given.split('.')
   const id = key ?? 'own'
   const token = known.find((one) => one.id === id)?.token ?? null
   const request = { code, token, name: deviceName(navigator.userAgent) }
   try {
-    if (away || key !== undefined) return await throughCluster(request, key ?? null, homeOf(known))
+    if (away || key !== undefined) return await throughCluster(request, key ?? null, ownAgentToken(known))
     const response = await fetch(PAIRING_PATH, { method: 'POST', body: JSON.stringify(request) })
     if (!response.ok) return { refused: 'unreachable' }
     const reply = (await response.json()) as PairingReply
@@ -28,15 +32,18 @@ export async function trade(given: string, known: readonly Paired[], away: boole
   }
 }
 
-/** This browser's token at the agent of this address, which hands on to its cluster; null: there is none. */
-const homeOf = (known: readonly Paired[]): string | null =>
+/**
+ * Returns this browser's token for the agent at this origin, which proxies to its cluster, or null if there
+ * is none.
+ */
+const ownAgentToken = (known: readonly Paired[]): string | null =>
   known.find(({ key }) => key === undefined)?.token ?? null
 
 async function throughCluster(
   request: { code: string },
   key: string | null,
   home: string | null,
-): Promise<Traded> {
+): Promise<PairingResult> {
   const code = readPairingCode(request.code)
   if (code === null) return { refused: 'wrong' }
   const { pairBy } = await import('./relayed.ts')

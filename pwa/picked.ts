@@ -1,13 +1,13 @@
-// Torrents that a person has marked, to do one thing to all of them.
+// The torrents selected for a bulk action.
 
 import { signal } from '@preact/signals'
 import { shown } from './store.ts'
 
-/** Null: nobody is marking now. */
+/** The selected infohashes, or null outside selection mode. */
 export const picked = signal<ReadonlySet<string> | null>(null)
 let last = ''
 
-/** Marks it, or no longer. `through`: all from the last one to this one, in the order that is shown. */
+/** Toggles a torrent. With `through`, selects the visible range from the last clicked torrent to this one. */
 export function pick(infoHash: string, through = false): void {
   const now = new Set(picked.value)
   const ends = [shown.value.indexOf(last), shown.value.indexOf(infoHash)].sort((a, b) => a - b)

@@ -1,9 +1,9 @@
-// Language and appearance, as this person chose them or as the device has them; kept in this browser.
-// Refuses: to load a language that nobody reads here.
+// Language, theme and data saver preferences. They are stored in the browser and default to the device's
+// settings. Languages other than English load on demand.
 
 import { signal } from '@preact/signals'
 import { read, write } from './saved.ts'
-import { en, type Words } from './words/en.ts'
+import { en, type Messages } from './words/en.ts'
 
 const LANGUAGES = { en: 'English', es: 'Español' } as const
 export type Language = keyof typeof LANGUAGES
@@ -11,41 +11,43 @@ export const THEMES = ['system', 'light', 'dark'] as const
 export type Theme = (typeof THEMES)[number]
 
 export const languages = Object.entries(LANGUAGES) as [Language, string][]
-export const words = signal<Words>(en)
+export const messages = signal<Messages>(en)
 export const language = signal<Language>('en')
 export const theme = signal<Theme>('system')
-/** Fewer and smaller messages; as the device wishes it until somebody chooses. */
+/** Data saver mode, with fewer and smaller updates. It defaults to the device's Save-Data setting. */
 export const saver = signal(false)
 
 export async function openPreferences(): Promise<void> {
   const device = navigator.languages.map((each) => each.slice(0, 2)).find((each) => each in LANGUAGES)
-  const [spoken, looks, saves] = await Promise.all(
+  const [storedLanguage, storedTheme, storedSaver] = await Promise.all(
     ['language', 'theme', 'saver'].map((key) => read('preferences', key)),
   )
   const { connection } = navigator as { connection?: { saveData?: boolean } }
-  saver.value = Boolean(saves ?? connection?.saveData)
-  await speak(((spoken ?? device) as Language) in LANGUAGES ? ((spoken ?? device) as Language) : 'en')
-  look((looks as Theme) ?? 'system')
+  saver.value = Boolean(storedSaver ?? connection?.saveData)
+  await applyLanguage(
+    ((storedLanguage ?? device) as Language) in LANGUAGES ? ((storedLanguage ?? device) as Language) : 'en',
+  )
+  applyTheme((storedTheme as Theme) ?? 'system')
 }
 
-async function speak(chosen: Language): Promise<void> {
-  words.value = chosen === 'es' ? (await import('./words/es.ts')).es : en
+async function applyLanguage(chosen: Language): Promise<void> {
+  messages.value = chosen === 'es' ? (await import('./words/es.ts')).es : en
   language.value = chosen
   document.documentElement.lang = chosen
 }
 
-function look(chosen: Theme): void {
+function applyTheme(chosen: Theme): void {
   theme.value = chosen
   document.documentElement.dataset.theme = chosen
 }
 
 export async function chooseLanguage(chosen: Language): Promise<void> {
-  await speak(chosen)
+  await applyLanguage(chosen)
   await write('preferences', 'language', chosen)
 }
 
 export async function chooseTheme(chosen: Theme): Promise<void> {
-  look(chosen)
+  applyTheme(chosen)
   await write('preferences', 'theme', chosen)
 }
 

@@ -1,94 +1,101 @@
-// An agent that is reached through a tracker cluster, as if by a WebSocket of its own: what is said is sealed
-// for the agent's key, which came with the pairing (wire/agent-relay.ts). Refuses: an agent that cannot prove
-// that key; to believe the cluster why a connection ended.
+// A WebSocket-like connection to an agent through a tracker cluster's relay (wire/agent-relay.ts). Traffic is
+// end-to-end encrypted, and the agent must prove the key that was learned at pairing. Close codes from the
+// relay are not trusted, except for pairing rejections.
 
 import {
   keyText,
-  PAGE_PROTOCOL,
-  PAIR,
-  PLATE_CHARACTERS,
+  NAMEPLATE_LENGTH,
+  PAIRING_CHANNEL,
   RELAY_CLOSE,
   readKey,
-  TALK,
+  SESSION_PROLOGUE,
   TO,
+  WEB_UI_PROTOCOL,
 } from '@skep/wire/agent-relay.ts'
-import { MESSAGE_MOST_BYTES, RELAY_PATH, tokenProtocol } from '@skep/wire/control-socket.ts'
+import { MAX_CONTROL_MESSAGE_BYTES, RELAY_PATH, tokenProtocol } from '@skep/wire/control-socket.ts'
 import { SESSION_BYTES, share } from '@skep/wire/cpace.ts'
-import { type Ciphers, call, ciphersOf } from '@skep/wire/noise.ts'
+import { type Ciphers, ciphersOf, noiseInitiate } from '@skep/wire/noise.ts'
 import type { PairingReply } from '@skep/wire/pairing.ts'
-import { BROKEN, Sealed } from '@skep/wire/sealed.ts'
+import { CLOSE_ABNORMAL, EncryptedChannel } from '@skep/wire/sealed.ts'
 import type { Socket } from './link.ts'
 
-/** For the agent to answer the first message, milliseconds. */
-const ANSWER_MS = 15_000
+/** Handshake timeout in milliseconds. */
+const HANDSHAKE_TIMEOUT_MS = 15_000
 
-/** Whom a page calls, and what it makes of the answer; null: it is not the one. */
-type Calling = { readonly message: Uint8Array; finish(answer: Uint8Array): Ciphers | null }
+/**
+ * A handshake's first message and the function that completes it. `finish` returns null if authentication
+ * fails.
+ */
+type ClientHandshake = { readonly message: Uint8Array; finish(response: Uint8Array): Ciphers | null }
 
-function byKey(key: Uint8Array): Calling {
-  const { message, finish } = call(key, TALK)
+function byKey(key: Uint8Array): ClientHandshake {
+  const { message, finish } = noiseInitiate(key, SESSION_PROLOGUE)
   return {
     message: Uint8Array.of(TO.key, ...key, ...message),
-    finish: (answer) => finish(answer)?.ciphers ?? null,
+    finish: (response) => finish(response)?.ciphers ?? null,
   }
 }
 
-function byCode(code: string): Calling {
+function byCode(code: string): ClientHandshake {
   const session = crypto.getRandomValues(new Uint8Array(SESSION_BYTES))
-  const channel = new TextEncoder().encode(PAIR)
+  const channel = new TextEncoder().encode(PAIRING_CHANNEL)
   const shared = share({ password: code, channel, session, begins: true })
-  const plate = new TextEncoder().encode(code.slice(0, PLATE_CHARACTERS))
+  const nameplate = new TextEncoder().encode(code.slice(0, NAMEPLATE_LENGTH))
   return {
-    message: Uint8Array.of(TO.plate, ...plate, ...session, ...shared.share),
-    finish: (answer) => {
-      const secret = shared.finish(answer)
+    message: Uint8Array.of(TO.plate, ...nameplate, ...session, ...shared.share),
+    finish: (response) => {
+      const secret = shared.finish(response)
       return secret === null ? null : ciphersOf(secret, channel, true)
     },
   }
 }
 
-class Relayed implements Socket {
+class RelayedSocket implements Socket {
   readyState: number = WebSocket.CONNECTING
   recordsReceived = 0
   onmessage: Socket['onmessage'] = null
   onclose: Socket['onclose'] = null
-  private readonly way: WebSocket
-  private sealed: Sealed | null = null
-  private readonly late: number
+  private readonly webSocket: WebSocket
+  private sealed: EncryptedChannel | null = null
+  private readonly handshakeTimer: number
 
   /**
-   * `first`: what the agent is told before anything else. `home`: this browser's token at the agent from
-   * which the page came, and which hands on to its cluster; null: it came from there.
+   * `first` is the first encrypted message. `home` is this browser's token for the agent that served the web
+   * UI and proxies to its cluster, or null if the cluster served it directly.
    */
-  constructor({ message, finish }: Calling, first: string, home: string | null) {
+  constructor({ message, finish }: ClientHandshake, first: string, home: string | null) {
     const url = new URL(RELAY_PATH, location.href)
     url.protocol = location.protocol === 'https:' ? 'wss:' : 'ws:'
-    const way = new WebSocket(url, home === null ? PAGE_PROTOCOL : [PAGE_PROTOCOL, tokenProtocol(home)])
-    this.way = way
-    way.binaryType = 'arraybuffer'
-    this.late = window.setTimeout(() => way.close(), ANSWER_MS)
-    way.onopen = () => way.send(Uint8Array.from(message))
-    way.onmessage = ({ data }) => {
+    const webSocket = new WebSocket(
+      url,
+      home === null ? WEB_UI_PROTOCOL : [WEB_UI_PROTOCOL, tokenProtocol(home)],
+    )
+    this.webSocket = webSocket
+    webSocket.binaryType = 'arraybuffer'
+    this.handshakeTimer = window.setTimeout(() => webSocket.close(), HANDSHAKE_TIMEOUT_MS)
+    webSocket.onopen = () => webSocket.send(Uint8Array.from(message))
+    webSocket.onmessage = ({ data }) => {
       const bytes = new Uint8Array(data as ArrayBuffer)
       this.recordsReceived++
       if (this.sealed !== null) return this.sealed.hear(bytes)
-      clearTimeout(this.late)
+      clearTimeout(this.handshakeTimer)
       const ciphers = finish(bytes)
-      if (ciphers === null) return way.close()
+      if (ciphers === null) return webSocket.close()
       this.open(ciphers)
       this.send(first)
     }
-    // Its code is the cluster's word: only for who has no agent's word yet.
-    way.onclose = ({ code, reason }) => this.ended(code === RELAY_CLOSE.code ? code : BROKEN, reason)
+    // This close code comes from the untrusted relay, so only a pairing rejection is passed on.
+    webSocket.onclose = ({ code, reason }) =>
+      this.ended(code === RELAY_CLOSE.code ? code : CLOSE_ABNORMAL, reason)
   }
 
   private open(ciphers: Ciphers): void {
     this.readyState = WebSocket.OPEN
-    this.sealed = new Sealed({
+    this.sealed = new EncryptedChannel({
       ciphers,
-      mostBytes: MESSAGE_MOST_BYTES,
+      mostBytes: MAX_CONTROL_MESSAGE_BYTES,
       send: (record) => {
-        if (this.way.readyState === WebSocket.OPEN) this.way.send(Uint8Array.from(record))
+        if (this.webSocket.readyState === WebSocket.OPEN) this.webSocket.send(Uint8Array.from(record))
       },
       heard: (data) => this.onmessage?.({ data }),
       closed: (code, reason) => this.ended(code, reason),
@@ -98,8 +105,8 @@ class Relayed implements Socket {
   private ended(code: number, reason: string): void {
     if (this.readyState === WebSocket.CLOSED) return
     this.readyState = WebSocket.CLOSED
-    clearTimeout(this.late)
-    this.way.close()
+    clearTimeout(this.handshakeTimer)
+    this.webSocket.close()
     this.onclose?.({ code, reason })
   }
 
@@ -108,17 +115,20 @@ class Relayed implements Socket {
   }
 
   close(): void {
-    this.ended(BROKEN, '')
+    this.ended(CLOSE_ABNORMAL, '')
   }
 }
 
-/** `key`: as `keyText` has it. */
+/** Connects to an agent by its public key, in the format of `keyText`. */
 export const dial = (key: string, token: string, home: string | null): Socket =>
-  new Relayed(byKey(readKey(key)!), token, home)
+  new RelayedSocket(byKey(readKey(key)!), token, home)
 
 export type RelayedReply = PairingReply & { readonly key?: string; readonly agent?: string }
 
-/** `key`: of the agent, from the address that a QR code has; null: the code alone leads to it. */
+/**
+ * Pairs through the relay. `key` is the agent's key from a QR code's URL, or null to find the agent by code
+ * alone.
+ */
 export function pairBy(
   code: string,
   key: string | null,
@@ -127,14 +137,14 @@ export function pairBy(
 ): Promise<RelayedReply> {
   const known = key === null ? null : readKey(key)
   return new Promise((resolve, reject) => {
-    const socket = new Relayed(
+    const socket = new RelayedSocket(
       known === null ? byCode(code) : byKey(known),
       JSON.stringify({ ...request, code }),
       home,
     )
     socket.onmessage = ({ data }) => {
       const reply = JSON.parse(data as string) as RelayedReply
-      // By its key it has answered: what it says of another one is none of it.
+      // The handshake authenticated this key, so ignore any other key in the reply.
       resolve({ ...reply, ...(known === null ? {} : { key: keyText(known) }) })
     }
     socket.onclose = ({ code: end, reason }) =>

@@ -1,35 +1,35 @@
-// What stays in this browser: the agents it is paired with, preferences, each agent's last state, and
-// commands that were not answered yet. The one door to idb. Refuses: to stand in the way of a newer page that
-// changes the database, and to fail where a browser allows none: then nothing is remembered.
+// Browser storage in IndexedDB: paired agents, preferences, each agent's last state and pending commands.
+// This is the only module that imports idb. The database closes when a newer version needs to upgrade it. If
+// IndexedDB is unavailable, nothing is stored.
 
 import type { AgentRow, CommandInput, TorrentRow } from '@skep/wire/control.ts'
 import { type DBSchema, type IDBPDatabase, openDB } from 'idb'
 
-/** An agent that this browser may command. */
+/** An agent that this browser is paired with. */
 export type Paired = {
-  /** Of this browser's own. */
+  /** An ID that is local to this browser. */
   readonly id: string
   readonly name: string
-  /** Of its control port: a secret. */
+  /** The secret token for its control port. */
   readonly token: string
-  /** Its public key, where it is reached through a tracker cluster. */
+  /** Its public key, if it is reached through a cluster's relay. */
   readonly key?: string
 }
 
 export type LastState = {
   readonly agent: AgentRow
   readonly torrents: readonly TorrentRow[]
-  /** Milliseconds since 1970. */
+  /** Unix time in milliseconds. */
   readonly at: number
 }
 
-/** A command that changes something, until its answer is here. `command.key` makes it take effect once. */
-export type Waiting = { readonly agent: string; readonly at: number; readonly command: CommandInput }
+/** A mutating command that awaits its reply. `command.key` makes it idempotent. */
+export type OutboxEntry = { readonly agent: string; readonly at: number; readonly command: CommandInput }
 
 interface Schema extends DBSchema {
   agents: { key: string; value: Paired }
   states: { key: string; value: LastState }
-  outbox: { key: string; value: Waiting }
+  outbox: { key: string; value: OutboxEntry }
   preferences: { key: string; value: unknown }
 }
 
@@ -38,7 +38,7 @@ let database: Promise<IDBPDatabase<Schema> | null> | undefined
 
 function opened(): Promise<IDBPDatabase<Schema> | null> {
   database ??= openDB<Schema>('skep', VERSION, {
-    // Nothing but the database may be awaited here, or the stores are never made.
+    // Do not await anything else here, or the upgrade transaction ends before the stores exist.
     upgrade(db) {
       for (const store of ['agents', 'states', 'outbox', 'preferences'] as const) db.createObjectStore(store)
     },

@@ -1,31 +1,30 @@
-// What the page shows, as signals, and the one place that holds it: an agent's torrents as they come, what
-// this person has chosen to see, and how the agent can be reached. Refuses: to know how anything looks.
+// The web UI's state as signals: the agent's torrents, the user's view selection and the connection state.
 
 import { batch, computed, type Signal, signal } from '@preact/signals'
 import type { AgentRow, Details, FromAgent, TorrentRow } from '@skep/wire/control.ts'
 import { AGENTS_PATH } from '@skep/wire/control-socket.ts'
-import { answered, openOutbox, progress, resend } from './commands.ts'
+import { handleReply, openOutbox, progress, resend } from './commands.ts'
 import { left } from './left.ts'
-import { dialHome, Link, type LinkState, type Socket } from './link.ts'
+import { connectToOwnAgent, Link, type LinkState, type Socket } from './link.ts'
 import { codeIn, type Route, routeOf } from './model/route.ts'
 import { counts, labelsOf, mayMove, type Selection, select } from './model/selection.ts'
-import { type Taken, Transfers } from './model/transfers.ts'
-import type { Traded } from './pairing.ts'
+import { type TransferChanges, Transfers } from './model/transfers.ts'
+import type { PairingResult } from './pairing.ts'
 import { saver } from './preferences.ts'
 import { all, forget, type Paired, read, write } from './saved.ts'
 
-/** Between two times that the last state is kept for the next start, milliseconds. */
-const REMEMBER_MS = 5000
-/** And for each torrent: many take their time. */
-const REMEMBER_MS_EACH = 10
+/** Minimum interval between writes of the cached state, in milliseconds. */
+const CACHE_INTERVAL_MS = 5000
+/** Added to that interval per torrent, because large states are slow to write. */
+const CACHE_INTERVAL_PER_TORRENT_MS = 10
 
 export const route = signal<Route>(routeOf(location.hash))
 export const paired = signal<Paired | null>(null)
 export const linkState = signal<LinkState>('connecting')
-export type Refusal = Extract<Traded, { refused: string }>['refused']
-/** Why this browser was not let in; null: it was, or nobody has tried. */
-export const refusal = signal<Refusal | 'revoked' | null>(null)
-/** When the agent spoke last, if what is shown is older than this page; milliseconds since 1970. */
+export type PairingFailure = Extract<PairingResult, { refused: string }>['refused']
+/** The reason why this browser was rejected, or null. */
+export const refusal = signal<PairingFailure | 'revoked' | null>(null)
+/** Unix time in milliseconds of the cached state being shown, or null if the state is live. */
 export const staleSince = signal<number | null>(null)
 export const agent = signal<AgentRow | null>(null)
 export const selection = signal<Selection>({
@@ -37,12 +36,14 @@ selection.subscribe((chosen) => {
 })
 export const details = signal<Details | null>(null)
 
-/** Told of torrents that change, where the page itself notifies (notices.ts). */
-export const news: { hear: ((before: TorrentRow, after: TorrentRow) => void) | null } = { hear: null }
+/** Hook for torrent changes, set when the web UI raises notifications itself (notices.ts). */
+export const torrentChangeHook: { hear: ((before: TorrentRow, after: TorrentRow) => void) | null } = {
+  hear: null,
+}
 
 const transfers = new Transfers()
 const rows = new Map<string, Signal<TorrentRow>>()
-/** Goes up when a torrent may stand elsewhere in the list. */
+/** Incremented when the order or membership of the list may have changed. */
 const version = signal(0)
 
 export const allLabels = computed(() => {
@@ -52,45 +53,43 @@ export const allLabels = computed(() => {
 export const shown = computed(() => {
   version.value
   const chosen = selection.value
-  // A label that nobody has any more hides nothing.
+  // Ignore a label filter that no torrent matches any more.
   const label = allLabels.value.find((each) => each === chosen.label) ?? null
   return select(transfers.torrents.values(), { ...chosen, label })
 })
-/** As it is now, whatever is chosen. */
-export const everything = (): TorrentRow[] => [...transfers.torrents.values()]
+/** Returns all torrents, ignoring the current filter. */
+export const allTorrents = (): TorrentRow[] => [...transfers.torrents.values()]
 
 export const filterCounts = computed(() => {
   version.value
   return counts(transfers.torrents.values())
 })
 
-/** Of a torrent that is there: changes without a new look at the list. */
+/** Returns a torrent's own signal, which updates without re-rendering the list. */
 export const rowOf = (infoHash: string): Signal<TorrentRow> | undefined => rows.get(infoHash)
 
-/** This page came from a tracker, which has no agent: it is for those that dialled out to its cluster. */
-export const isAway = location.pathname === AGENTS_PATH
-/** Agents that this browser may command from here. */
+/** True if a tracker serves the web UI, in which case agents are reached only through its relay. */
+export const isServedByTracker = location.pathname === AGENTS_PATH
+/** Returns the paired agents that can be used from this origin. */
 export const agents = async (): Promise<Paired[]> =>
-  // At a tracker's address its own page keeps a token, too.
-  (await all('agents')).filter(({ key }) => !isAway || key !== undefined)
+  // On a tracker's origin, the cluster UI stores its own token in the same place.
+  (await all('agents')).filter(({ key }) => !isServedByTracker || key !== undefined)
 
-/**
- * For people: whoever paired it was told; the agent of this address may have been paired before it had one.
- */
+/** Returns an agent's display name, falling back to the host name or a key prefix. */
 export const nameOf = ({ name, key }: Paired): string =>
   name || (key === undefined ? location.hostname : key.slice(0, 6))
-/** There is more than one. */
-export const areSeveral = signal(false)
+/** True if more than one agent is paired. */
+export const hasSeveralAgents = signal(false)
 
 let link: Link | null = null
-let rememberedAt = 0
+let cachedAt = 0
 
-/** From what this browser remembers; then whoever is paired is called. */
+/** Starts the app: handles a token or pairing code in the URL, or else connects to the last used agent. */
 export async function begin(): Promise<void> {
   addEventListener('hashchange', () => {
-    if (!comeBy(location.hash)) route.value = routeOf(location.hash)
+    if (!pairFromFragment(location.hash)) route.value = routeOf(location.hash)
   })
-  if (comeBy(location.hash)) return
+  if (pairFromFragment(location.hash)) return
   const given = /^#token=([\w-]+)$/.exec(location.hash)?.[1]
   if (given !== undefined) {
     history.replaceState(null, '', '#/transfers')
@@ -99,14 +98,14 @@ export async function begin(): Promise<void> {
     return
   }
   const known = await agents()
-  areSeveral.value = known.length > 1
+  hasSeveralAgents.value = known.length > 1
   const last = await read('preferences', 'agent')
   const one = known.find(({ id }) => id === last) ?? known[0]
-  if (one !== undefined) await call(one)
+  if (one !== undefined) await connect(one)
   else linkState.value = 'refused'
 }
 
-/** Another one of them is shown from now on, from its beginning: nothing of the last one stays. */
+/** Switches to another agent. It reloads the app, so that no state carries over. */
 export async function choose(id: string, address = '#/transfers'): Promise<void> {
   await write('preferences', 'agent', id)
   history.replaceState(null, '', address)
@@ -115,60 +114,63 @@ export async function choose(id: string, address = '#/transfers'): Promise<void>
   location.reload()
 }
 
-/** The last code that was tried: some browsers hand the address of a launch to the page a second time. */
+/** The last code tried. Some browsers deliver a launch URL twice. */
 export const triedCode = signal('')
 
-/** False: the address bears no code. What is tried is told by `linkState` and `refusal`. */
-export function comeBy(fragment: string): boolean {
+/**
+ * Starts pairing if the fragment has a code, and otherwise returns false. The outcome appears in `linkState`
+ * and `refusal`.
+ */
+export function pairFromFragment(fragment: string): boolean {
   const code = codeIn(fragment)
   if (code === null) return false
   history.replaceState(null, '', '#/transfers')
   route.value = routeOf('')
-  if (code !== triedCode.value) void enter(code)
+  if (code !== triedCode.value) void pairWithCode(code)
   return true
 }
 
-/** By a code that somebody was given. Resolves with why it leads nowhere; null: it did. */
-export async function enter(code: string): Promise<Refusal | null> {
+/** Pairs with a code. Resolves to the reason for failure, or null on success. */
+export async function pairWithCode(code: string): Promise<PairingFailure | null> {
   triedCode.value = code
   const known = await agents()
-  const { trade } = await import('./pairing.ts')
-  const traded = await trade(code, known, isAway)
-  if ('token' in traded) {
-    await pair(traded)
+  const { redeemPairingCode: trade } = await import('./pairing.ts')
+  const result = await trade(code, known, isServedByTracker)
+  if ('token' in result) {
+    await pair(result)
     return null
   }
-  if (linkState.value !== 'open') refusal.value = traded.refused
-  // Who opens an old address again may have been let in by it.
+  if (linkState.value !== 'open') refusal.value = result.refused
+  // The user may have reopened an old pairing URL and be paired already.
   if (known.length === 0) linkState.value = 'refused'
-  else if (paired.value === null) await call(known[0]!)
-  return traded.refused
+  else if (paired.value === null) await connect(known[0]!)
+  return result.refused
 }
 
 export async function pair(one: Paired): Promise<void> {
   await write('agents', one.id, one)
   if (paired.value !== null && paired.value.id !== one.id) return await choose(one.id)
   await write('preferences', 'agent', one.id)
-  await call(one)
+  await connect(one)
 }
 
-async function call(one: Paired): Promise<void> {
+async function connect(one: Paired): Promise<void> {
   link?.end()
   const last = await read('states', one.id)
   if (last !== undefined && agent.value === null)
     batch(() => {
-      draw(transfers.remember(last.agent, last.torrents))
+      applyChanges(transfers.remember(last.agent, last.torrents))
       staleSince.value = last.at
     })
   await openOutbox(one.id, (command) => link?.send(command) ?? false)
-  // From now on screens ask, and are heard.
+  // Screens may send commands from here on.
   paired.value = one
   link = new Link(await dialer(one), { heard, changed })
 }
 
-/** What opens a socket to this agent. */
+/** Returns a function that opens a socket to the agent. */
 export async function dialer({ key, token }: Paired): Promise<() => Socket> {
-  if (key === undefined) return () => dialHome(token)
+  if (key === undefined) return () => connectToOwnAgent(token)
   const { dial } = await import('./relayed.ts')
   const home = (await agents()).find((one) => one.key === undefined)?.token ?? null
   return () => dial(key, token, home)
@@ -177,13 +179,13 @@ export async function dialer({ key, token }: Paired): Promise<() => Socket> {
 function changed(state: LinkState): void {
   linkState.value = state
   if (state !== 'refused') return
-  // A phone that somebody has lost shows nothing more of it.
+  // Delete the cached state, so that a lost phone shows nothing after it is revoked.
   refusal.value ??= 'revoked'
   agent.value = null
   void forget('states', paired.value!.id)
 }
 
-/** An agent of an earlier version does not know the word. */
+/** Sends the `sparing` field only when needed, because older agents do not know it. */
 const sparing = (): { sparing?: true } => (saver.value ? { sparing: true } : {})
 
 function subscribe(): void {
@@ -196,7 +198,7 @@ function heard(message: FromAgent): void {
       refusal.value = null
       subscribe()
       resend()
-      follow()
+      watchCurrentTorrent()
       return
     case 'state':
     case 'patch': {
@@ -204,7 +206,7 @@ function heard(message: FromAgent): void {
       if (taken === null) subscribe()
       else
         batch(() => {
-          draw(taken)
+          applyChanges(taken)
           staleSince.value = null
         })
       return
@@ -218,11 +220,11 @@ function heard(message: FromAgent): void {
       progress.value = message.progress
       return
     case 'reply':
-      answered(message)
+      handleReply(message)
   }
 }
 
-/** Of the files only those come that changed. */
+/** Merges file rows. An update contains only the changed ones. */
 function filesOf(before: Details | null, { files }: Details): Pick<Details, 'files'> {
   if (files === undefined || before?.files === undefined) return files === undefined ? {} : { files }
   const merged = [...before.files]
@@ -230,7 +232,7 @@ function filesOf(before: Details | null, { files }: Details): Pick<Details, 'fil
   return { files: merged }
 }
 
-function draw({ changed, removed }: Taken): void {
+function applyChanges({ changed, removed }: TransferChanges): void {
   agent.value = transfers.agent
   const { order } = selection.peek()
   let moved = removed.length > 0
@@ -241,19 +243,19 @@ function draw({ changed, removed }: Taken): void {
     moved ||= known === undefined || mayMove(known.peek(), row, order)
     if (known === undefined) rows.set(infoHash, signal(row))
     else {
-      news.hear?.(known.peek(), row)
+      torrentChangeHook.hear?.(known.peek(), row)
       known.value = row
     }
   }
   if (moved) version.value++
-  remember()
+  cacheState()
 }
 
-function remember(): void {
+function cacheState(): void {
   const now = Date.now()
-  const pause = REMEMBER_MS + rows.size * REMEMBER_MS_EACH
-  if (now - rememberedAt < pause || paired.value === null || transfers.agent === null) return
-  rememberedAt = now
+  const pause = CACHE_INTERVAL_MS + rows.size * CACHE_INTERVAL_PER_TORRENT_MS
+  if (now - cachedAt < pause || paired.value === null || transfers.agent === null) return
+  cachedAt = now
   void write('states', paired.value.id, {
     agent: transfers.agent,
     torrents: [...transfers.torrents.values()],
@@ -261,15 +263,15 @@ function remember(): void {
   })
 }
 
-/** The agent tells more of the torrent that is looked at. */
-export function follow(): void {
+/** Subscribes to the details of the torrent on screen. */
+function watchCurrentTorrent(): void {
   const at = route.value
   const torrent = at.screen === 'torrent' ? at.infoHash : null
   if (torrent !== details.value?.infoHash) details.value = null
   link?.send({ id: 0, command: 'watch', torrent, ...sparing() })
 }
-route.subscribe(follow)
+route.subscribe(watchCurrentTorrent)
 saver.subscribe(() => {
   subscribe()
-  follow()
+  watchCurrentTorrent()
 })

@@ -1,12 +1,14 @@
-// A place at the browser's push service, for one sender. Refuses: to wait for ever, as browsers do without a
-// network.
+// Creates a push subscription for one sender. It has a timeout, because browsers wait forever when offline.
 
 import type { PushSubscribed } from '@skep/wire/control-words.ts'
 
-/** Milliseconds. */
-const PATIENCE_MS = 15_000
+/** Timeout in milliseconds. */
+const TIMEOUT_MS = 15_000
 
-/** `publicKey`: the sender's, in base64url. Rejects where there is no push service, or none within reach. */
+/**
+ * `publicKey` is the sender's VAPID key in base64url. Rejects if there is no push service or it is
+ * unreachable.
+ */
 export async function subscribe(
   { pushManager }: ServiceWorkerRegistration,
   publicKey: string,
@@ -16,13 +18,13 @@ export async function subscribe(
     (character) => character.charCodeAt(0),
   )
   const options = { userVisibleOnly: true, applicationServerKey }
-  const again = async (): Promise<PushSubscription> => {
-    // One of another sender, or of this one before it lost its key.
+  const resubscribe = async (): Promise<PushSubscription> => {
+    // An existing subscription with a different key must be removed first.
     await (await pushManager.getSubscription())?.unsubscribe()
     return await pushManager.subscribe(options)
   }
-  const late = new Promise<never>((_, reject) => setTimeout(reject, PATIENCE_MS))
-  const subscription = await Promise.race([pushManager.subscribe(options).catch(again), late])
+  const timeout = new Promise<never>((_, reject) => setTimeout(reject, TIMEOUT_MS))
+  const subscription = await Promise.race([pushManager.subscribe(options).catch(resubscribe), timeout])
   const { endpoint = '', keys: { p256dh = '', auth = '' } = {} } = subscription.toJSON()
   return { endpoint, keys: { p256dh, auth } }
 }

@@ -1,10 +1,10 @@
-// The page as a tracker serves it, at /app: the cluster alone, for who has a token of it. Refuses: to look
-// for an agent, and to be installed: that is the agent's page.
+// Entry point of the web UI that a tracker serves at /app. It has only the cluster screens, requires a
+// cluster token and is not installable.
 
 import { render } from 'preact'
-import { Entrance } from './cluster/entrance.tsx'
+import { ClusterSignIn } from './cluster/entrance.tsx'
 import { openCluster } from './cluster/entry.ts'
-import { NoticeBar } from './parts/notice-bar.tsx'
+import { ToastBar } from './parts/notice-bar.tsx'
 import { openPreferences } from './preferences.ts'
 import './styles/tokens.css'
 import './styles/frame.css'
@@ -21,9 +21,9 @@ render(
       </a>
     </header>
     <main class="scrolls">
-      <Entrance />
+      <ClusterSignIn />
     </main>
-    <NoticeBar />
+    <ToastBar />
   </>,
   document.getElementById('app')!,
 )

@@ -1,35 +1,35 @@
-// Virtual time: order, cancelling, and clocks that drift, jump and stand still.
+// Tests virtual time: event order, cancellation, and member clocks that drift, jump and pause.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MemberClock, VirtualClock } from './clock.ts'
 import { Random } from './random.ts'
 
-test('events run in the order of their times, equal ones in the order of asking', () => {
+test('runs events in time order, and ties in scheduling order', () => {
   for (let seed = 1; seed <= 50; seed++) {
     const random = new Random(seed)
     const clock = new VirtualClock()
-    const asked: { at: number; n: number }[] = []
+    const scheduled: { at: number; n: number }[] = []
     const ran: { at: number; n: number }[] = []
-    const ask = (n: number): void => {
+    const schedule = (n: number): void => {
       const at = clock.now() + random.below(20)
-      asked.push({ at, n })
+      scheduled.push({ at, n })
       clock.after(at - clock.now(), () => {
         ran.push({ at: clock.now(), n })
-        if (asked.length < 200) ask(asked.length)
+        if (scheduled.length < 200) schedule(scheduled.length)
       })
     }
-    for (let n = 0; n < 20; n++) ask(n)
+    for (let n = 0; n < 20; n++) schedule(n)
     while (clock.step());
     assert.deepEqual(
       ran,
-      [...asked].sort((a, b) => a.at - b.at || a.n - b.n),
+      [...scheduled].sort((a, b) => a.at - b.at || a.n - b.n),
       `seed ${seed}`,
     )
   }
 })
 
-test('time stands still until it is told to pass, and passes exactly', () => {
+test('time advances only on request, and by exactly the given amount', () => {
   const clock = new VirtualClock()
   const ran: number[] = []
   clock.after(10, () => ran.push(clock.now()))
@@ -41,7 +41,7 @@ test('time stands still until it is told to pass, and passes exactly', () => {
   assert.deepEqual([clock.now(), clock.next(), ...ran], [40, Number.POSITIVE_INFINITY, 10, 30])
 })
 
-test('what is cancelled does not run, whether once or for ever', () => {
+test('cancelled one-shot and repeating timers do not run', () => {
   const clock = new VirtualClock()
   let count = 0
   const once = clock.after(5, () => count++)
@@ -53,7 +53,7 @@ test('what is cancelled does not run, whether once or for ever', () => {
   assert.equal(count, 3)
 })
 
-test('a fast clock is early, a slow one late, and each says what it shows', () => {
+test('timers fire early on a fast clock and late on a slow one', () => {
   const world = new VirtualClock()
   const fast = new MemberClock(world, 5000, 1.25)
   const slow = new MemberClock(world, 0, 0.5)
@@ -64,7 +64,7 @@ test('a fast clock is early, a slow one late, and each says what it shows', () =
   assert.deepEqual(ran, ['fast 800 6000', 'slow 2000 1000'])
 })
 
-test('a jump brings timers forward, a change of rate moves them', () => {
+test('a jump or rate change reschedules timers, and a backward jump throws', () => {
   const world = new VirtualClock()
   const clock = new MemberClock(world, 0, 1)
   const ran: number[] = []
@@ -76,12 +76,12 @@ test('a jump brings timers forward, a change of rate moves them', () => {
   assert.deepEqual(ran, [100])
   clock.setRate(2)
   world.advance(10_000)
-  // 2101 shown at 101; 2899 are left and take half as long.
+  // The clock reads 2101 at world time 101. The remaining 2899 ms take half as long.
   assert.deepEqual(ran, [100, Math.round(101 + 2899 / 2)])
   assert.throws(() => clock.jump(-1), /does not go back/)
 })
 
-test('a process that stands still runs late, in order; one that is gone not at all', () => {
+test('a paused clock runs overdue timers in order on resume, and clear drops all timers', () => {
   const world = new VirtualClock()
   const clock = new MemberClock(world, 0, 1)
   const ran: string[] = []
@@ -99,7 +99,7 @@ test('a process that stands still runs late, in order; one that is gone not at a
   assert.equal(ran.length, 2)
 })
 
-test('a timer that is for a fraction of a step runs when the clock shows that it is over', () => {
+test('a timer with a fractional delay never fires before the clock reads its due time', () => {
   const world = new VirtualClock()
   const member = new MemberClock(world, 1000, 1.0003)
   for (const ms of [0.0001, 0.3, 1 / 3, 2.00001]) {

@@ -1,18 +1,18 @@
-// Time that passes only when it is told to, for simulations: a queue of events in the world's time, and
-// clocks of members that start anywhere, run fast or slow, jump, and stand still with their process. Refuses:
-// real time, and to run two events at once. Equal times run in the order in which they were asked for.
+// Virtual time for simulations. `VirtualClock` is the global event queue, and advances only on request.
+// `MemberClock` is one member's view of it, with its own origin and rate, and can jump or pause. Events run
+// one at a time, and ties run in scheduling order.
 
 export type Timer = {
-  /** World milliseconds; Infinity: not queued. */
+  /** Due time in global milliseconds, or Infinity if the timer is not queued. */
   readonly at: number
 }
 
 type Event = { at: number; order: number; run: (() => void) | null }
 
-/** What waits for time: the world's clock or a member's. */
+/** A source of time and timers: the global clock or a member's clock. */
 export interface Ticker {
   now(): number
-  /** Milliseconds of this clock. */
+  /** Schedules `run` after `ms` milliseconds of this clock. */
   after(ms: number, run: () => void): Timer
   cancel(timer: Timer): void
 }
@@ -22,7 +22,7 @@ export class VirtualClock implements Ticker {
   private order = 0
   private readonly heap: Event[] = []
 
-  /** Milliseconds since the beginning of the world. */
+  /** Returns the milliseconds since the start of the simulation. */
   now(): number {
     return this.time
   }
@@ -31,7 +31,7 @@ export class VirtualClock implements Ticker {
     return this.push(this.time + Math.max(0, ms), run)
   }
 
-  /** Again and again, first after `ms`. `cancel` takes what is returned. */
+  /** Schedules `run` every `ms`, starting after `ms`. Pass the result to `cancel` to stop it. */
   every(ms: number, run: () => void): Timer {
     const event: Event = { at: this.time + ms, order: this.order++, run: null }
     event.run = () => {
@@ -47,13 +47,13 @@ export class VirtualClock implements Ticker {
     ;(timer as Event).run = null
   }
 
-  /** When the next event is due; Infinity: never. */
+  /** Returns the due time of the next event, or Infinity if there is none. */
   next(): number {
     this.forgetCancelled()
     return this.heap[0]?.at ?? Number.POSITIVE_INFINITY
   }
 
-  /** Moves to the next event and runs it; false when there is none. */
+  /** Advances to the next event and runs it. Returns false if there is none. */
   step(): boolean {
     this.forgetCancelled()
     const event = this.pop()
@@ -63,7 +63,7 @@ export class VirtualClock implements Ticker {
     return true
   }
 
-  /** Runs all that is due within `ms`, and is `ms` later then. */
+  /** Advances the clock by `ms`, running every event that becomes due. */
   advance(ms: number): void {
     const until = this.time + ms
     while (this.next() <= until) this.step()
@@ -110,23 +110,29 @@ export class VirtualClock implements Ticker {
 
 const before = (a: Event, b: Event): boolean => a.at < b.at || (a.at === b.at && a.order < b.order)
 
-/** What a member's clock shows moves in this many steps a millisecond. */
+/** Resolution of a member's clock, in steps per millisecond. */
 const STEPS = 1024
-/** A member's timers are this late, so that its clock shows the time they are for. */
+/**
+ * A tiny delay added to a member's timers, so that rounding never fires one before its clock reads the due
+ * time.
+ */
 const LATE_MS = 1e-6
 
-type OwnTimer = { at: number; due: number; event: Timer | null; readonly run: () => void }
+type MemberTimer = { at: number; due: number; event: Timer | null; readonly run: () => void }
 
-/** A member's monotonic clock: nobody else's zero, nobody else's second. */
+/** A member's monotonic clock, with its own origin and rate. */
 export class MemberClock implements Ticker {
   private readonly world: VirtualClock
   private own: number
   private anchor: number
   private rate: number
   private stopped = false
-  private readonly timers = new Set<OwnTimer>()
+  private readonly timers = new Set<MemberTimer>()
 
-  /** `originMs`: what it shows now; `rate`: own milliseconds in one of the world's. */
+  /**
+   * `originMs` is the initial reading. `rate` is the number of this clock's milliseconds per global
+   * millisecond.
+   */
   constructor(world: VirtualClock, originMs: number, rate: number) {
     this.world = world
     this.own = originMs
@@ -134,7 +140,7 @@ export class MemberClock implements Ticker {
     this.anchor = world.now()
   }
 
-  /** In steps of 1/1024 ms, so that sums of what it shows are exact. */
+  /** Returns the time rounded down to 1/1024 ms, so that sums of readings are exact in floating point. */
   now(): number {
     return Math.floor(this.exact() * STEPS) / STEPS
   }
@@ -143,22 +149,25 @@ export class MemberClock implements Ticker {
     return this.own + (this.world.now() - this.anchor) * this.rate
   }
 
-  /** To the step in which the time is over: nobody waits for a last fraction again and again. */
+  /** Rounds the due time up to a whole step, so that callers do not keep waiting for a remaining fraction. */
   after(ms: number, run: () => void): Timer {
     const due = Math.ceil((this.now() + Math.max(0, ms)) * STEPS) / STEPS
-    const timer: OwnTimer = { at: 0, due, event: null, run }
+    const timer: MemberTimer = { at: 0, due, event: null, run }
     this.timers.add(timer)
     this.queue(timer)
     return timer
   }
 
   cancel(timer: Timer): void {
-    const own = timer as OwnTimer
+    const own = timer as MemberTimer
     this.timers.delete(own)
     if (own.event !== null) this.world.cancel(own.event)
   }
 
-  /** Forwards only: what a monotonic clock may do when a machine was moved or a counter corrected. */
+  /**
+   * Jumps forward, as a monotonic clock can after a VM migration or a counter correction. Throws if `ms` is
+   * negative.
+   */
   jump(ms: number): void {
     if (ms < 0) throw new RangeError(`a monotonic clock does not go back (${ms} ms)`)
     this.change(ms, this.rate)
@@ -168,13 +177,13 @@ export class MemberClock implements Ticker {
     this.change(0, rate)
   }
 
-  /** The process stands still (SIGSTOP): time passes, nothing of it runs. */
+  /** Pauses the process, like SIGSTOP. The clock keeps advancing, but no timers run. */
   stop(): void {
     this.stopped = true
     this.change(0, this.rate)
   }
 
-  /** What became due meanwhile runs now, in the order of its times. */
+  /** Resumes the process. Overdue timers run immediately, in order. */
   goOn(): void {
     this.stopped = false
     this.change(0, this.rate)
@@ -184,7 +193,7 @@ export class MemberClock implements Ticker {
     return this.stopped
   }
 
-  /** All timers are forgotten: the process is gone. */
+  /** Cancels all timers, as when the process exits. */
   clear(): void {
     for (const timer of this.timers) this.cancel(timer)
   }
@@ -200,7 +209,7 @@ export class MemberClock implements Ticker {
     }
   }
 
-  private queue(timer: OwnTimer): void {
+  private queue(timer: MemberTimer): void {
     timer.event = null
     timer.at = Number.POSITIVE_INFINITY
     if (this.stopped) return

@@ -1,4 +1,4 @@
-// The case runner on small files of its own: what it reads, what it reports, what it rewrites.
+// Tests the data-driven case runner: parsing, failure messages and rewriting.
 import assert from 'node:assert/strict'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -22,8 +22,11 @@ afterEach(() => {
   else process.env.REWRITE = rewrite
 })
 
-/** Adds up its input, keeping the sum from case to case; `echo` gives back its input. */
-const adding = () => {
+/**
+ * Returns a handler that keeps a running sum of its options and the seed. `echo` returns its input without
+ * underscores.
+ */
+const sumHandler = () => {
   let sum = 0
   return (c: Case): string => {
     if (c.command === 'echo') return c.input.replaceAll('_', '')
@@ -57,31 +60,31 @@ two
 # The end.
 `
 
-test('cases run in order and see their words, options, input and seed', async () => {
+test('runs cases in order with their arguments, options, input and seed', async () => {
   writeFileSync(path, CASES)
-  await runCases(path, adding())
+  await runCases(path, sumHandler())
 })
 
-test('a difference names file, line and both outputs', async () => {
+test('a mismatch reports the file, line, expected and actual output', async () => {
   writeFileSync(path, CASES.replace(' 20', ' 21'))
-  await assert.rejects(runCases(path, adding()), (e: Error) => {
+  await assert.rejects(runCases(path, sumHandler()), (e: Error) => {
     assert.ok(e.message.includes(`${path}:7: add`), e.message)
     assert.ok(e.message.includes('--- expected\n 21\n--- actual\n 20'), e.message)
     return true
   })
 })
 
-test('rewriting turns any outputs into the right ones and leaves the rest of the file alone', async () => {
+test('REWRITE=1 replaces wrong outputs and preserves the rest of the file', async () => {
   writeFileSync(
     path,
     CASES.replace('x,y 3', 'wrong\nlines').replace(' 20\n', '').replace('----\none\n\ntwo\n----\n----', '?'),
   )
   process.env.REWRITE = '1'
-  await runCases(path, adding())
+  await runCases(path, sumHandler())
   assert.equal(readFileSync(path, 'utf8'), CASES)
 })
 
-test('a file that cannot be read back exactly is refused', () => {
+test('rejects a malformed case file', () => {
   for (const [text, why] of [
     ['add n=1\n', /no ----/],
     ['add\ninput\n\n----\n1\n', /empty line in the input/],
@@ -91,7 +94,7 @@ test('a file that cannot be read back exactly is refused', () => {
   }
 })
 
-test('options that are no integers are refused with their place', () => {
+test('rejects non-integer options, naming the file and line', () => {
   const { blocks } = parseCases('add n=x all=(1 b)\n----\n', 'x.txt')
   assert.throws(() => integerOption(blocks[0]!.c, 'n'), /x\.txt:1: n must be an integer/)
   assert.throws(() => integerOption(blocks[0]!.c, 'missing'), /x\.txt:1: missing must be an integer/)

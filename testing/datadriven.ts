@@ -1,32 +1,33 @@
-// Cases as text: a file of commands, each with its input and the output it must give. REWRITE=1 writes what
-// came out into the file; such a diff is committed only by somebody who can explain it. It knows nothing of
-// what is tested, and refuses a file that it cannot read back exactly.
+// A runner for data-driven tests. A case file holds commands, each with its input and expected output. With
+// REWRITE=1 the actual output is written back to the file, and the resulting diff must be reviewed.
 //
-//   # A comment, kept. `# seed=7` is also a directive: the cases after it see that seed.
+// Output that contains empty lines is fenced by two `----` lines before it and two after it. Otherwise the
+// format is:
+//
 //   command word key=value list=(1 2 3)
 //   lines of input
 //   ----
 //   lines of output, up to an empty line
 //
-// Output with empty lines in it is fenced by a second ---- before it and two after it.
+//   # A comment, kept. `# seed=7` is also a directive: the cases after it see that seed.
 import { readFileSync, writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 
 export type Case = {
   readonly command: string
-  /** What follows the command without a key. */
+  /** The positional arguments after the command. */
   readonly words: readonly string[]
-  /** `key=value`; for `key=(a b)` the value is `a b`. */
+  /** The `key=value` options. For `key=(a b)`, the value is `a b`. */
   readonly options: ReadonlyMap<string, string>
-  /** Without the last line break. */
+  /** The input lines, without the final line break. */
   readonly input: string
-  /** Of the last `# seed=` above, 0 if there is none. */
+  /** The value of the last `# seed=` directive above the case, or 0 if there is none. */
   readonly seed: number
-  /** `file:line`, for messages. */
+  /** Location as `file:line`, for messages. */
   readonly place: string
 }
 
-/** Runs one case; what it returns is compared, without line breaks at the end. */
+/** Runs one case and returns its output. Trailing line breaks are ignored in the comparison. */
 export type Handler = (c: Case) => string | Promise<string>
 
 type Block = { readonly kept: string[]; readonly c: Case; readonly head: string[]; readonly expected: string }
@@ -34,9 +35,9 @@ type Block = { readonly kept: string[]; readonly c: Case; readonly head: string[
 const SEPARATOR = '----'
 
 /**
- * Runs the cases of a file in order; the handler keeps whatever state lives between them. Throws at the first
- * difference, naming file and line. With REWRITE=1 in the environment all cases run and the file is
- * rewritten.
+ * Runs the cases of a file in order. The handler may keep state between them. Throws at the first mismatch,
+ * naming the file and line. With REWRITE=1 in the environment, it runs all cases and rewrites the file
+ * instead.
  */
 export const runCases = async (file: URL | string, handler: Handler): Promise<void> => {
   const path = typeof file === 'string' ? file : fileURLToPath(file)
@@ -67,7 +68,7 @@ const fenced = (output: string): string[] => {
   return [SEPARATOR, SEPARATOR, output, SEPARATOR, SEPARATOR]
 }
 
-/** Takes a file apart. `tail`: lines after the last case. */
+/** Parses a case file. `tail` holds the lines after the last case. Throws if the file is malformed. */
 export const parseCases = (text: string, path: string): { blocks: Block[]; tail: string[] } => {
   const lines = text.replace(/\n+$/, '').split('\n')
   const blocks: Block[] = []
@@ -119,7 +120,10 @@ const parseCommand = (line: string): Pick<Case, 'command' | 'words' | 'options'>
   return { command: words[0]!, words: words.slice(1), options }
 }
 
-/** An option that must be an integer; `otherwise` when it is absent. */
+/**
+ * Returns an integer option, or `otherwise` if it is absent. Throws if it is invalid, or absent with no
+ * default.
+ */
 export const integerOption = (c: Case, key: string, otherwise?: number): number => {
   const text = c.options.get(key)
   if (text === undefined && otherwise !== undefined) return otherwise
@@ -128,7 +132,10 @@ export const integerOption = (c: Case, key: string, otherwise?: number): number 
   return n
 }
 
-/** An option that is a list of integers, separated by spaces or commas; empty when it is absent. */
+/**
+ * Returns an option as a list of integers separated by spaces or commas. The list is empty if the option is
+ * absent.
+ */
 export const integersOption = (c: Case, key: string): number[] => {
   const parts = (c.options.get(key) ?? '').split(/[\s,]+/).filter((part) => part !== '')
   const numbers = parts.map(Number)

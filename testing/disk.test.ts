@@ -1,4 +1,5 @@
-// The simulated disk: what was synced is always there, what was not may be there whole, torn, or not at all.
+// Tests the simulated disk. Synced data always survives a power cut, and unsynced writes may be whole, torn
+// or lost.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -7,11 +8,11 @@ import { type Crash, SECTOR_BYTES, VirtualDisk } from './disk.ts'
 import { Random } from './random.ts'
 
 const PACE = { syncMs: 5, syncJitterMs: 0 }
-const timeless = (seed: number): VirtualDisk => new VirtualDisk(null, new Random(seed), PACE)
+const instantDisk = (seed: number): VirtualDisk => new VirtualDisk(null, new Random(seed), PACE)
 const block = (value: number, sectors = 1): Uint8Array => new Uint8Array(sectors * SECTOR_BYTES).fill(value)
 const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
 
-test('a sync takes its time, and covers what was written before it only', async () => {
+test('a sync takes simulated time and covers only earlier writes', async () => {
   const clock = new VirtualClock()
   const disk = new VirtualDisk(clock, new Random(1), PACE)
   disk.append('a', Buffer.from('before '))
@@ -38,15 +39,15 @@ test('a sync takes its time, and covers what was written before it only', async 
   assert.deepEqual([...lefts].sort(), ['before ', 'before after'])
 })
 
-test('a killed process loses nothing that the system had taken', () => {
-  const disk = timeless(1)
+test('a process crash loses no unsynced writes', () => {
+  const disk = instantDisk(1)
   disk.append('a', Buffer.from('x'))
   const next = disk.crash('process')
   assert.equal(text(next.read('a')), 'x')
-  // But still nothing of it was synced: a power cut after that may take it.
+  // The data is still unsynced, so a later power cut may lose it.
   const left = new Set(
     Array.from({ length: 20 }, (_, seed) => {
-      const d = timeless(seed)
+      const d = instantDisk(seed)
       d.append('a', Buffer.from('x'))
       return text(d.crash('process').crash('power').read('a'))
     }),
@@ -54,10 +55,10 @@ test('a killed process loses nothing that the system had taken', () => {
   assert.deepEqual([...left].sort(), ['', 'x'])
 })
 
-test('a power cut loses, tears and reorders what was not synced, sector by sector', async () => {
+test('a power cut can lose, tear or reorder unsynced writes at sector granularity', async () => {
   const seen = { whole: 0, lost: 0, torn: 0, reordered: 0 }
   for (let seed = 1; seed <= 200; seed++) {
-    const disk = timeless(seed)
+    const disk = instantDisk(seed)
     disk.append('a', block(9))
     await disk.sync('a')
     disk.append('a', block(1, 4))
@@ -79,8 +80,8 @@ test('a power cut loses, tears and reorders what was not synced, sector by secto
   for (const [what, times] of Object.entries(seen)) assert.ok(times > 20, `${what} ${times}`)
 })
 
-test('a disk that is full or fails takes nothing; one may land and say that it failed', async () => {
-  const disk = timeless(1)
+test('a full or failing disk stores nothing, and fails-but-lands stores the data but reports an error', async () => {
+  const disk = instantDisk(1)
   disk.append('a', Buffer.from('1'))
   disk.fault = 'full'
   assert.throws(() => disk.append('a', Buffer.from('2')), /ENOSPC/)
@@ -95,7 +96,7 @@ test('a disk that is full or fails takes nothing; one may land and say that it f
   assert.equal(text(disk.crash('power').read('a')), '14')
 })
 
-test('a dead disk neither takes nor answers, its names are still there for the next process', async () => {
+test('after a crash the old disk ignores all operations, and renames and removals persist', async () => {
   for (const how of ['process', 'power'] as Crash[]) {
     const clock = new VirtualClock()
     const disk = new VirtualDisk(clock, new Random(1), PACE)

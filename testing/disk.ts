@@ -1,29 +1,31 @@
-// A disk for simulations: files of bytes, of which a power cut leaves only what was synced; each write since
-// then survives whole, torn by sectors, or not at all, and a later one may survive an earlier one. Refuses:
-// to know what the bytes mean, and to damage what was synced: that is a lost disk, another fault.
+// A simulated disk. After a power cut, synced data is intact, and each unsynced write is independently whole,
+// torn by sector, or lost. A later write may therefore survive an earlier one. Corruption of synced data is
+// not modeled.
 
 import type { Ticker } from './clock.ts'
 import type { Random } from './random.ts'
 
-/** The smallest part that is written whole, bytes. */
+/** The unit of atomic writes, in bytes. */
 export const SECTOR_BYTES = 512
 
 export type DiskPace = {
-  /** A sync takes this long at least, milliseconds, and this much more on average. */
+  /** Minimum duration of a sync, in milliseconds. `syncJitterMs` is the mean additional time. */
   readonly syncMs: number
   readonly syncJitterMs: number
 }
 
-/** `fails`: nothing was written; `fails-but-lands`: all was, and yet an error comes back. */
+/**
+ * An injected fault. With `fails`, writes and syncs report EIO and store nothing. With `fails-but-lands`, a
+ * sync stores the data but still reports EIO.
+ */
 export type DiskFault = 'none' | 'full' | 'fails' | 'fails-but-lands'
 
 /**
- * `process`: the machine lives on, and the system writes what it had taken. `power`: only what was synced is
- * sure.
+ * The kind of crash. After `process`, the page cache survives. After `power`, only synced data is guaranteed.
  */
 export type Crash = 'process' | 'power'
 
-/** What a power cut leaves of one write that was not synced. */
+/** What a power cut leaves of one unsynced write. */
 export type Survival = 'whole' | 'torn' | 'lost'
 
 type Write = { readonly offset: number; readonly bytes: Uint8Array }
@@ -33,17 +35,17 @@ type File = { cached: Bytes; durable: Bytes; unsynced: Write[] }
 export class VirtualDisk {
   pace: DiskPace
   fault: DiskFault = 'none'
-  /** Counts. */
+  /** Number of successful writes. */
   writes = 0
   syncs = 0
   private readonly files = new Map<string, File>()
   private readonly time: Ticker | null
   private readonly random: Random
   private dead = false
-  /** Raised by each crash. */
+  /** Boot counter. Each power cut increments it, and a process crash does not. */
   readonly boot: number
 
-  /** `time` null: everything takes no time. */
+  /** If `time` is null, syncs take no simulated time. */
   constructor(time: Ticker | null, random: Random, pace: DiskPace, boot = 1) {
     this.time = time
     this.random = random
@@ -59,7 +61,9 @@ export class VirtualDisk {
     return this.files.has(name)
   }
 
-  /** The file as a reader of the living system sees it, synced or not: a view, good until the next write. */
+  /**
+   * Returns the file's current contents, including unsynced writes. The view is valid until the next write.
+   */
   read(name: string): Uint8Array {
     const file = this.files.get(name)
     if (file === undefined) throw new Error(`ENOENT: no file ${name}`)
@@ -70,9 +74,7 @@ export class VirtualDisk {
     return this.files.get(name)?.cached.size ?? 0
   }
 
-  /**
-   * Takes a write into the system's memory; the file is made if it is not there. Throws what `fault` says.
-   */
+  /** Writes to the page cache, creating the file if needed. Throws ENOSPC or EIO according to `fault`. */
   write(name: string, offset: number, bytes: Uint8Array): void {
     if (this.dead) return
     if (this.fault === 'full') throw diskError('ENOSPC', 'no space left on device')
@@ -88,7 +90,7 @@ export class VirtualDisk {
     this.write(name, this.size(name), bytes)
   }
 
-  /** Everything written so far is on disk when it resolves. Never resolves on a dead disk. */
+  /** Makes all earlier writes to the file durable. Never resolves if the disk has crashed. */
   async sync(name: string): Promise<void> {
     const file = this.files.get(name)
     const upTo = file?.unsynced.length ?? 0
@@ -100,7 +102,7 @@ export class VirtualDisk {
     if (this.fault === 'fails-but-lands') throw diskError('EIO', 'i/o error after sync')
   }
 
-  /** Cuts the file off at `size`, for good. */
+  /** Truncates the file to `size`, and makes the remaining contents durable immediately. */
   truncate(name: string, size: number): void {
     if (this.dead) return
     const file = this.file(name)
@@ -109,7 +111,7 @@ export class VirtualDisk {
     file.unsynced = []
   }
 
-  /** Names are the file system's own and need no sync; the bytes behind them do. */
+  /** Renames a file. Directory changes are durable without a sync, but file contents are not. */
   rename(from: string, to: string): void {
     if (this.dead) return
     const file = this.files.get(from)
@@ -122,7 +124,10 @@ export class VirtualDisk {
     if (!this.dead) this.files.delete(name)
   }
 
-  /** This disk is dead from here on; returned is what the next process finds. */
+  /**
+   * Simulates a crash. This object ignores all further writes, and the returned disk is what the next process
+   * finds.
+   */
   crash(how: Crash): VirtualDisk {
     this.dead = true
     const next = new VirtualDisk(this.time, this.random, this.pace, this.boot + (how === 'power' ? 1 : 0))
@@ -137,7 +142,9 @@ export class VirtualDisk {
     return next
   }
 
-  /** What `cp -a` makes of a living disk: another disk, with all that a reader sees at this moment. */
+  /**
+   * Returns a copy with the current contents of all files, including unsynced writes, as `cp -a` would make.
+   */
   copy(time: Ticker | null = this.time): VirtualDisk {
     const next = new VirtualDisk(time, this.random, this.pace, this.boot)
     for (const [name, { cached }] of this.files)
@@ -149,7 +156,7 @@ export class VirtualDisk {
     const how = this.random.pick<Survival>(['whole', 'torn', 'lost'])
     if (how === 'whole') put(bytes, write)
     if (how !== 'torn') return
-    // Sectors count from the start of the file: that is how a disk sees them.
+    // Sector boundaries are relative to the start of the file, not of the write.
     for (let at = 0; at < write.bytes.length; ) {
       const offset = write.offset + at
       const end = Math.min(write.bytes.length, at + SECTOR_BYTES - (offset % SECTOR_BYTES))
@@ -168,21 +175,21 @@ export class VirtualDisk {
   private file(name: string): File {
     let file = this.files.get(name)
     if (file === undefined)
-      this.files.set(name, (file = { cached: nothing(), durable: nothing(), unsynced: [] }))
+      this.files.set(name, (file = { cached: emptyBytes(), durable: emptyBytes(), unsynced: [] }))
     return file
   }
 }
 
-/** As the system calls say it. */
+/** Returns an error with an errno `code`, like those of Node.js file system calls. */
 export const diskError = (code: string, what: string): Error =>
   Object.assign(new Error(`${code}: ${what}`), { code })
 
 const never = (): Promise<never> => new Promise(() => {})
 
-const nothing = (): Bytes => ({ data: new Uint8Array(0), size: 0 })
+const emptyBytes = (): Bytes => ({ data: new Uint8Array(0), size: 0 })
 const copyOf = ({ data, size }: Bytes): Bytes => ({ data: data.slice(0, size), size })
 
-/** What lies between the end and a write behind it is zeros. */
+/** Applies a write. A gap between the current end and the write's offset is filled with zeros. */
 const put = (to: Bytes, { offset, bytes }: Write): void => {
   const end = offset + bytes.length
   if (end > to.data.length) {

@@ -1,30 +1,29 @@
-// The simulated network: calm, it is a wire; in bad weather it does what it says, and the same again for the
-// same seed.
+// Tests the simulated network: reliable delivery by default, and seeded loss, duplication and reordering.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { VirtualClock } from './clock.ts'
-import { CALM, type Fate, Network, type Weather } from './network.ts'
+import { type DeliveryEvent, Network, type NetworkConditions, RELIABLE_CONDITIONS } from './network.ts'
 import { Random } from './random.ts'
 
-const world = (seed: number, weather: Partial<Weather> = {}) => {
+const setUp = (seed: number, weather: Partial<NetworkConditions> = {}) => {
   const clock = new VirtualClock()
   const got: string[] = []
-  const fates: Fate[] = []
+  const fates: DeliveryEvent[] = []
   const broken: string[] = []
   const network = new Network<number>(clock, new Random(seed), {
     deliver: (from, to, payload) => got.push(`${from}>${to}:${payload}`),
     fate: (fate) => fates.push(fate),
     broken: (from, to) => broken.push(`${from}>${to}`),
   })
-  network.weather = { ...CALM, ...weather }
-  const count = (fate: Fate): number => fates.filter((f) => f === fate).length
+  network.weather = { ...RELIABLE_CONDITIONS, ...weather }
+  const count = (fate: DeliveryEvent): number => fates.filter((f) => f === fate).length
   return { clock, network, got, fates, broken, count }
 }
 const numbers = (n: number): number[] => Array.from({ length: n }, (_, i) => i)
 
-test('in calm weather everything arrives once, in order', () => {
-  const w = world(1, { jitterMs: 50 })
+test('delivers every message once and in order when no faults are configured', () => {
+  const w = setUp(1, { jitterMs: 50 })
   for (const i of numbers(100)) w.network.send(1, 2, i)
   w.clock.advance(10_000)
   assert.deepEqual(
@@ -33,9 +32,9 @@ test('in calm weather everything arrives once, in order', () => {
   )
 })
 
-test('bad weather loses, repeats and reorders, and the seed says which', () => {
+test('loses, duplicates and reorders messages deterministically for a seed', () => {
   const run = (seed: number) => {
-    const w = world(seed, { jitterMs: 20, loss: 0.2, repeat: 0.2, reorder: 0.5 })
+    const w = setUp(seed, { jitterMs: 20, loss: 0.2, repeat: 0.2, reorder: 0.5 })
     for (const i of numbers(500)) w.network.send(1, 2, i)
     w.clock.advance(10_000)
     return w
@@ -51,8 +50,8 @@ test('bad weather loses, repeats and reorders, and the seed says which', () => {
   assert.notDeepEqual(run(4).got, w.got)
 })
 
-test('a cut takes what is on its way, in its direction only, until it is mended', () => {
-  const w = world(1)
+test('a cut drops in-flight and new messages in one direction until it is repaired', () => {
+  const w = setUp(1)
   w.network.send(1, 2, 1)
   w.network.cut(1, 2)
   w.network.send(1, 2, 2)
@@ -66,8 +65,8 @@ test('a cut takes what is on its way, in its direction only, until it is mended'
   assert.deepEqual(w.got, ['2>1:3', '1>2:4'])
 })
 
-test('a partition leaves each group whole; healing joins them', () => {
-  const w = world(1)
+test('a partition allows traffic only within each group, and heal restores all links', () => {
+  const w = setUp(1)
   const all = (): string[] => {
     w.got.length = 0
     for (const a of [1, 2, 3, 4]) for (const b of [1, 2, 3, 4]) if (a !== b) w.network.send(a, b, 0)
@@ -80,8 +79,8 @@ test('a partition leaves each group whole; healing joins them', () => {
   assert.equal(all().length, 12)
 })
 
-test('a clogged link delivers late, and still in order', () => {
-  const w = world(1)
+test('a stalled link delivers late but in order', () => {
+  const w = setUp(1)
   w.network.clog(1, 2, 1000)
   for (const i of numbers(5)) w.network.send(1, 2, i)
   w.clock.advance(999)
@@ -93,9 +92,9 @@ test('a clogged link delivers late, and still in order', () => {
   )
 })
 
-test('what is sent in order never has a hole: a loss ends the connection', () => {
+test('an ordered connection never has gaps, because a loss breaks the connection', () => {
   for (let seed = 1; seed <= 30; seed++) {
-    const w = world(seed, { jitterMs: 5, loss: 0.05, repeat: 0.3, reorder: 0.5 })
+    const w = setUp(seed, { jitterMs: 5, loss: 0.05, repeat: 0.3, reorder: 0.5 })
     let connection = 0
     const sent: string[] = []
     for (const i of numbers(200)) {
@@ -107,7 +106,7 @@ test('what is sent in order never has a hole: a loss ends the connection', () =>
     }
     w.clock.advance(10_000)
     assert.ok(connection > 0)
-    // Of every connection, a beginning arrived: nothing missing between two that did.
+    // For each connection, the messages that arrived are a prefix of those sent.
     const arrived = w.got.map((g) => Number(g.split(':')[1]))
     assert.deepEqual(
       arrived,
@@ -115,14 +114,14 @@ test('what is sent in order never has a hole: a loss ends the connection', () =>
     )
     for (let c = 0; c <= connection; c++) {
       const of = sent.filter((s) => s.startsWith(`${c}:`)).map((s) => Number(s.split(':')[1]))
-      const there = of.filter((n) => arrived.includes(n))
-      assert.deepEqual(there, of.slice(0, there.length), `seed ${seed} connection ${c}`)
+      const delivered = of.filter((n) => arrived.includes(n))
+      assert.deepEqual(delivered, of.slice(0, delivered.length), `seed ${seed} connection ${c}`)
     }
   }
 })
 
-test('a connection ends with the first message that a cut takes from it, and says so', () => {
-  const w = world(1, { delayMs: 10 })
+test('a connection breaks, and reports it, when a cut drops one of its messages', () => {
+  const w = setUp(1, { delayMs: 10 })
   w.network.sendInOrder(1, 2, 1)
   w.clock.advance(5)
   w.network.sendInOrder(1, 2, 2)
@@ -133,8 +132,8 @@ test('a connection ends with the first message that a cut takes from it, and say
   assert.deepEqual([w.got, w.broken], [[], ['1>2']])
 })
 
-test('connections break one by one: another channel between the same two goes on', () => {
-  const w = world(1, { delayMs: 10 })
+test('breaking one channel does not affect another between the same nodes', () => {
+  const w = setUp(1, { delayMs: 10 })
   w.network.sendInOrder(1, 2, 1, 0)
   w.network.sendInOrder(1, 2, 2, 7)
   w.network.break(1, 2, 0)

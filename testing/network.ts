@@ -1,61 +1,72 @@
-// A network between numbered places, for simulations: each message is delayed, lost, repeated or overtaken as
-// the seed says, links can be cut one way or both, and clogged for a while. Refuses: to know what it carries.
-// Datagrams keep no promise; what is sent in order arrives in order or not at all.
+// A simulated network between numbered nodes. Messages are delayed, lost, duplicated or reordered according
+// to a seed, and links can be cut or stalled in either direction. `send` has datagram semantics.
+// `sendInOrder` models a connection, which delivers in order or breaks.
 
 import type { VirtualClock } from './clock.ts'
 import type { Random } from './random.ts'
 
-/** How a network behaves while nothing in particular is wrong. */
-export type Weather = {
-  /** Every message takes this long at least, milliseconds. */
+/** The network's background delay and fault rates. */
+export type NetworkConditions = {
+  /** Minimum delay of every message, in milliseconds. */
   readonly delayMs: number
-  /** And this much more on average, exponentially distributed. */
+  /** Mean of an additional, exponentially distributed delay. */
   readonly jitterMs: number
-  /** Chances of a single message, 0 to 1. */
+  /** Probability that a message is lost, from 0 to 1. `repeat` is the probability that it is duplicated. */
   readonly loss: number
   readonly repeat: number
-  /** Not to wait for those sent before it. */
+  /** Probability that a datagram may overtake earlier ones. */
   readonly reorder: number
 }
 
-export const CALM: Weather = { delayMs: 0.2, jitterMs: 0.3, loss: 0, repeat: 0, reorder: 0 }
+export const RELIABLE_CONDITIONS: NetworkConditions = {
+  delayMs: 0.2,
+  jitterMs: 0.3,
+  loss: 0,
+  repeat: 0,
+  reorder: 0,
+}
 
-/** What became of a message. `waits`: it is on its way. */
-export type Fate = 'waits' | 'repeated' | 'delivered' | 'lost' | 'cut'
+/**
+ * A step in the life of a message. `waits` means that it is in flight, and `repeated` that it was duplicated.
+ */
+export type DeliveryEvent = 'waits' | 'repeated' | 'delivered' | 'lost' | 'cut'
 
 export type NetworkEvents<T> = {
   deliver(from: number, to: number, payload: T): void
-  /** Each step in the life of a message, for traces and counts. */
-  fate?(fate: Fate, from: number, to: number, payload: T): void
-  /** What was sent in order from `from` to `to` and had not arrived is lost: that connection broke. */
+  /** Called for each step in the life of a message, for tracing and counting. */
+  fate?(fate: DeliveryEvent, from: number, to: number, payload: T): void
+  /** Called when a connection breaks. Its messages that were still in flight are lost. */
   broken?(from: number, to: number, channel: number): void
 }
 
-/** More waiting than this on one link: the newest is lost. */
-const MOST_WAITING = 10_000
+/** Maximum number of messages in flight on one link. Further messages are dropped. */
+const MAX_IN_FLIGHT = 10_000
 
 type Link = {
   cut: boolean
   clearMs: number
   waiting: number
-  /** Datagrams, and each connection, keep an order of their own. */
+  /** Ordering state by channel. Datagrams and each connection are ordered independently. */
   readonly lanes: Map<number, Lane>
 }
 type Lane = {
-  /** When the last message that keeps its place arrives. */
+  /** Arrival time of the last ordered message. */
   lastMs: number
-  /** A broken connection's number is never used again. */
+  /** Connection generation. It is incremented when the connection breaks. */
   connection: number
 }
 const DATAGRAMS = -1
 
 export class Network<T> {
-  weather: Weather = CALM
+  weather: NetworkConditions = RELIABLE_CONDITIONS
   private readonly clock: VirtualClock
   private readonly random: Random
   private readonly events: NetworkEvents<T>
   private readonly links = new Map<number, Map<number, Link>>()
-  /** By then all that was sent has arrived: what waits in a clogged link stays there through `heal`. */
+  /**
+   * Time by which every message sent so far will have arrived. `heal` does not speed up messages that a stall
+   * has delayed.
+   */
   arrivedMs = 0
 
   constructor(clock: VirtualClock, random: Random, events: NetworkEvents<T>) {
@@ -64,51 +75,50 @@ export class Network<T> {
     this.events = events
   }
 
-  /** One datagram. */
+  /** Sends one datagram. */
   send(from: number, to: number, payload: T): void {
     const link = this.link(from, to)
     const { random, weather } = this
-    if (link.cut || random.chance(weather.loss) || link.waiting >= MOST_WAITING) {
-      this.tell(link.cut ? 'cut' : 'lost', from, to, payload)
+    if (link.cut || random.chance(weather.loss) || link.waiting >= MAX_IN_FLIGHT) {
+      this.report(link.cut ? 'cut' : 'lost', from, to, payload)
       return
     }
-    this.tell('waits', from, to, payload)
+    this.report('waits', from, to, payload)
     const lane = random.chance(weather.reorder) ? null : laneOf(link, DATAGRAMS)
     this.travel(link, lane, from, to, payload)
     if (!random.chance(weather.repeat)) return
-    this.tell('repeated', from, to, payload)
+    this.report('repeated', from, to, payload)
     this.travel(link, null, from, to, payload)
   }
 
   /**
-   * One message of a connection (there may be several, by channel): in order, once. Where a datagram would be
-   * lost, the connection breaks, and with it all that is still on its way; the next one sent opens a new
-   * connection.
+   * Sends one message on the connection `channel`, in order and at most once. Where a datagram would be lost,
+   * the connection breaks and its in-flight messages are dropped. The next send opens a new connection.
    */
   sendInOrder(from: number, to: number, payload: T, channel = 0): void {
     const link = this.link(from, to)
     const { random, weather } = this
-    if (link.cut || random.chance(weather.loss) || link.waiting >= MOST_WAITING) {
-      this.tell(link.cut ? 'cut' : 'lost', from, to, payload)
+    if (link.cut || random.chance(weather.loss) || link.waiting >= MAX_IN_FLIGHT) {
+      this.report(link.cut ? 'cut' : 'lost', from, to, payload)
       this.break(from, to, channel)
       return
     }
-    this.tell('waits', from, to, payload)
+    this.report('waits', from, to, payload)
     this.travel(link, laneOf(link, channel), from, to, payload, channel)
   }
 
-  /** Ends the connection from `from` to `to`. */
+  /** Breaks the connection from `from` to `to`. */
   break(from: number, to: number, channel = 0): void {
     laneOf(this.link(from, to), channel).connection++
     this.events.broken?.(from, to, channel)
   }
 
-  /** Nothing gets from `from` to `to`, not even what is on its way. */
+  /** Cuts the link from `from` to `to`. Messages that arrive while it is cut are dropped too. */
   cut(from: number, to: number): void {
     this.link(from, to).cut = true
   }
 
-  /** Only places of one group reach each other, both ways. */
+  /** Cuts all links between different groups, in both directions. */
   partition(groups: readonly (readonly number[])[]): void {
     groups.forEach((group, g) => {
       groups.forEach((other, o) => {
@@ -117,7 +127,7 @@ export class Network<T> {
     })
   }
 
-  /** Everything between the two waits for `ms` more, in order. */
+  /** Stalls the link from `from` to `to`. Messages sent during the next `ms` are held until then. */
   clog(from: number, to: number, ms: number): void {
     this.link(from, to).clearMs = this.clock.now() + ms
   }
@@ -126,7 +136,7 @@ export class Network<T> {
     this.link(from, to).cut = false
   }
 
-  /** No link is cut or clogged any more. */
+  /** Repairs all cut links and ends all stalls. */
   heal(): void {
     for (const row of this.links.values())
       for (const link of row.values()) {
@@ -140,8 +150,8 @@ export class Network<T> {
   }
 
   /**
-   * `lane` null: overtakes whoever is slower. `channel`: of a connection, which ends with the first that it
-   * loses.
+   * Schedules a delivery. With a null `lane`, the message may overtake others. For a connection's `channel`,
+   * a dropped message breaks the connection.
    */
   private travel(
     link: Link,
@@ -160,15 +170,15 @@ export class Network<T> {
     this.arrivedMs = Math.max(this.arrivedMs, at)
     clock.after(at - clock.now(), () => {
       link.waiting--
-      const whole = lane?.connection === connection
-      const arrives = !link.cut && whole
-      this.tell(arrives ? 'delivered' : link.cut ? 'cut' : 'lost', from, to, payload)
+      const sameConnection = lane?.connection === connection
+      const arrives = !link.cut && sameConnection
+      this.report(arrives ? 'delivered' : link.cut ? 'cut' : 'lost', from, to, payload)
       if (arrives) this.events.deliver(from, to, payload)
-      else if (channel !== DATAGRAMS && whole) this.break(from, to, channel)
+      else if (channel !== DATAGRAMS && sameConnection) this.break(from, to, channel)
     })
   }
 
-  private tell(fate: Fate, from: number, to: number, payload: T): void {
+  private report(fate: DeliveryEvent, from: number, to: number, payload: T): void {
     this.events.fate?.(fate, from, to, payload)
   }
 

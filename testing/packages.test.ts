@@ -1,5 +1,4 @@
-// What an installation without developers' packages (npm ci --omit=dev) has to have: all that running code
-// loads.
+// Checks that a production install (`npm ci --omit=dev`) has every package that the shipped code imports.
 
 import assert from 'node:assert/strict'
 import { globSync, readFileSync } from 'node:fs'
@@ -7,20 +6,20 @@ import { join, resolve } from 'node:path'
 import { test } from 'node:test'
 
 const ROOT = resolve(import.meta.dirname, '..')
-/** Rooms of programs that people install; not what measures and tests them. */
-const RUNNING = ['skep.ts', 'pwa/files.ts', '{agent,cli,operator,raft,tracker,wire}/**/*.ts']
-const OTHERS = /\.(test|case)\.ts$|\/(sim|bench|testdata|node_modules)\/|bench\.ts$|^operator\/sim/
-/** `import type` loads nothing. */
-const LOADED = /^(?:import|export) (?!type )[^'"]*?from '([^.'][^']*)'/gm
+/** Source files that ship. `NOT_SHIPPED` excludes tests, simulators and benchmarks among them. */
+const SHIPPED = ['skep.ts', 'pwa/files.ts', '{agent,cli,operator,raft,tracker,wire}/**/*.ts']
+const NOT_SHIPPED = /\.(test|case)\.ts$|\/(sim|bench|testdata|node_modules)\/|bench\.ts$|^operator\/sim/
+/** Matches imports of packages, except `import type`, which is erased. */
+const PACKAGE_IMPORT = /^(?:import|export) (?!type )[^'"]*?from '([^.'][^']*)'/gm
 
-test('what runs loads no package that only developers have', () => {
+test('shipped code imports no development-only package', () => {
   const { packages } = JSON.parse(readFileSync(join(ROOT, 'package-lock.json'), 'utf8')) as {
     packages: Record<string, { dev?: boolean }>
   }
   const missing: string[] = []
   let seen = 0
-  for (const path of globSync(RUNNING, { cwd: ROOT }).filter((each) => !OTHERS.test(each)))
-    for (const [, name] of readFileSync(join(ROOT, path), 'utf8').matchAll(LOADED)) {
+  for (const path of globSync(SHIPPED, { cwd: ROOT }).filter((each) => !NOT_SHIPPED.test(each)))
+    for (const [, name] of readFileSync(join(ROOT, path), 'utf8').matchAll(PACKAGE_IMPORT)) {
       const parts = name!.split('/').slice(0, name!.startsWith('@') ? 2 : 1)
       const found = packages[`node_modules/${parts.join('/')}`]
       if (found === undefined) continue

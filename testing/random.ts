@@ -1,5 +1,5 @@
-// Seeded chance: everything a test or simulation draws comes from here, so that a seed replays it.
-// Refuses: to be secure, or to be seeded by anything but its argument.
+// The seeded random number generator for tests and simulations, so that a seed reproduces a run. It is not
+// cryptographically secure.
 
 /** xoshiro128** (Blackman, Vigna) seeded by splitmix32. */
 export class Random {
@@ -15,7 +15,7 @@ export class Random {
     }
   }
 
-  /** 0 to 2^32 - 1. */
+  /** Returns an integer from 0 to 2^32 - 1. */
   word(): number {
     const s = this.s
     const x = Math.imul(s[1]!, 5)
@@ -30,19 +30,19 @@ export class Random {
     return result
   }
 
-  /** 0 up to, not including, 1. */
+  /** Returns a number in [0, 1). */
   unit(): number {
     return this.word() / 2 ** 32
   }
 
-  /** A whole number from 0 up to, not including, `below`. */
+  /** Returns an integer in [0, `below`). */
   below(below: number): number {
     return Math.floor(this.unit() * below)
   }
 
-  /** A whole number from `least` to `most`, both included. */
-  between(least: number, most: number): number {
-    return least + this.below(most - least + 1)
+  /** Returns an integer from `min` to `max`, inclusive. */
+  between(min: number, max: number): number {
+    return min + this.below(max - min + 1)
   }
 
   chance(probability: number): boolean {
@@ -65,7 +65,7 @@ export class Random {
     return items
   }
 
-  /** Exponentially distributed with this mean. */
+  /** Returns an exponentially distributed number with this mean. */
   exponential(mean: number): number {
     return -mean * Math.log(1 - this.unit())
   }
@@ -76,7 +76,7 @@ export class Random {
     return out
   }
 
-  /** A generator of its own, so that draws here do not shift draws there. */
+  /** Returns an independent generator, so that draws from one do not shift the other's sequence. */
   fork(): Random {
     return new Random(this.word())
   }

@@ -1,10 +1,9 @@
-// `npm test` and `npm run test:all`: finds the test files and runs them. Those whose code never leaves its
-// thread share one process, since starting it and loading the same modules costs more than their tests; each
-// of the others has its own. Refuses: to end with 0 when a process ended in any other way than with all its
-// tests passed.
+// The runner for `npm test` and `npm run test:all`. Test files that import no sockets, threads, processes or
+// native code share one process, because startup and module loading cost more than their tests. Every other
+// file gets its own process. The exit code is 0 only if every process ran its tests and passed.
 //
-// What a file is, its name says: `x.test.ts` always runs; `x.slow.test.ts` (real processes, further seeds)
-// runs by `npm run test:all`, which runs nothing else.
+// `npm test` runs the `*.test.ts` files. `npm run test:all` runs only the `*.slow.test.ts` files, which use
+// real processes or more seeds.
 
 import { spawn } from 'node:child_process'
 import { globSync, readFileSync } from 'node:fs'
@@ -14,19 +13,28 @@ import { parseArgs } from 'node:util'
 
 const ROOT = join(import.meta.dirname, '..')
 const FOLDERS = '{cli,wire,raft,tracker,agent,pwa,operator,charts,testing,load,e2e}'
-/** Who loads one of these has sockets, threads, processes or native code, which neighbours would feel. */
-const OUTSIDE =
+/**
+ * Modules that give access to sockets, threads, processes or native code. A test that imports one is
+ * isolated.
+ */
+const ISOLATING_MODULES =
   /^(node:(net|tls|http|http2|dgram|dns|child_process|worker_threads|cluster)|koffi|lmdb|classic-level|pino)$/
-/** A test that takes longer waits for what does not come, milliseconds. */
+/** Timeout per test. A test that takes longer is assumed to hang. */
 const TEST_MS = 400_000
-/** One that is given up leaves its sockets open, which keep its process: after such a silence it is ended. */
+/**
+ * A process is killed after this long without output. A timed-out test can leave sockets open that keep it
+ * alive.
+ */
 const SILENCE_MS = TEST_MS + 60_000
-/** Files of `npm test` at once: most of their time they wait for timers, sockets and disks. */
-const AT_ONCE = availableParallelism() + 1
-/** Slow files at once, beside those that share a process: more, and leaders are missed that are there. */
-const SLOW_AT_ONCE = availableParallelism()
-/** What takes longest begins first, so that the others fill the time beside it; then the rest. */
-const FIRST = [
+/** Concurrent files in `npm test`. They mostly wait for timers, sockets and disks. */
+const CONCURRENCY = availableParallelism() + 1
+/**
+ * Concurrent slow files, in addition to the shared process. With more, replicas miss the heartbeats of live
+ * leaders.
+ */
+const SLOW_CONCURRENCY = availableParallelism()
+/** The longest-running files. They start first, so that the others can run alongside them. */
+const LONGEST_FILES = [
   'tracker/replica-thread/moved.slow.test.ts',
   'tracker/replica-thread/copies.slow.test.ts',
   'tracker/start.slow.test.ts',
@@ -35,7 +43,7 @@ const FIRST = [
   'tracker/start/early-stop.slow.test.ts',
   'tracker/replica-thread/handle.slow.test.ts',
 ]
-/** The last lines of node:test's report. */
+/** Matches the summary lines of node:test's report. */
 const COUNT = /^ℹ (tests|pass|fail|cancelled|skipped|todo) (\d+)$/gm
 const REST = /^ℹ (suites|duration_ms) .*\n/gm
 const WHAT = ['tests', 'pass', 'fail', 'cancelled', 'skipped', 'todo'] as const
@@ -50,7 +58,7 @@ function testFiles(slow: boolean): string[] {
   return found.filter((path) => path.endsWith('.slow.test.ts') === slow).sort()
 }
 
-/** What each file of ours loads: paths from here, and names of packages. */
+/** Cache of each file's imports: paths relative to the repository root, and package names. */
 const loaded = new Map<string, readonly string[]>()
 
 function importsOf(path: string): readonly string[] {
@@ -69,19 +77,24 @@ function importsOf(path: string): readonly string[] {
   return found
 }
 
-/** Whether nothing that a file loads reaches out of its thread. */
-function staysInside(path: string, seen = new Set<string>()): boolean {
+/** Returns true if a file's transitive imports include none of `ISOLATING_MODULES`. */
+function canShareProcess(path: string, seen = new Set<string>()): boolean {
   if (seen.has(path)) return true
   seen.add(path)
-  return importsOf(path).every((one) => (one.endsWith('.ts') ? staysInside(one, seen) : !OUTSIDE.test(one)))
+  return importsOf(path).every((one) =>
+    one.endsWith('.ts') ? canShareProcess(one, seen) : !ISOLATING_MODULES.test(one),
+  )
 }
 
-type End = { ok: boolean; counts: Counts }
+type RunResult = { ok: boolean; counts: Counts }
 
-/** Runs node:test; prints what it says but for its counts: as it comes, or `whole`, once it has ended. */
-function run(paths: readonly string[], flags: readonly string[], whole = false): Promise<End> {
+/**
+ * Runs node:test and forwards its output without the summary. If `buffered` is true, the output is printed
+ * only at the end.
+ */
+function run(paths: readonly string[], flags: readonly string[], buffered = false): Promise<RunResult> {
   const args = ['--test', '--test-reporter=spec', `--test-timeout=${TEST_MS}`, ...flags, ...paths]
-  // Each process loads much of the same: what it became is kept.
+  // Share a compile cache, because the processes load mostly the same modules.
   const env = { NODE_COMPILE_CACHE: join(ROOT, 'node_modules/.cache/compiled'), ...process.env }
   const child = spawn(process.execPath, args, { cwd: ROOT, env, stdio: ['ignore', 'pipe', 'inherit'] })
   const counts: Counts = {}
@@ -93,7 +106,7 @@ function run(paths: readonly string[], flags: readonly string[], whole = false):
   child.stdout.setEncoding('utf8').on('data', (text: string) => {
     silence.refresh()
     rest += text
-    if (!whole) flush()
+    if (!buffered) flush()
   })
   const flush = (): void => {
     const end = rest.lastIndexOf('\n') + 1
@@ -114,20 +127,18 @@ function run(paths: readonly string[], flags: readonly string[], whole = false):
   )
 }
 
-/**
- * Each in a process of its own, the longest first: node:test itself begins with the first of the alphabet.
- */
-async function runSlow(paths: readonly string[]): Promise<End[]> {
+/** Runs each file in its own process, longest first. node:test alone would run them in alphabetical order. */
+async function runSlow(paths: readonly string[]): Promise<RunResult[]> {
   const waiting = [
-    ...FIRST.filter((path) => paths.includes(path)),
-    ...paths.filter((p) => !FIRST.includes(p)),
+    ...LONGEST_FILES.filter((path) => paths.includes(path)),
+    ...paths.filter((p) => !LONGEST_FILES.includes(p)),
   ]
-  const ends: End[] = []
-  const lane = async (): Promise<void> => {
+  const ends: RunResult[] = []
+  const worker = async (): Promise<void> => {
     for (let path = waiting.shift(); path !== undefined; path = waiting.shift())
       ends.push(await run([path], [], true))
   }
-  await Promise.all(Array.from({ length: SLOW_AT_ONCE }, lane))
+  await Promise.all(Array.from({ length: SLOW_CONCURRENCY }, worker))
   return ends
 }
 
@@ -136,22 +147,24 @@ async function main(): Promise<number> {
     options: { slow: { type: 'boolean', default: false } },
     allowPositionals: true,
   })
-  const begun = performance.now()
+  const startMs = performance.now()
   const files = positionals.length > 0 ? positionals : testFiles(values.slow)
-  const inside = positionals.length > 0 ? [] : files.filter((path) => staysInside(path))
-  const others = files.filter((path) => !inside.includes(path))
+  const shared = positionals.length > 0 ? [] : files.filter((path) => canShareProcess(path))
+  const others = files.filter((path) => !shared.includes(path))
   const runs = [
-    ...(inside.length > 0 ? [run(inside, ['--test-isolation=none']).then((end) => [end])] : []),
+    ...(shared.length > 0 ? [run(shared, ['--test-isolation=none']).then((end) => [end])] : []),
     ...(others.length === 0
       ? []
       : [
-          values.slow ? runSlow(others) : run(others, [`--test-concurrency=${AT_ONCE}`]).then((end) => [end]),
+          values.slow
+            ? runSlow(others)
+            : run(others, [`--test-concurrency=${CONCURRENCY}`]).then((end) => [end]),
         ]),
   ]
   const ends = (await Promise.all(runs)).flat()
   for (const what of WHAT)
     process.stdout.write(`ℹ ${what} ${ends.reduce((sum, { counts }) => sum + (counts[what] ?? 0), 0)}\n`)
-  process.stdout.write(`ℹ duration_ms ${(performance.now() - begun).toFixed(0)}\n`)
+  process.stdout.write(`ℹ duration_ms ${(performance.now() - startMs).toFixed(0)}\n`)
   return ends.every(({ ok }) => ok) ? 0 : 1
 }
 

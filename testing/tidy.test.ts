@@ -1,5 +1,6 @@
-// Style as a test: sizes, import walls, one door per dependency, banned words. What it finds names file and
-// line. Refuses: taste. What cannot be checked is in docs/development/style.md.
+// Enforces the project's structural rules: import boundaries, one wrapper per dependency, function and
+// comment lengths, unused exports and documentation links. Rules that cannot be checked are in
+// docs/development/style.md.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -17,7 +18,10 @@ const files = execFileSync('git', ['ls-files', '--cached', '--others', '--exclud
 const code = files.filter((f) => /\.(ts|tsx|go|mjs|c|sh)$/.test(f) && !f.includes('/gen/'))
 const typescript = code.filter((f) => /\.tsx?$/.test(f))
 const read = (f: string): string => readFileSync(join(ROOT, f), 'utf8')
-/** Tests, simulations and tools that only developers run: walls and purity are not theirs to keep. */
+/**
+ * Returns true for tests, simulators and development tools. They have looser import rules and need not be
+ * pure.
+ */
 const isTest = (f: string): boolean =>
   /\.(test|case|kube)\.ts$/.test(f) ||
   f.includes('/sim/') ||
@@ -25,7 +29,7 @@ const isTest = (f: string): boolean =>
   f.startsWith('charts/') ||
   f === 'wire/proto/generate.ts'
 
-/** A file with more lines than this is reported, but does not fail the tests. */
+/** A longer file gets a warning but does not fail the tests. */
 const LONG_FILE_LINES = 500
 
 type Import = { file: string; line: number; spec: string; typeOnly: boolean }
@@ -42,7 +46,7 @@ function importsOf(file: string): Import[] {
   return found
 }
 
-/** Where an import leads: a path below the root, or the package's name. */
+/** Resolves an import to a path relative to the repository root, or to a package name. */
 function target(i: Import): string {
   if (i.spec.startsWith('.')) return relative(ROOT, resolve(ROOT, dirname(i.file), i.spec))
   const own = /^@skep\/([a-z]+)(?:\/(.*))?$/.exec(i.spec)
@@ -51,18 +55,18 @@ function target(i: Import): string {
 }
 
 /**
- * Who may import whom: the longest prefix that fits a file rules it, and a room's own files may always import
- * one another. `may`: prefixes of our own files. `types`: prefixes of which only types may be imported.
- * `node: false`: no module of Node's. Tests and cases (`*.test.ts`, `*.case.ts`, `sim/`) keep to the walls of
- * their workspace.
+ * An import rule for the files under the prefix `in`. The longest matching prefix applies, and files under it
+ * may always import each other. `may` lists the other prefixes that they may import, and `node: false`
+ * forbids Node.js built-in modules. Test files may also import their whole workspace and testing/. `types` is
+ * currently unused.
  */
-type Wall = { in: string; may: readonly string[]; types?: readonly string[]; node?: boolean }
+type ImportRule = { in: string; may: readonly string[]; types?: readonly string[]; node?: boolean }
 const RAFT = ['raft/']
 const FRONT_END = ['budget', 'credentials', 'swarm', 'threads', 'native']
   .map((r) => `tracker/${r}/`)
   .concat('wire/')
-const MEMBER = ['batches', 'leadership', 'log', 'transport'].map((room) => `tracker/replica/${room}/`)
-const WALLS: readonly Wall[] = [
+const MEMBER = ['batches', 'leadership', 'log', 'transport'].map((module) => `tracker/replica/${module}/`)
+const IMPORT_RULES: readonly ImportRule[] = [
   { in: 'wire/', may: [], node: false },
   { in: 'raft/', may: [] },
   { in: 'testing/', may: [] },
@@ -150,8 +154,8 @@ const WALLS: readonly Wall[] = [
   },
 ]
 
-/** The one file (or folder) that may import a package; replacing the package is a change there. */
-const DOORS: Record<string, readonly string[]> = {
+/** The only files or folders that may import each package, so that replacing a package is a local change. */
+const DEPENDENCY_WRAPPERS: Record<string, readonly string[]> = {
   koffi: ['tracker/native/libc.ts', 'load/udp/mmsg.ts', 'agent/disk/native.ts'],
   'classic-level': ['tracker/replica/log/level.ts'],
   lmdb: ['tracker/replica/log/lmdb.ts'],
@@ -189,30 +193,32 @@ test('reports long files as a warning', (t) => {
   }
 })
 
-test('every source file opens with what it is for', () => {
-  const silent = typescript.filter((f) => !/^(#!.*\n)?(\/\/|\/\*)/.test(read(f)))
-  assert.deepEqual(silent, [])
+test('every source file starts with a header comment', () => {
+  const withoutHeader = typescript.filter((f) => !/^(#!.*\n)?(\/\/|\/\*)/.test(read(f)))
+  assert.deepEqual(withoutHeader, [])
 })
 
-test('imports point to the purer part', () => {
-  const faults: string[] = []
+test('imports respect the module boundaries', () => {
+  const violations: string[] = []
   for (const file of typescript) {
-    const wall = WALLS.filter((w) => file.startsWith(w.in)).sort((x, y) => y.in.length - x.in.length)[0]
-    if (wall === undefined) continue
+    const rule = IMPORT_RULES.filter((w) => file.startsWith(w.in)).sort(
+      (x, y) => y.in.length - x.in.length,
+    )[0]
+    if (rule === undefined) continue
     const workspace = `${file.split('/')[0]}/`
-    const may = [wall.in, ...wall.may, ...(isTest(file) ? [workspace, 'testing/'] : [])]
+    const may = [rule.in, ...rule.may, ...(isTest(file) ? [workspace, 'testing/'] : [])]
     for (const i of importsOf(file)) {
       const to = target(i)
       const ours = /^(cli|wire|raft|tracker|load|operator|agent|pwa|testing|charts|e2e)\//.test(to)
-      if (ours && !may.some((p) => to.startsWith(p))) faults.push(`${file}:${i.line} imports ${to}`)
-      if (i.spec.startsWith('node:') && wall.node === false && !isTest(file))
-        faults.push(`${file}:${i.line} imports ${i.spec}`)
+      if (ours && !may.some((p) => to.startsWith(p))) violations.push(`${file}:${i.line} imports ${to}`)
+      if (i.spec.startsWith('node:') && rule.node === false && !isTest(file))
+        violations.push(`${file}:${i.line} imports ${i.spec}`)
     }
   }
-  assert.deepEqual(faults, [])
+  assert.deepEqual(violations, [])
 })
 
-test('no circles: what is imported imports nobody who imports it', () => {
+test('there are no runtime import cycles', () => {
   const imports = new Map<string, string[]>()
   for (const file of typescript)
     imports.set(
@@ -223,20 +229,22 @@ test('no circles: what is imported imports nobody who imports it', () => {
         .filter((to) => /\.tsx?$/.test(to)),
     )
   const done = new Set<string>()
-  const circles: string[] = []
+  const cycles: string[] = []
   const visit = (file: string, path: readonly string[]): void => {
     const at = path.indexOf(file)
-    if (at >= 0) circles.push([...path.slice(at), file].join(' -> '))
+    if (at >= 0) cycles.push([...path.slice(at), file].join(' -> '))
     if (at >= 0 || done.has(file)) return
     for (const to of imports.get(file) ?? []) visit(to, [...path, file])
     done.add(file)
   }
   for (const file of typescript) visit(file, [])
-  assert.deepEqual(circles, [])
+  assert.deepEqual(cycles, [])
 })
 
-/** Functions longer than this are listed below with the lines they have, and may only shrink. */
-const MOST_FUNCTION_LINES = 70
+/**
+ * Maximum function length. Longer functions are listed below with their current length, and may only shrink.
+ */
+const MAX_FUNCTION_LINES = 70
 const LONG_FUNCTIONS: Record<string, number> = {
   'e2e/fuzz-parsers.ts parserTargets': 73,
   'e2e/kube/api-server.ts startApiServer': 74,
@@ -248,7 +256,7 @@ const LONG_FUNCTIONS: Record<string, number> = {
   'tracker/main.ts run': 87,
 }
 
-/** Name and lines of every function that stands at the left margin, or is a method of a class that does. */
+/** Returns the name and line count of every top-level function and every method of a top-level class. */
 function functionsOf(file: string): { name: string; lines: number }[] {
   const lines = read(file).split('\n')
   const found: { name: string; lines: number }[] = []
@@ -264,7 +272,7 @@ function functionsOf(file: string): { name: string; lines: number }[] {
       continue
     const indent = /^ */.exec(lines[i]!)![0]
     let end = i + 1
-    // The parameters may have lines of their own: then the body begins at the line that closes them.
+    // If the parameters span several lines, the body starts at the line that closes them.
     while (end < lines.length && !new RegExp(`^${indent}[})]`).test(lines[end]!)) end++
     if (/^\s*\).*[{(]$/.test(lines[end] ?? ''))
       for (end++; end < lines.length && !lines[end]!.startsWith(`${indent}}`); ) end++
@@ -273,33 +281,33 @@ function functionsOf(file: string): { name: string; lines: number }[] {
   return found
 }
 
-test('functions have at most 70 lines; the few that are longer only shrink', () => {
-  const faults: string[] = []
+test('functions have at most 70 lines, and the listed exceptions do not grow', () => {
+  const violations: string[] = []
   const seen = new Set<string>()
   for (const file of typescript.filter((f) => !/\.(case|kube|test)\.ts$/.test(f)))
     for (const { name, lines } of functionsOf(file)) {
-      if (lines <= MOST_FUNCTION_LINES) continue
+      if (lines <= MAX_FUNCTION_LINES) continue
       const key = `${file} ${name}`
       seen.add(key)
-      if (lines > (LONG_FUNCTIONS[key] ?? 0)) faults.push(`${key}: ${lines} lines`)
+      if (lines > (LONG_FUNCTIONS[key] ?? 0)) violations.push(`${key}: ${lines} lines`)
     }
   for (const key of Object.keys(LONG_FUNCTIONS))
-    if (!seen.has(key)) faults.push(`${key} is short now: unlist it`)
-  assert.deepEqual(faults, [])
+    if (!seen.has(key)) violations.push(`${key} is short now: unlist it`)
+  assert.deepEqual(violations, [])
 })
 
-test('comments fit into 110 columns; tables in them may be wider', () => {
-  const faults: string[] = []
+test('comment lines fit in 110 columns', () => {
+  const violations: string[] = []
   for (const file of typescript)
     read(file)
       .split('\n')
       .forEach((text, i) => {
-        if (text.length > 110 && /^\s*(\/\/|\/\*\*|\*) ?\S/.test(text)) faults.push(`${file}:${i + 1}`)
+        if (text.length > 110 && /^\s*(\/\/|\/\*\*|\*) ?\S/.test(text)) violations.push(`${file}:${i + 1}`)
       })
-  assert.deepEqual(faults, [])
+  assert.deepEqual(violations, [])
 })
 
-test('what is exported is used elsewhere', () => {
+test('every exported value is used in another file', () => {
   const texts = new Map(typescript.map((f) => [f, read(f)]))
   const words = new Map<string, Set<string>>()
   for (const [file, text] of texts)
@@ -307,27 +315,27 @@ test('what is exported is used elsewhere', () => {
       if (!words.has(word)) words.set(word, new Set())
       words.get(word)!.add(file)
     }
-  const faults: string[] = []
+  const violations: string[] = []
   for (const [file, text] of texts)
     for (const m of text.matchAll(/^export (?:async )?(?:const|let|function\*?|class) (\w+)/gm))
       if (words.get(m[1]!)!.size === 1 && m[1] !== 'clusterVersionEntry')
-        faults.push(`${file} exports ${m[1]}`)
-  assert.deepEqual(faults, [])
+        violations.push(`${file} exports ${m[1]}`)
+  assert.deepEqual(violations, [])
 })
 
-test('one door per dependency', () => {
-  const faults: string[] = []
+test('each wrapped dependency is imported only by its designated files', () => {
+  const violations: string[] = []
   for (const file of typescript)
     for (const i of importsOf(file)) {
-      const doors = DOORS[i.spec]
-      if (doors !== undefined && !isTest(file) && !doors.some((d) => file.startsWith(d)))
-        faults.push(`${file}:${i.line} imports ${i.spec}; its door is ${doors.join(', ')}`)
+      const wrappers = DEPENDENCY_WRAPPERS[i.spec]
+      if (wrappers !== undefined && !isTest(file) && !wrappers.some((d) => file.startsWith(d)))
+        violations.push(`${file}:${i.line} imports ${i.spec}; its door is ${wrappers.join(', ')}`)
     }
-  assert.deepEqual(faults, [])
+  assert.deepEqual(violations, [])
 })
 
-test('the swarm table, the operator’s plan and a torrent’s decisions know no clock, no chance and no process', () => {
-  const faults: string[] = []
+test('the swarm table, operator planning, torrent logic and wire code use no clock, randomness or process state', () => {
+  const violations: string[] = []
   for (const file of typescript.filter(
     (f) => /^(tracker\/swarm|operator\/(plan|desired)|agent\/torrent|wire)\//.test(f) && !isTest(f),
   ))
@@ -335,29 +343,29 @@ test('the swarm table, the operator’s plan and a torrent’s decisions know no
       .split('\n')
       .forEach((text, i) => {
         if (/\b(Date\.now|Math\.random|performance\.|process\.)/.test(text))
-          faults.push(`${file}:${i + 1} ${text.trim()}`)
+          violations.push(`${file}:${i + 1} ${text.trim()}`)
       })
-  assert.deepEqual(faults, [])
+  assert.deepEqual(violations, [])
 })
 
-test('no marks left, no default exports', () => {
-  const faults: string[] = []
-  // Put together, so that this file does not find itself.
+test('there are no leftover work markers or default exports', () => {
+  const violations: string[] = []
+  // Concatenate the markers, so that this file does not match itself.
   const marks = new RegExp(`\\b(${['TO' + 'DO', 'FIX' + 'ME', 'XX' + 'X', 'HA' + 'CK'].join('|')})\\b`)
   for (const file of code)
     read(file)
       .split('\n')
       .forEach((text, i) => {
-        if (marks.test(text)) faults.push(`${file}:${i + 1} ${text.trim()}`)
-        if (/^export default /.test(text)) faults.push(`${file}:${i + 1} ${text.trim()}`)
+        if (marks.test(text)) violations.push(`${file}:${i + 1} ${text.trim()}`)
+        if (/^export default /.test(text)) violations.push(`${file}:${i + 1} ${text.trim()}`)
       })
-  assert.deepEqual(faults, [])
+  assert.deepEqual(violations, [])
 })
 
-test('documents link to files that exist', () => {
-  const faults: string[] = []
+test('relative links in Markdown files point to existing files', () => {
+  const violations: string[] = []
   for (const file of files.filter((f) => f.endsWith('.md')))
     for (const m of read(file).matchAll(/\]\((?!https?:|#|mailto:)([^)#\s]+)(#[^)]*)?\)/g))
-      if (!existsSync(join(ROOT, dirname(file), m[1]!))) faults.push(`${file} links to ${m[1]}`)
-  assert.deepEqual(faults, [])
+      if (!existsSync(join(ROOT, dirname(file), m[1]!))) violations.push(`${file} links to ${m[1]}`)
+  assert.deepEqual(violations, [])
 })

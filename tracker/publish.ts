@@ -7,9 +7,9 @@ import { createReadStream } from 'node:fs'
 import { Code } from '@connectrpc/connect'
 import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/aliases.ts'
 import { newCommand, UsageError, wholeNumber } from '@skep/cli/command.ts'
-import { complain, fileFault } from '@skep/cli/complain.ts'
+import { complain, describeFileError } from '@skep/cli/complain.ts'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
-import { ticketOf } from '@skep/wire/announce-url.ts'
+import { skepPasskeyOf } from '@skep/wire/announce-url.ts'
 import { METAINFO_LIMITS } from '@skep/wire/contents.ts'
 import { magnetLink } from '@skep/wire/magnet.ts'
 import { type Metainfo, readMetainfo, swarmHashes } from '@skep/wire/metainfo.ts'
@@ -62,7 +62,7 @@ export async function publishCommand(args: string[]): Promise<number> {
     .option(
       '--passkey <passkey>',
       'Your passkey for a private tracker, or an announce URL that contains it.',
-      (text) => ticketOf(text) ?? text,
+      (text) => skepPasskeyOf(text) ?? text,
       '',
     )
     .option('--replace', "Replace an existing registration. Requires the cluster's network key.")
@@ -193,7 +193,7 @@ async function readTorrent(path: string): Promise<Metainfo> {
   const bytes = await Array.fromAsync(createReadStream(path, { end: METAINFO_LIMITS.bytes }))
     .then((chunks) => Buffer.concat(chunks))
     .catch((error: unknown) => {
-      throw refused(fileFault(error))
+      throw refused(describeFileError(error))
     })
   const read = readMetainfo(bytes, (name, content) => createHash(name).update(content).digest())
   if (!read.ok) throw refused(`invalid .torrent file: ${read.reason}`)

@@ -7,7 +7,7 @@ import { complain } from '@skep/cli/complain.ts'
 import { INTERNAL, OK, REMOVED, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { type Logger, openLogger } from '@skep/cli/log.ts'
 import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
-import { catchSignals, Forced, type Signals } from '@skep/cli/signals.ts'
+import { catchSignals, ForcedExitError, type Signals } from '@skep/cli/signals.ts'
 import { InvalidListError } from './access/lists.ts'
 import { readOverrides, Setup } from './config/changed.ts'
 import type { TrackerConfig } from './config/shape.ts'
@@ -179,7 +179,7 @@ async function waitInStandby(
       void running.serving.then(() => log.info(running.ports, 'answering'))
       return running
     } catch (error) {
-      if (error instanceof Forced) throw error
+      if (error instanceof ForcedExitError) throw error
       log.error(`it does not start: ${(error as Error).message}`)
     }
   }
@@ -219,7 +219,7 @@ function explain(error: unknown, config: TrackerConfig, log: Logger): number {
     log.fatal(error.message)
     return error.exitCode
   }
-  if (error instanceof Forced) {
+  if (error instanceof ForcedExitError) {
     log.fatal(error.message)
     return OK + 130
   }

@@ -1,65 +1,71 @@
-// How an agent that nobody can call is reached through a tracker cluster: it dials a replica's HTTP port by
-// WebSocket and stays; a page dials any replica, and names whom it means. The cluster hands sealed bytes
-// between them (sealed.ts). Runs in browsers, too. Refuses: to believe whoever hands them on.
+// The relay protocol, by which an agent without an open port is reached through a tracker cluster. The agent
+// keeps a WebSocket open to one replica's HTTP port. A web UI client connects to any replica and names the
+// agent. The cluster is untrusted and forwards only encrypted records (sealed.ts). This module also runs in
+// browsers.
 //
-// An agent's connection names the subprotocol AGENT_PROTOCOL. It says its public key; the replica calls that
-// key by Noise (noise.ts, prologue HOLD), and the answer proves it. From then on each message is a frame: a
-// byte that says what it is, u32 channel, body:
-//   open   to the agent: somebody calls. The body is his first message
-//   data   both ways
-//   end    both ways: u16 and a text, as a WebSocket's close frame has it
-//   plate  from the agent: the first characters of the code by which it can be paired now; empty: none
-//   beat   to the agent, now and then, so that it notices a replica that is gone
+// The agent connects with the subprotocol `AGENT_PROTOCOL` and sends its public key. The replica starts a
+// Noise handshake to that key (noise.ts), and the agent's response proves possession. Each later message is a
+// frame of u8 type, u32 channel and body:
+//   open   to the agent: a new client. The body is the client's first message
+//   data   both directions
+//   end    both directions: u16 code and reason text, as in a WebSocket close frame
+//   plate  from the agent: nameplate (prefix) of the current pairing code, or empty
+//   beat   to the agent: periodic heartbeat
 //
-// A page's connection names PAGE_PROTOCOL. Its first message is a byte and whom it means: `key` and 32 bytes,
-// then a call by Noise (prologue TALK); or `plate` and PLATE_CHARACTERS, then session and share by CPace
-// (cpace.ts) of the whole code. Whatever comes after it is the agent's word, or for the agent.
+// A client connects with the web UI's subprotocol. Its first message starts with a `TO` byte:
+// - `key`: the agent's 32-byte public key, then a Noise handshake message.
+// - `plate`: the nameplate, then the session ID and share of a CPace exchange (cpace.ts) over the whole code.
+//
+// All later messages are forwarded unchanged.
 
 export const AGENT_PROTOCOL = 'skep.relay.agent.v1'
-export const PAGE_PROTOCOL = 'skep.relay.page.v1'
-/** Prologues of Noise. */
-export const HOLD = 'skep relay hold v1'
-export const TALK = 'skep relay talk v1'
-/** Of CPace's channel, and of the keys that are made of its secret. */
-export const PAIR = 'skep relay pair v1'
+export const WEB_UI_PROTOCOL = 'skep.relay.page.v1'
+/**
+ * Noise prologues: one for the agent's registration with a replica, and one for a client's session with the
+ * agent.
+ */
+export const REGISTER_PROLOGUE = 'skep relay hold v1'
+export const SESSION_PROLOGUE = 'skep relay talk v1'
+/** CPace channel identifier, also used to derive the session keys. */
+export const PAIRING_CHANNEL = 'skep relay pair v1'
 
 export const FRAME = { open: 1, data: 2, end: 3, plate: 4, beat: 5 } as const
 export const TO = { key: 1, plate: 2 } as const
-/** 10 of a code's 40 bits, which the cluster learns. */
-export const PLATE_CHARACTERS = 2
-/** The longest message of either: a record of sealed.ts and its frame, with room to spare. */
-export const RELAYED_MOST_BYTES = 20 * 1024
-/** Between two beats, milliseconds. */
-export const BEAT_MS = 10_000
+/** Length of the nameplate. It reveals 10 of the code's 40 bits to the cluster. */
+export const NAMEPLATE_LENGTH = 2
+/** Maximum message size on either connection: a record of sealed.ts plus its frame header, with a margin. */
+export const MAX_RELAYED_BYTES = 20 * 1024
+/** Heartbeat interval in milliseconds. */
+export const RELAY_HEARTBEAT_MS = 10_000
 
-/** Codes with which a replica ends a page's connection, beside CLOSE of control-socket.ts. */
+/** Close codes for a client's connection, in addition to `CLOSE` in control-socket.ts. */
 export const RELAY_CLOSE = {
   /** No such agent is connected to the cluster. */
   nobody: 4404,
-  /** The agent refuses a code; the reason is a `PairingRefusal`. */
+  /** The agent rejected the pairing code. The close reason says why (see pairing.ts). */
   code: 4403,
 } as const
 
 export type Frame = { readonly kind: number; readonly channel: number; readonly body: Uint8Array }
 
-const HEAD_BYTES = 5
+const HEADER_BYTES = 5
 
 export function encodeFrame(kind: number, channel: number, body: Uint8Array): Uint8Array<ArrayBuffer> {
-  const frame = new Uint8Array(HEAD_BYTES + body.length)
+  const frame = new Uint8Array(HEADER_BYTES + body.length)
   frame[0] = kind
   new DataView(frame.buffer).setUint32(1, channel)
-  frame.set(body, HEAD_BYTES)
+  frame.set(body, HEADER_BYTES)
   return frame
 }
 
-/** Null: it is none. */
+/** Returns null if the message is too short. */
 export function decodeFrame(bytes: Uint8Array): Frame | null {
-  if (bytes.length < HEAD_BYTES) return null
+  if (bytes.length < HEADER_BYTES) return null
   const channel = new DataView(bytes.buffer, bytes.byteOffset).getUint32(1)
-  return { kind: bytes[0]!, channel, body: bytes.subarray(HEAD_BYTES) }
+  return { kind: bytes[0]!, channel, body: bytes.subarray(HEADER_BYTES) }
 }
 
-/** Body of `end`. */
+/** Encodes the body of an `end` frame. */
 export function encodeEnd(code: number, reason: string): Uint8Array {
   const text = new TextEncoder().encode(reason)
   const body = new Uint8Array(2 + text.length)
@@ -74,14 +80,14 @@ export function decodeEnd(body: Uint8Array): { readonly code: number; readonly r
   return { code, reason: new TextDecoder().decode(body.subarray(2)) }
 }
 
-/** Of keys, in addresses: 43 characters of base64url. */
+/** Encodes a public key for URLs, as 43 base64url characters. */
 export const keyText = (key: Uint8Array): string =>
   btoa(String.fromCharCode(...key))
     .replaceAll('+', '-')
     .replaceAll('/', '_')
     .replace(/=+$/, '')
 
-/** Null: it is no key. */
+/** Decodes the result of `keyText`. Returns null if the text is invalid. */
 export function readKey(text: string): Uint8Array<ArrayBuffer> | null {
   if (!/^[\w-]{43}$/.test(text)) return null
   const bytes = atob(text.replaceAll('-', '+').replaceAll('_', '/'))

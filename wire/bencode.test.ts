@@ -1,11 +1,11 @@
-// Bencode against an independent decoder, its own round trip, and bytes that mean harm.
+// Tests bencode against an independent implementation, by round trips and with malicious input.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { type Bencode, decode, type Encodable, encode, latin1 } from './bencode.ts'
 
-// The package has no types of its own.
+// The package has no type declarations.
 const oracle: { decode(bytes: Uint8Array): unknown; encode(value: unknown): Uint8Array } = (
   await import('bencode' as string)
 ).default
@@ -32,7 +32,7 @@ const plain = (v: Bencode | Encodable): unknown => {
   return typeof v === 'bigint' ? Number(v) : v
 }
 
-test('what is encoded is decoded to the same value', () => {
+test('values survive an encode and decode round trip', () => {
   fc.assert(
     fc.property(value, (v) => {
       const decoded = decode(encode(v))
@@ -42,7 +42,7 @@ test('what is encoded is decoded to the same value', () => {
   )
 })
 
-test('an independent decoder reads what we write, and we read what it writes', () => {
+test('interoperates with an independent implementation in both directions', () => {
   const sent = { interval: 1800, peers: bytes('\x7f\x00\x00\x01\x1a\xe1'), files: { a: [1, 2, 'three'] } }
   const theirs = oracle.decode(encode(sent)) as { interval: number; peers: Uint8Array }
   assert.equal(theirs.interval, 1800)
@@ -52,14 +52,14 @@ test('an independent decoder reads what we write, and we read what it writes', (
   assert.deepEqual(encode(decoded.value as Encodable), encode(sent))
 })
 
-test('keys are written in the order of their bytes, and undefined members not at all', () => {
+test('encodes keys in byte order and omits undefined properties', () => {
   assert.equal(
     latin1(encode({ peers: 'x', 'min interval': 1, interval: undefined, é: 2 })),
     'd12:min intervali1e5:peers1:x1:\xe9i2ee',
   )
 })
 
-test('random bytes never throw', () => {
+test('decoding random input never throws', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 60 }), (b) => {
       decode(b)
@@ -74,7 +74,7 @@ test('random bytes never throw', () => {
   )
 })
 
-const refusals: readonly (readonly [string, string, RegExp])[] = [
+const invalidInputs: readonly (readonly [string, string, RegExp])[] = [
   ['nothing', '', /expected a value, found the end of the input/],
   ['a string cut short', '5:abcd', /longer than the input/],
   ['a negative length', 'l-3:e', /expected a value, found "-"/],
@@ -93,8 +93,8 @@ const refusals: readonly (readonly [string, string, RegExp])[] = [
   ['a nest of lists', 'l'.repeat(50_000), /deeper than 32/],
   ['a nest of dictionaries', 'd1:a'.repeat(50_000), /deeper than 32/],
 ]
-for (const [name, text, reason] of refusals)
-  test(`refused: ${name}`, () => {
+for (const [name, text, reason] of invalidInputs)
+  test(`rejects ${name}`, () => {
     const decoded = decode(bytes(text))
     assert(!decoded.ok)
     assert.match(decoded.reason, reason)
@@ -116,18 +116,18 @@ test('lenient decoding accepts the irregular bencode that other clients accept',
   for (const text of ['li1e', '5:abcd', 'i1xe', ' i1e']) assert(!decode(bytes(text), limits).ok, text)
 })
 
-test('limits of size and number hold', () => {
+test('enforces the limits on size and value count', () => {
   assert(!decode(bytes('i1e'), { depth: 1, bytes: 2, values: 9 }).ok)
   assert(!decode(bytes('li1ei1ee'), { depth: 1, bytes: 99, values: 2 }).ok)
   assert(decode(bytes('li1ei1ee'), { depth: 1, bytes: 99, values: 3 }).ok)
 })
 
-test('what bencode cannot say is refused before it is written', () => {
+test('encoding throws for a fraction or a non-Latin-1 key', () => {
   assert.throws(() => encode(1.5), RangeError)
   assert.throws(() => encode({ 'key \u2028': 1 }), RangeError)
 })
 
-test('a dictionary member called __proto__ is data', () => {
+test('treats a __proto__ key as data', () => {
   const decoded = decode(bytes('d9:__proto__i1ee'))
   assert(decoded.ok)
   assert.equal((decoded.value as Map<string, Bencode>).get('__proto__'), 1)

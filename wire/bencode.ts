@@ -1,13 +1,12 @@
-// Bencode (BEP 3): decode with limits, encode in canonical order. Strings are bytes; dictionary keys are
-// strings with one character a byte (latin1), so that an info_hash survives as a key. Refuses: to guess text
-// encodings, input that is deeper, larger or longer than it was told to take.
-// Key order is not required of others (many trackers get it wrong) and always kept by `encode`.
+// Bencode (BEP 3). Strings decode to bytes. Dictionary keys decode to Latin-1 strings, so that binary keys
+// such as infohashes survive. Decoding enforces limits on depth, size and value count. It accepts unsorted
+// keys, which many trackers send, while `encode` always sorts them.
 
 export type Bencode = number | bigint | Uint8Array | readonly Bencode[] | ReadonlyMap<string, Bencode>
 
 /**
- * What may be encoded: text is taken as UTF-8, a plain object as a dictionary, `undefined` members are left
- * out.
+ * A value that can be encoded. Strings become UTF-8, plain objects become dictionaries, and `undefined`
+ * properties are omitted.
  */
 export type Encodable =
   | number
@@ -19,11 +18,11 @@ export type Encodable =
   | { readonly [key: string]: Encodable | undefined }
 
 export type BencodeLimits = {
-  /** Nested lists and dictionaries. */
+  /** Maximum nesting depth of lists and dictionaries. */
   readonly depth: number
-  /** Bytes of input. */
+  /** Maximum input size in bytes. */
   readonly bytes: number
-  /** Values in all, keys included. */
+  /** Maximum number of values, including keys. */
   readonly values: number
   /**
    * Accept what libtorrent, Transmission or aria2 accept: bytes after the value (ignored), duplicate keys
@@ -35,13 +34,14 @@ export type BencodeLimits = {
 
 const DEFAULT_LIMITS: BencodeLimits = { depth: 32, bytes: 16 * 1024 * 1024, values: 1_000_000 }
 
-type Refused = { readonly ok: false; readonly reason: string; readonly at: number }
-export type Decoded = { readonly ok: true; readonly value: Bencode } | Refused
+type DecodeFailure = { readonly ok: false; readonly reason: string; readonly at: number }
+export type Decoded = { readonly ok: true; readonly value: Bencode } | DecodeFailure
 
 /** The text of a decoding error for users, with the offset at which it occurred. */
-export const describeError = ({ reason, at }: Refused): string => `invalid bencode at byte ${at}: ${reason}`
+export const describeError = ({ reason, at }: DecodeFailure): string =>
+  `invalid bencode at byte ${at}: ${reason}`
 
-/** A member of a dictionary: what it says, and the bytes that say it. */
+/** A dictionary value together with its original encoding. */
 export type Member = { readonly value: Bencode; readonly raw: Uint8Array }
 
 class Malformed extends Error {
@@ -61,7 +61,7 @@ const MINUS = 0x2d
 const PLUS = 0x2b
 const POINT = 0x2e
 const ZERO = 0x30
-/** Digits of the longest integer taken: those of 2^64. */
+/** Maximum number of digits in an integer, enough for 2^64. */
 const INTEGER_DIGITS = 20
 const TRUNCATED_STRING = 'a string is longer than the input, which may be truncated'
 
@@ -72,25 +72,25 @@ const isDigit = (byte: number | undefined) => byte !== undefined && byte >= ZERO
  * Never throws; strings are views into `bytes`.
  */
 export function decode(bytes: Uint8Array, limits: BencodeLimits = DEFAULT_LIMITS): Decoded {
-  return whole(bytes, limits, (reader) => reader.value(0))
+  return decodeWith(bytes, limits, (reader) => reader.value(0))
 }
 
 /**
- * Decodes a dictionary as `decode` does, each member with its bytes as they stand: what is encoded
- * again may be other bytes, and have another hash. Never throws; `raw` and strings are views into `bytes`.
+ * Decodes a dictionary like `decode`, keeping each value's original bytes. Re-encoding could change the bytes
+ * and thus the hash. Never throws; `raw` and strings are views into `bytes`.
  */
 export function decodeMembers(
   bytes: Uint8Array,
   limits: BencodeLimits = DEFAULT_LIMITS,
-): { readonly ok: true; readonly value: ReadonlyMap<string, Member> } | Refused {
-  return whole(bytes, limits, (reader) => reader.members())
+): { readonly ok: true; readonly value: ReadonlyMap<string, Member> } | DecodeFailure {
+  return decodeWith(bytes, limits, (reader) => reader.members())
 }
 
-function whole<T>(
+function decodeWith<T>(
   bytes: Uint8Array,
   limits: BencodeLimits,
   read: (reader: Reader) => T,
-): { readonly ok: true; readonly value: T } | Refused {
+): { readonly ok: true; readonly value: T } | DecodeFailure {
   if (bytes.length > limits.bytes)
     return {
       ok: false,
@@ -228,7 +228,7 @@ class Reader {
 export const quote = (text: string): string =>
   JSON.stringify(text.slice(0, 80).replace(/\p{C}/gu, '?') + (text.length > 80 ? '...' : ''))
 
-/** Bytes as a string with one character a byte. */
+/** Decodes bytes as Latin-1, with one character per byte. */
 export function latin1(bytes: Uint8Array): string {
   let text = ''
   for (let i = 0; i < bytes.length; i += 4096) text += String.fromCharCode(...bytes.subarray(i, i + 4096))
@@ -238,8 +238,8 @@ export function latin1(bytes: Uint8Array): string {
 const utf8 = new TextEncoder()
 
 /**
- * Canonical bencode. Throws a RangeError for what bencode cannot say (fractions, characters above 255 in a
- * key).
+ * Encodes a value as canonical bencode. Throws a RangeError for a non-integer number or a key with characters
+ * above 255.
  */
 export function encode(value: Encodable): Uint8Array {
   const writer = new Writer()
@@ -282,14 +282,14 @@ class Writer {
 
   private string(bytes: Uint8Array): void {
     this.characters(`${bytes.length}:`)
-    this.room(bytes.length)
+    this.reserve(bytes.length)
     this.bytes.set(bytes, this.at)
     this.at += bytes.length
   }
 
-  /** One byte each. */
+  /** Writes one byte per character. */
   private characters(text: string): void {
-    this.room(text.length)
+    this.reserve(text.length)
     for (let i = 0; i < text.length; i++) {
       const code = text.charCodeAt(i)
       if (code > 255) throw new RangeError(`a key of characters above 255: ${text}`)
@@ -297,7 +297,7 @@ class Writer {
     }
   }
 
-  private room(length: number): void {
+  private reserve(length: number): void {
     if (this.at + length <= this.bytes.length) return
     const larger = new Uint8Array(Math.max(this.bytes.length * 2, this.at + length))
     larger.set(this.bytes)

@@ -1,16 +1,18 @@
-// Compact peers as trackers hand them out: IPv4 in 6 bytes (BEP 23), IPv6 in 18 bytes (BEP 7, BEP 15),
-// network order. Refuses: host names, zone indices; a list whose length is no multiple of a peer.
+// The compact peer format, in network byte order: 6 bytes for IPv4 (BEP 23) and 18 bytes for IPv6 (BEP 7, BEP
+// 15). Host names and zone IDs are not supported.
 
 import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from './ip.ts'
 
-/** Bytes of a compact IPv4 peer: address 4, port 2. */
+/** Size of a compact IPv4 peer: 4 bytes of address and 2 of port. */
 const PEER4_BYTES = 6
-/** Bytes of a compact IPv6 peer: address 16, port 2. */
+/** Size of a compact IPv6 peer: 16 bytes of address and 2 of port. */
 const PEER6_BYTES = 18
 
 export type Peer = { readonly address: string; readonly port: number }
 
-/** Peers of one family as bytes. RangeError for an address of another family or a port outside 0..65535. */
+/**
+ * Encodes peers of one address family. Throws a RangeError for any other address or a port outside 0..65535.
+ */
 export function encodePeers(peers: readonly Peer[], family: 4 | 6): Uint8Array {
   const size = family === 4 ? PEER4_BYTES : PEER6_BYTES
   const bytes = new Uint8Array(peers.length * size)
@@ -26,11 +28,11 @@ export function encodePeers(peers: readonly Peer[], family: 4 | 6): Uint8Array {
   return bytes
 }
 
-/** `bytes` without a truncated peer at the end. */
+/** Returns `bytes` without a truncated peer at the end. */
 export const wholePeers = (bytes: Uint8Array, family: 4 | 6): Uint8Array =>
   bytes.subarray(0, bytes.length - (bytes.length % (family === 4 ? PEER4_BYTES : PEER6_BYTES)))
 
-/** The peers in `bytes`; null if its length is no multiple of a peer of that family. */
+/** Decodes a peer list. Returns null if its length is not a multiple of the peer size. */
 export function decodePeers(bytes: Uint8Array, family: 4 | 6): Peer[] | null {
   const size = family === 4 ? PEER4_BYTES : PEER6_BYTES
   if (bytes.length % size !== 0) return null

@@ -1,4 +1,4 @@
-// What an info dictionary says of files and pieces, in all versions, and unusual names.
+// Tests the file and piece layout of v1, v2 and hybrid info dictionaries, including unusual names.
 
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
@@ -20,8 +20,8 @@ function good(info: Uint8Array): Contents {
 const sizes = (contents: Contents) =>
   Array.from({ length: contents.piecesCount }, (_, piece) => pieceBytes(contents, piece))
 
-/** Made by libtorrent 2.1.1 of files of 20,000, 0 and 5 bytes. */
-const MADE = {
+/** Expected layouts of torrents that libtorrent 2.1.1 created from files of 20,000, 0 and 5 bytes. */
+const EXPECTED = {
   v1: { files: ['a.bin 0+20000', 'empty 20000+0', 'sub/ü.txt 20000+5'], pieces: [PIECE, 3621] },
   v2: { files: ['a.bin 0+20000', 'empty 32768+0', 'sub/ü.txt 32768+5'], pieces: [PIECE, 3616, 5] },
   hybrid: {
@@ -29,8 +29,8 @@ const MADE = {
     pieces: [PIECE, PIECE, PIECE],
   },
 }
-for (const [name, wanted] of Object.entries(MADE))
-  test(`libtorrent's ${name} file: where its files lie, and how long its pieces are`, () => {
+for (const [name, wanted] of Object.entries(EXPECTED))
+  test(`reads the file offsets and piece sizes of libtorrent's ${name} torrent`, () => {
     const read = readMetainfo(
       readFileSync(new URL(`testdata/metainfo/${name}.torrent`, import.meta.url)),
       hash,
@@ -52,7 +52,7 @@ for (const [name, wanted] of Object.entries(MADE))
     assert.deepEqual({ ...read.metainfo, ...contents }, read.metainfo)
   })
 
-test('a byte is found in its file, whatever empty files and gaps lie around it', () => {
+test('maps an offset to its file despite empty files and alignment gaps', () => {
   const file = (length: number) => ({
     '': { length, ...(length > 0 && { 'pieces root': hash('sha256', new Uint8Array()) }) },
   })
@@ -71,7 +71,7 @@ test('a byte is found in its file, whatever empty files and gaps lie around it',
   assert.deepEqual(sizes(contents), [5, PIECE, 1])
 })
 
-test('a single file is no folder, in any version', () => {
+test('a single-file torrent is not a folder in any version', () => {
   const one = { length: 5, name: 'a', 'piece length': PIECE, pieces: new Uint8Array(20) }
   const tree = { a: { '': { length: 5, 'pieces root': new Uint8Array(32) } } }
   const second = { name: 'a', 'piece length': PIECE, 'meta version': 2, 'file tree': tree }
@@ -106,7 +106,7 @@ const both = (path: string, first: number, second: number, before = 0) =>
     'meta version': 2,
     'file tree': { a: { '': { length: second, 'pieces root': root } } },
   })
-const refusals: readonly (readonly [string, Uint8Array, RegExp])[] = [
+const invalidInputs: readonly (readonly [string, Uint8Array, RegExp])[] = [
   ['a file without a path', listed([]), /^info.files\[0\].path is an empty list; expected/],
   ['a path of numbers', listed(['a', 7]), /^info.files\[0\].path\[1\] is 7; expected a string/],
   [
@@ -126,8 +126,8 @@ const refusals: readonly (readonly [string, Uint8Array, RegExp])[] = [
   ],
   ['a list', encode([]), /^info is an empty list; expected a dictionary/],
 ]
-for (const [name, info, reason] of refusals)
-  test(`refused: ${name}`, () => {
+for (const [name, info, reason] of invalidInputs)
+  test(`rejects ${name}`, () => {
     const read = readContents(info, hash)
     assert(!read.ok)
     assert.match(read.reason, reason)

@@ -1,48 +1,62 @@
-// What a torrent holds, as its info dictionary says it (BEP 3, 47, 52): one run of bytes, cut into pieces and
-// laid out over files. Accepts what libtorrent, Transmission or aria2 accept, if all data can be verified.
+// Parses a torrent's info dictionary (BEP 3, 47, 52) into its layout: one byte stream that is divided into
+// pieces and mapped to files. Accepts what libtorrent, Transmission or aria2 accept, if all data can be
+// verified.
 
 import { type Bencode, type BencodeLimits, decode, describeError, quote } from './bencode.ts'
-import { type Dictionary, invalid, isDictionary, isList, type Names, namesIn, Refused } from './file-names.ts'
+import {
+  type Dictionary,
+  InvalidTorrentError,
+  invalid,
+  isDictionary,
+  isList,
+  type Names,
+  namesIn,
+} from './file-names.ts'
 
-/** SHA-1 or SHA-256; with node:crypto `(name, bytes) => createHash(name).update(bytes).digest()`. */
+/**
+ * A SHA-1 or SHA-256 function. With node:crypto: `(name, bytes) => createHash(name).update(bytes).digest()`.
+ */
 export type Hash = (name: 'sha1' | 'sha256', bytes: Uint8Array) => Uint8Array
 
-/** A file and where its bytes stand in the torrent's run of bytes. */
+/** A file and its position in the torrent's byte stream. */
 export type ContentFile = {
   /**
-   * Below the torrent's own folder; the only name of a torrent of one file. Components are never empty, but
-   * are untrusted: they may be `..` or contain `/`.
+   * Path below the torrent's folder, or just the name in a single-file torrent. Components are never empty,
+   * but are untrusted: they may be `..` or contain `/`.
    */
   readonly path: readonly string[]
   readonly lengthBytes: number
-  /** In version 2 always at the beginning of a piece. */
+  /** Offset in the byte stream. In v2 it is always aligned to a piece. */
   readonly offsetBytes: number
-  /** Zeros that only align the next file (BEP 47): never written, never asked for where it can be helped. */
+  /**
+   * True for a padding file (BEP 47): zeros that align the next file. They are never written and, where
+   * possible, not requested.
+   */
   readonly padding: boolean
   readonly executable: boolean
-  /** Root of its Merkle tree over blocks of 16 KiB (BEP 52); null: version 1, or an empty file. */
+  /** Root of the file's Merkle tree over 16 KiB blocks (BEP 52). Null for v1 and for an empty file. */
   readonly piecesRoot: Uint8Array | null
 }
 
 export type Contents = {
-  /** SHA-1 of the info dictionary, 20 bytes; null: of version 2 only. */
+  /** SHA-1 of the info dictionary (20 bytes), or null for a v2-only torrent. */
   readonly infoHashV1: Uint8Array | null
-  /** SHA-256 of it, 32 bytes; null: of version 1 only. */
+  /** SHA-256 of the info dictionary (32 bytes), or null for a v1-only torrent. */
   readonly infoHashV2: Uint8Array | null
   /** Untrusted, like `path`. The info-hash in hex if the torrent has no name. */
   readonly name: string
-  /** Peers are to be had from its trackers only (BEP 27). */
+  /** True if peers may come only from the torrent's trackers (BEP 27). */
   readonly private: boolean
-  /** The name is a folder. */
+  /** True if `name` is a folder that contains the files. */
   readonly folder: boolean
   readonly files: readonly ContentFile[]
-  /** Of the run of bytes, gaps between aligned files included. */
+  /** Length of the byte stream, including alignment gaps. */
   readonly lengthBytes: number
   readonly pieceLengthBytes: number
   readonly piecesCount: number
-  /** SHA-1 of each piece, 20 bytes after 20 bytes; null: of version 2 only. */
+  /** The concatenated 20-byte SHA-1 piece hashes, or null for a v2-only torrent. */
   readonly pieceHashes: Uint8Array | null
-  /** The info dictionary as it stands: what peers are sent who have a magnet link only (BEP 9). */
+  /** The original bytes of the info dictionary, as served to peers (BEP 9). */
   readonly infoBytes: Uint8Array
 }
 
@@ -57,8 +71,11 @@ export const METAINFO_LIMITS: BencodeLimits = {
   values: 3_000_000,
   lenient: true,
 }
-/** Of a torrent of version 2, which may name any size in few bytes; libtorrent takes as many. */
-const PIECES_MOST = 2 ** 21
+/**
+ * Maximum piece count of a v2 torrent, which can claim any size in a few bytes. libtorrent has the same
+ * limit.
+ */
+const MAX_PIECES = 2 ** 21
 /**
  * Characters in the full paths of all files. A torrent spells its name and each v2 directory only once, so a
  * small torrent could otherwise expand to more than fits in memory.
@@ -66,17 +83,17 @@ const PIECES_MOST = 2 ** 21
 const MAX_TOTAL_PATH_LENGTH = 2 ** 27
 const PIECE_HASH_BYTES = 20
 const ROOT_BYTES = 32
-/** In `attr` of a file (BEP 47): `l`, `p` and `x`. */
+/** Flags in a file's `attr` (BEP 47): `l`, `p` and `x`. */
 const SYMLINK = 0x6c
 const PADDING = 0x70
 const EXECUTABLE = 0x78
-/** Of a piece in version 2. */
-const PIECE_LEAST_BYTES = 16 * 1024
-const PIECE_MOST_BYTES = 2 ** 31 - 1
+/** Minimum piece length in v2. */
+const MIN_PIECE_BYTES = 16 * 1024
+const MAX_PIECE_BYTES = 2 ** 31 - 1
 
 /**
- * `info`: the info dictionary alone, as peers send it (BEP 9). Never throws, whatever the bytes are; what it
- * returns has views into them.
+ * Parses a bare info dictionary, as peers send it (BEP 9). Never throws. The result contains views into
+ * `info`.
  */
 export function readContents(info: Uint8Array, hash: Hash): ReadContents {
   const decoded = decode(info, METAINFO_LIMITS)
@@ -85,14 +102,14 @@ export function readContents(info: Uint8Array, hash: Hash): ReadContents {
     if (!isDictionary(decoded.value)) throw invalid('info', decoded.value, 'a dictionary')
     return { ok: true, contents: contentsOf(decoded.value, info, hash) }
   } catch (error) {
-    if (error instanceof Refused) return { ok: false, reason: error.message }
+    if (error instanceof InvalidTorrentError) return { ok: false, reason: error.message }
     throw error
   }
 }
 
 /**
- * Bytes of a piece as peers ask for them and hash them. In version 2 alone a piece ends with its file; where
- * there is a version 1, only the last piece is shorter than the others.
+ * Returns the length of a piece. In a v2-only torrent a piece ends with its file. Otherwise only the last
+ * piece is shorter.
  */
 export function pieceBytes(contents: Contents, piece: number): number {
   const { pieceLengthBytes, lengthBytes, files } = contents
@@ -102,13 +119,16 @@ export function pieceBytes(contents: Contents, piece: number): number {
   return Math.min(pieceLengthBytes, offsetBytes + of - from)
 }
 
-/** What people call its size: padding is no part of it. */
+/** Returns the file count and total size, excluding padding files. */
 export function sizeOf({ files }: Contents): { readonly filesCount: number; readonly sizeBytes: number } {
   const real = files.filter(({ padding }) => !padding)
   return { filesCount: real.length, sizeBytes: real.reduce((sum, file) => sum + file.lengthBytes, 0) }
 }
 
-/** Index of the file that this byte of the run lies in or, in the gap behind a file, of that file. */
+/**
+ * Returns the index of the file that contains the offset. An offset in an alignment gap maps to the preceding
+ * file.
+ */
 export function fileAt({ files }: Contents, offsetBytes: number): number {
   let [low, high] = [0, files.length - 1]
   while (low < high) {
@@ -116,14 +136,14 @@ export function fileAt({ files }: Contents, offsetBytes: number): number {
     if (files[middle]!.offsetBytes <= offsetBytes) low = middle
     else high = middle - 1
   }
-  // Empty files begin where the next one does.
+  // Skip empty files, which have the same offset as the next one.
   while (low > 0 && files[low]!.lengthBytes === 0) low--
   return low
 }
 
 /**
- * `raw`: the bytes that say `info`. `encoding`: of names that are no UTF-8, as the file beside it names it.
- * Throws: Refused.
+ * Parses a decoded info dictionary. `raw` is its original encoding. `encoding` is the .torrent's `encoding`
+ * field, for names that are not UTF-8. Throws if the dictionary is invalid.
  */
 export function contentsOf(info: Dictionary, raw: Uint8Array, hash: Hash, encoding = ''): Contents {
   const version = info.get('meta version')
@@ -137,7 +157,7 @@ export function contentsOf(info: Dictionary, raw: Uint8Array, hash: Hash, encodi
   } catch (error) {
     // BEP 52 lets a client fall back to one swarm if the halves of a hybrid torrent are inconsistent.
     // Clients without v2 support download such a torrent by its v1 half anyway.
-    if (hasV1 && error instanceof Refused) return parseInfo(info, raw, hash, names, 'v1')
+    if (hasV1 && error instanceof InvalidTorrentError) return parseInfo(info, raw, hash, names, 'v1')
     throw error
   }
 }
@@ -150,25 +170,32 @@ function parseInfo(
   format: 'v1' | 'v2' | 'hybrid',
 ): Contents {
   const pieceLengthBytes = info.get('piece length')
-  if (!isByteCount(pieceLengthBytes) || pieceLengthBytes < 1 || pieceLengthBytes > PIECE_MOST_BYTES)
-    throw invalid('info.piece length', pieceLengthBytes, `1 to ${PIECE_MOST_BYTES} bytes`)
+  if (!isByteCount(pieceLengthBytes) || pieceLengthBytes < 1 || pieceLengthBytes > MAX_PIECE_BYTES)
+    throw invalid('info.piece length', pieceLengthBytes, `1 to ${MAX_PIECE_BYTES} bytes`)
   const infoHashV1 = format === 'v2' ? null : hash('sha1', raw)
   const infoHashV2 = format === 'v1' ? null : hash('sha256', raw)
   const name = names.ofTorrent(info) ?? (infoHashV1 ?? infoHashV2!).toHex()
-  const second = format === 'v1' ? null : filesOfTree(info, pieceLengthBytes, names.ofKey)
-  const first = format === 'v2' ? null : filesOfList(info, name, names.ofPath)
-  const files = first === null ? second! : second === null ? first : bothOf(first, second, pieceLengthBytes)
+  const v2Files = format === 'v1' ? null : filesOfTree(info, pieceLengthBytes, names.ofKey)
+  const v1Files = format === 'v2' ? null : filesOfList(info, name, names.ofPath)
+  const files =
+    v1Files === null
+      ? v2Files!
+      : v2Files === null
+        ? v1Files
+        : mergeHybridFiles(v1Files, v2Files, pieceLengthBytes)
   if (files.every(({ padding }) => padding))
-    throw new Refused(`${first === null ? 'info.file tree' : 'info.files'} lists no files`)
+    throw new InvalidTorrentError(`${v1Files === null ? 'info.file tree' : 'info.files'} lists no files`)
   const { offsetBytes, lengthBytes: last } = files.findLast((file) => file.lengthBytes > 0) ?? files[0]!
   const lengthBytes = offsetBytes + last
   const piecesCount = Math.ceil(lengthBytes / pieceLengthBytes)
-  if (first === null && piecesCount > PIECES_MOST)
-    throw new Refused(`the files in info.file tree need ${piecesCount} pieces; the limit is ${PIECES_MOST}`)
+  if (v1Files === null && piecesCount > MAX_PIECES)
+    throw new InvalidTorrentError(
+      `the files in info.file tree need ${piecesCount} pieces; the limit is ${MAX_PIECES}`,
+    )
   let pathLength = files.length * name.length
   for (const { path } of files) for (const component of path) pathLength += component.length + 1
   if (pathLength > MAX_TOTAL_PATH_LENGTH)
-    throw new Refused(
+    throw new InvalidTorrentError(
       `the paths of all files have ${pathLength} characters; the limit is ${MAX_TOTAL_PATH_LENGTH}`,
     )
   const privateFlag = info.get('private')
@@ -178,12 +205,12 @@ function parseInfo(
     name,
     // Any integer but 0, as in libtorrent and Transmission.
     private: typeof privateFlag === 'bigint' || (typeof privateFlag === 'number' && privateFlag !== 0),
-    folder: first === null ? !isOneFile(info) : isList(info.get('files')),
+    folder: v1Files === null ? !isOneFile(info) : isList(info.get('files')),
     files,
     lengthBytes,
     pieceLengthBytes,
     piecesCount,
-    pieceHashes: first === null ? null : hashesOf(info, piecesCount),
+    pieceHashes: v1Files === null ? null : hashesOf(info, piecesCount),
     infoBytes: raw,
   }
 }
@@ -197,7 +224,7 @@ function hashesOf(info: Dictionary, piecesCount: number): Uint8Array {
   throw invalid('info.pieces', pieces, `a string of ${length} bytes (${PIECE_HASH_BYTES} for each piece)`)
 }
 
-/** Version 1: one file, or a list; its pieces go over them all, padding included. */
+/** Returns the v1 files: a single file or a list. Pieces span all of them, including padding. */
 function filesOfList(info: Dictionary, name: string, pathOf: Names['ofPath']): ContentFile[] {
   const list = info.get('files')
   if (!isList(list)) {
@@ -208,7 +235,7 @@ function filesOfList(info: Dictionary, name: string, pathOf: Names['ofPath']): C
   return list.map((entry, index) => {
     const field = `info.files[${index}]`
     if (!isDictionary(entry)) throw invalid(field, entry, 'a dictionary')
-    // The name of padding is nobody's concern.
+    // A padding file's own path is ignored.
     const path = has(entry, PADDING) ? ['.pad', String(entry.get('length'))] : pathOf(entry, field)
     const file = fileOf(entry, field, path, offsetBytes, null)
     offsetBytes += file.lengthBytes
@@ -216,7 +243,10 @@ function filesOfList(info: Dictionary, name: string, pathOf: Names['ofPath']): C
   })
 }
 
-/** Version 2: a tree of folders; a file is what has a member without a name. Each begins with a piece. */
+/**
+ * Returns the v2 files from the file tree, in which a file is an entry with an empty key. Each file starts on
+ * a piece boundary.
+ */
 function filesOfTree(
   info: Dictionary,
   pieceLengthBytes: number,
@@ -224,26 +254,27 @@ function filesOfTree(
 ): ContentFile[] {
   const tree = info.get('file tree')
   if (!isDictionary(tree)) throw invalid('info.file tree', tree, 'a dictionary in a v2 torrent')
-  if (pieceLengthBytes < PIECE_LEAST_BYTES || (pieceLengthBytes & (pieceLengthBytes - 1)) !== 0)
+  if (pieceLengthBytes < MIN_PIECE_BYTES || (pieceLengthBytes & (pieceLengthBytes - 1)) !== 0)
     throw invalid('info.piece length', pieceLengthBytes, 'a power of two of at least 16384 in a v2 torrent')
   const files: ContentFile[] = []
   let offsetBytes = 0
-  // As deep as the limits let a file be.
+  // The decoder's depth limit bounds this recursion.
   const add = (folder: readonly string[], key: string, entry: Bencode): void => {
-    if (key === '') throw new Refused('info.file tree has an entry with an empty name')
+    if (key === '') throw new InvalidTorrentError('info.file tree has an entry with an empty name')
     const path = [...folder, nameOf(key)]
     const field = `info.file tree[${quote(path.at(-1)!)}]`
     if (!isDictionary(entry)) throw invalid(field, entry, 'a dictionary')
-    const said = entry.get('')
-    if (said === undefined) {
+    const attrs = entry.get('')
+    if (attrs === undefined) {
       for (const [inner, below] of entry) add(path, inner, below)
       return
     }
-    if (!isDictionary(said)) throw invalid(`${field}[""]`, said, 'a dictionary')
-    if (entry.size > 1) throw new Refused(`${field} is both a file and a directory`)
-    const root = said.get('pieces root')
-    const file = fileOf(said, field, path, offsetBytes, root instanceof Uint8Array ? root : null)
-    if (file.padding) throw new Refused(`${field} is a padding file, which a v2 file tree must not have`)
+    if (!isDictionary(attrs)) throw invalid(`${field}[""]`, attrs, 'a dictionary')
+    if (entry.size > 1) throw new InvalidTorrentError(`${field} is both a file and a directory`)
+    const root = attrs.get('pieces root')
+    const file = fileOf(attrs, field, path, offsetBytes, root instanceof Uint8Array ? root : null)
+    if (file.padding)
+      throw new InvalidTorrentError(`${field} is a padding file, which a v2 file tree must not have`)
     if (file.lengthBytes > 0 && file.piecesRoot?.length !== ROOT_BYTES)
       throw invalid(`${field}.pieces root`, root, `a string of ${ROOT_BYTES} bytes`)
     files.push(file)
@@ -253,25 +284,27 @@ function filesOfTree(
   return files
 }
 
-/** A tree of one file is that file, and no folder around it. */
+/** True if the tree has a single file at its root, and thus no folder. */
 function isOneFile(info: Dictionary): boolean {
   const tree = info.get('file tree') as Dictionary
   const [entry] = tree.values()
   return tree.size === 1 && isDictionary(entry) && entry.has('')
 }
 
-/** A hybrid torrent: the list of version 1, padding included, with the roots of version 2. */
-function bothOf(
-  first: readonly ContentFile[],
-  second: readonly ContentFile[],
+/**
+ * Merges a hybrid torrent's v1 file list, including padding, with the v2 roots. Throws if the two disagree.
+ */
+function mergeHybridFiles(
+  v1Files: readonly ContentFile[],
+  v2Files: readonly ContentFile[],
   pieceLengthBytes: number,
 ): ContentFile[] {
-  const mismatch = new Refused('info.files and info.file tree describe different files')
-  if (first.filter(({ padding }) => !padding).length !== second.length) throw mismatch
+  const mismatch = new InvalidTorrentError('info.files and info.file tree describe different files')
+  if (v1Files.filter(({ padding }) => !padding).length !== v2Files.length) throw mismatch
   let at = 0
-  return first.map((file) => {
+  return v1Files.map((file) => {
     if (file.padding) return file
-    const { path, lengthBytes, piecesRoot } = second[at++]!
+    const { path, lengthBytes, piecesRoot } = v2Files[at++]!
     const samePath = path.length === file.path.length && path.every((name, i) => name === file.path[i])
     const aligned = lengthBytes === 0 || file.offsetBytes % pieceLengthBytes === 0
     if (!samePath || !aligned || file.lengthBytes !== lengthBytes) throw mismatch
@@ -281,24 +314,24 @@ function bothOf(
 
 /** `field` names the file in errors. */
 function fileOf(
-  said: Dictionary,
+  attrs: Dictionary,
   field: string,
   path: readonly string[],
   offsetBytes: number,
   root: Uint8Array | null,
 ): ContentFile {
   // BEP 47: a symbolic link may omit its length.
-  const lengthBytes = said.get('length') ?? (has(said, SYMLINK) ? 0 : undefined)
+  const lengthBytes = attrs.get('length') ?? (has(attrs, SYMLINK) ? 0 : undefined)
   if (!isByteCount(lengthBytes))
     throw invalid(`${field}.length`, lengthBytes, 'an integer from 0 to 2^53 - 1')
   if (!Number.isSafeInteger(offsetBytes + lengthBytes))
-    throw new Refused(`${field}.length takes the total size past the limit of 2^53 - 1 bytes`)
+    throw new InvalidTorrentError(`${field}.length takes the total size past the limit of 2^53 - 1 bytes`)
   return {
     path,
     lengthBytes,
     offsetBytes,
-    padding: has(said, PADDING),
-    executable: has(said, EXECUTABLE),
+    padding: has(attrs, PADDING),
+    executable: has(attrs, EXECUTABLE),
     piecesRoot: lengthBytes === 0 ? null : root,
   }
 }

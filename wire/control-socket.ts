@@ -1,44 +1,44 @@
-// How the control socket of an agent is opened and ended: what both sides must know before the first message
-// (control.ts). Apart from those, so that a page that speaks to an agent need not carry their schemas.
+// Connection setup and close codes of the agent's control WebSocket. They are separate from the message
+// schemas (control.ts), so that the web UI need not bundle those.
 //
-// A connection names two subprotocols: `PROTOCOL`, and its token by `tokenProtocol`. The agent speaks first:
-// `welcome`, or it closes with `CLOSE`'s code.
+// A client offers two subprotocols: `PROTOCOL` and its token (`tokenProtocol`). The agent then sends
+// `welcome` or closes with a `CLOSE` code.
 
-/** Goes up with a change that old programs would misread; additions keep it. */
+/** The protocol version. It changes only for incompatible changes, not for additions. */
 export const PROTOCOL = 'skep.control.v1'
-/** Where the socket is served, by GET. */
+/** Path of the control WebSocket. */
 export const CONTROL_PATH = '/control'
 export const CONTROL_PORT = 5550
-/**
- * Where a tracker's HTTP port hands on between agents that dialled out to it and their pages
- * (agent-relay.ts).
- */
+/** Path of the relay WebSocket on a tracker's HTTP port (agent-relay.ts). */
 export const RELAY_PATH = '/relay'
-/** And where it serves the page for them. */
+/** Path at which a tracker serves the web UI for relayed agents. */
 export const AGENTS_PATH = '/agents'
-/** A token as a subprotocol: browsers can send no other header with a WebSocket. */
+/** Encodes a token as a subprotocol, because browsers cannot set other headers on a WebSocket. */
 export const tokenProtocol = (token: string): string => `skep.token.${token}`
 
-/** Codes with which the agent ends a connection (RFC 6455, 7.4.2); no other is an answer to what was said. */
+/**
+ * The agent's close codes (RFC 6455, section 7.4.2). Any other code indicates a transport or internal
+ * failure.
+ */
 export const CLOSE = {
-  /** No token, or not this agent's. */
+  /** The token is missing or invalid. */
   unauthorized: 4401,
-  /** Too many connections; come back later. */
+  /** Too many connections. Retry later. */
   busy: 4429,
-  /** No message of this protocol. */
+  /** The client sent an invalid message. */
   malformed: 4400,
-  /** The agent ends: what was asked for and not answered may not have happened. */
+  /** The agent is shutting down. Commands without a reply may not have been executed. */
   stopping: 1001,
 } as const
 
-/** Of a close frame's reason, bytes (RFC 6455, 5.5). */
-const REASON_MOST_BYTES = 123
+/** Maximum length of a close reason in bytes (RFC 6455, section 5.5). */
+const MAX_REASON_BYTES = 123
 
-/** A reason as it fits into a close frame: longer ones are cut between characters. */
+/** Encodes a close reason, truncating it at a character boundary to fit the frame. */
 export function reasonOf(text: string): Uint8Array<ArrayBuffer> {
-  const bytes = new Uint8Array(REASON_MOST_BYTES)
+  const bytes = new Uint8Array(MAX_REASON_BYTES)
   return bytes.subarray(0, new TextEncoder().encodeInto(text, bytes).written)
 }
 
-/** Of one message to the agent, in bytes: a .torrent file of 32 MiB in base64, and a little. */
-export const MESSAGE_MOST_BYTES = 44 * 1024 * 1024
+/** Maximum size of a message to the agent, in bytes. It fits a 32 MiB .torrent file in base64. */
+export const MAX_CONTROL_MESSAGE_BYTES = 44 * 1024 * 1024

@@ -1,26 +1,25 @@
-// What commands to an agent are made of (control.ts): amounts, names, settings, each with what is wrong where
-// it is not of that shape. Refuses: to know of commands.
+// Schemas for the fields of control commands (control.ts), with their validation messages.
 
 import * as v from 'valibot'
 import { parseIPv4, parseIPv6 } from './ip.ts'
 
-/** Torrents that one command may name. */
-const TORRENTS_MOST = 100_000
-export const FILES_MOST = 1_000_000
-const TEXT_MOST = 4096
+/** Maximum number of torrents per command. */
+const MAX_TORRENTS_PER_COMMAND = 100_000
+export const MAX_FILES_PER_COMMAND = 1_000_000
+const MAX_TEXT_LENGTH = 4096
 
-export const text = v.pipe(v.string(), v.minLength(1), v.maxLength(TEXT_MOST))
+export const text = v.pipe(v.string(), v.minLength(1), v.maxLength(MAX_TEXT_LENGTH))
 export const infoHash = v.pipe(
   v.string(),
   v.regex(/^[0-9a-f]{40}$/, 'an infoHash has 40 hexadecimal digits in small letters'),
 )
-export const torrents = v.pipe(v.array(infoHash), v.minLength(1), v.maxLength(TORRENTS_MOST))
+export const torrents = v.pipe(v.array(infoHash), v.minLength(1), v.maxLength(MAX_TORRENTS_PER_COMMAND))
 export const amount = v.pipe(v.number(), v.safeInteger(), v.minValue(0))
-/** Bytes a second; null: no limit. */
+/** A rate limit in bytes per second, or null for no limit. */
 export const rate = v.nullable(
   v.pipe(v.number(), v.safeInteger(), v.minValue(1024, 'a limit is 1024 bytes a second or more')),
 )
-/** `ADDRESS:PORT`, IPv6 in brackets: how a peer is named in `PeerRow.peer`, too. */
+/** `ADDRESS:PORT`, with an IPv6 address in brackets, as in `PeerRow.peer`. */
 export const peer = v.pipe(
   v.string(),
   v.maxLength(64),
@@ -34,7 +33,7 @@ export const peer = v.pipe(
     ({ input }) => `${input} needs a valid IP address and a port from 1 to 65535`,
   ),
 )
-/** What people sort their torrents by. */
+/** A user-defined torrent label. */
 const label = v.pipe(
   v.string(),
   v.regex(
@@ -43,7 +42,7 @@ const label = v.pipe(
   ),
 )
 export const labels = v.pipe(v.array(label), v.maxLength(20))
-/** As a browser's `PushSubscription` says it in JSON: endpoint, and keys in base64url (RFC 8291). */
+/** The JSON form of a browser's `PushSubscription`: the endpoint and base64url keys (RFC 8291). */
 export const subscription = v.object({
   endpoint: v.pipe(v.string(), v.maxLength(2048), v.url(), v.startsWith('https://')),
   keys: v.object({
@@ -66,19 +65,17 @@ const base64 = v.pipe(
   ),
 )
 
-/**
- * Where a torrent comes from. `torrent`: the bytes of a .torrent file in base64. `url`: of one, by HTTP(S).
- */
+/** The source of a torrent to add: a magnet link, a .torrent file in base64, or the HTTP(S) URL of one. */
 export const source = v.variant('kind', [
   v.strictObject({ kind: v.literal('magnet'), magnet: v.pipe(v.string(), v.maxLength(64 * 1024)) }),
   v.strictObject({ kind: v.literal('torrent'), torrent: base64 }),
-  v.strictObject({ kind: v.literal('url'), url: v.pipe(v.string(), v.maxLength(TEXT_MOST), v.url()) }),
+  v.strictObject({ kind: v.literal('url'), url: v.pipe(v.string(), v.maxLength(MAX_TEXT_LENGTH), v.url()) }),
 ])
 
-/** Minutes of the day (local time) and its days (0: Sunday) at which the alternative limits hold. */
+/** When the alternative limits apply: minutes of the day in local time, and weekdays (0 is Sunday). */
 const schedule = v.strictObject({
   fromMinute: v.pipe(v.number(), v.integer(), v.minValue(0), v.maxValue(1439)),
-  /** Up to this minute; one before `fromMinute` is on the next day. */
+  /** The end. A value below `fromMinute` is on the next day. */
   toMinute: v.pipe(v.number(), v.integer(), v.minValue(0), v.maxValue(1439)),
   days: v.pipe(
     v.array(v.pipe(v.number(), v.integer(), v.minValue(0), v.maxValue(6))),
@@ -87,17 +84,17 @@ const schedule = v.strictObject({
   ),
 })
 
-/** What can be set while the agent runs; kept over restarts. */
+/** Settings that can be changed at run time. They persist across restarts. */
 export const settings = {
   down: rate,
   up: rate,
-  /** Slower, or faster, limits beside the usual ones; `on`: by hand, until it is turned off. */
+  /** The alternative rate limits. `on` enables them manually until it is turned off. */
   alternative: v.strictObject({ down: rate, up: rate, on: v.boolean(), schedule: v.nullable(schedule) }),
-  /** Who has given so many times what it holds seeds on slowly instead of resting; null: all as fast. */
+  /** Limits the upload rate of torrents that have reached a share ratio. Null disables this. */
   slowSeeding: v.nullable(
     v.strictObject({
       ratio: v.pipe(v.number(), v.minValue(0.1), v.maxValue(1000)),
-      /** Of each such torrent, bytes a second. */
+      /** Upload limit per torrent, in bytes per second. */
       up: v.pipe(v.number(), v.safeInteger(), v.minValue(1024, 'a limit is 1024 bytes a second or more')),
     }),
   ),

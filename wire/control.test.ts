@@ -1,4 +1,4 @@
-// Commands of the control socket: what is taken, what is refused and how the refusal reads.
+// Tests the parsing of control commands and its error messages.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type CommandInput, readCommand } from './control.ts'
@@ -7,26 +7,26 @@ import { CLOSE, CONTROL_PATH, PROTOCOL, tokenProtocol } from './control-socket.t
 const HASH = 'a'.repeat(40)
 const read = (command: unknown) => readCommand(JSON.stringify(command))
 
-test('a command gets its defaults', () => {
+test('applies defaults to a command', () => {
   const add: CommandInput = {
     id: 1,
     command: 'add',
     source: { kind: 'magnet', magnet: 'magnet:?xt=urn:btih:x' },
   }
-  const answer = read(add)
-  assert.ok(answer.ok && answer.command.command === 'add')
-  assert.equal(answer.command.start, 'now')
-  assert.equal(answer.command.sequential, false)
+  const result = read(add)
+  assert.ok(result.ok && result.command.command === 'add')
+  assert.equal(result.command.start, 'now')
+  assert.equal(result.command.sequential, false)
 })
 
-test('a limit may be taken away, and what is not named stays away', () => {
-  const answer = read({ id: 1, command: 'limit', down: null })
-  assert.ok(answer.ok && answer.command.command === 'limit')
-  assert.equal(answer.command.down, null)
-  assert.ok(!('up' in answer.command))
+test('null clears a limit, and an omitted limit stays omitted', () => {
+  const result = read({ id: 1, command: 'limit', down: null })
+  assert.ok(result.ok && result.command.command === 'limit')
+  assert.equal(result.command.down, null)
+  assert.ok(!('up' in result.command))
 })
 
-test('settings are set one by one', () => {
+test('settings can be changed individually', () => {
   assert.ok(read({ id: 1, command: 'settings' }).ok)
   assert.ok(read({ id: 1, command: 'settings', up: 100_000 }).ok)
 })
@@ -50,18 +50,18 @@ for (const [what, command, id, reason] of [
   ],
   ['an id that is a text', { id: '3', command: 'list' }, null, /^id: /],
 ] as const)
-  test(`refused: ${what}`, () => {
-    const answer = read(command)
-    assert.ok(!answer.ok)
-    assert.equal(answer.id, id)
-    assert.match(answer.reason, reason)
+  test(`rejects a command: ${what}`, () => {
+    const result = read(command)
+    assert.ok(!result.ok)
+    assert.equal(result.id, id)
+    assert.match(result.reason, reason)
   })
 
-test('text that is no JSON is an answer, not an exception', () => {
+test('returns an error instead of throwing for invalid JSON', () => {
   assert.deepEqual(readCommand('{"id":1'), { ok: false, id: null, reason: 'no JSON' })
 })
 
-test('what names the protocol and the token is something that a browser lets through', () => {
+test('subprotocol names and close codes are valid for the WebSocket API', () => {
   const socket = new WebSocket(`ws://127.0.0.1:1${CONTROL_PATH}`, [PROTOCOL, tokenProtocol('aZ09-_')])
   socket.onerror = () => {}
   for (const code of Object.values(CLOSE)) assert.ok(code === 1001 || (code >= 3000 && code < 5000))

@@ -1,18 +1,16 @@
-// What people's programs and a running agent say to each other over its control socket: JSON texts, one
-// message each, over WebSocket. Commands go in and are each answered; whoever subscribes gets the whole state
-// once and numbered patches from then on. Runs in browsers, too. Refuses: what is not of this shape, with the
-// field named.
+// The agent's control protocol: one JSON text per WebSocket message. Every command gets a reply. A subscriber
+// gets a snapshot followed by numbered patches. This module also runs in browsers. Connection setup is in
+// control-socket.ts.
 //
-// How a connection begins and ends is in control-socket.ts. Members that a newer agent adds are to be
-// ignored; a member of a command that the agent does not know is an error, so that no wish is silently left
-// out.
+// Clients must ignore unknown fields from a newer agent. The agent rejects unknown fields in a command, so
+// that no part of a request is silently dropped. Errors name the invalid field.
 
 import * as v from 'valibot'
 import {
   amount,
-  FILES_MOST,
   infoHash,
   labels,
+  MAX_FILES_PER_COMMAND,
   peer,
   rate,
   settings,
@@ -24,22 +22,22 @@ import {
 } from './control-words.ts'
 
 export type TorrentState = 'metadata' | 'checking' | 'downloading' | 'seeding' | 'paused' | 'failed'
-/** `skip`: not wanted. */
+/** `skip` means that the file is not downloaded. */
 export type FilePriority = 'skip' | 'low' | 'normal' | 'high'
-/** `pin`: always connected and served; `boost`: served before others; `ban`: never spoken to. */
+/** `pin`: always connected and unchoked. `boost`: unchoked before others. `ban`: never connected. */
 export type PeerPriority = 'ban' | 'normal' | 'boost' | 'pin'
 
-const which = {
+const commonFields = {
   id: v.pipe(v.number(), v.safeInteger(), v.minValue(0)),
   key: v.optional(v.pipe(v.string(), v.minLength(8), v.maxLength(64))),
 }
 
-/** Parts of a torrent's details: asked for one by one, as some are large. */
+/** The parts of a torrent's details. They are requested individually because some are large. */
 const part = v.picklist(['files', 'peers', 'pieces', 'trackers', 'log'])
 export type DetailsPart = v.InferOutput<typeof part>
 const parts = v.pipe(v.array(part), v.minLength(1), v.maxLength(5))
 
-/** For who pays for each byte: every five seconds, and without maps of pieces unless they are named. */
+/** Data saver mode: updates every five seconds, and no piece map unless it is requested. */
 const sparing = v.optional(v.boolean(), false)
 
 /** Include the tracker URLs, web seeds and comments that can contain a passkey. */
@@ -49,17 +47,18 @@ const tickets = v.optional(v.boolean(), false)
 const overwrite = v.optional(v.boolean(), false)
 
 /**
- * `id`: the caller's own, named in the answer. `key`: random text of the caller's; a command that comes again
- * with the key of one that was taken (also over another connection, within an hour) is not done again: it
- * gets that one's answer. Where several `torrents` are named, all are known or nothing is done.
+ * A command. `id` is chosen by the client and echoed in the reply. `key` is a random idempotency key: a
+ * command that repeats a key within an hour, on any connection, gets the earlier result and does not run
+ * again. A command on several `torrents` does nothing unless all of them exist.
  */
 export const Command = v.variant('command', [
   /**
-   * `start`: `metadata` gets the list of files and waits, so that they can be chosen. `folder`: below which
-   * its files go. A torrent that is there already is an answer, too (`known`). Result: `Added`.
+   * Adds a torrent. With `start: 'metadata'` it fetches the file list and then waits, so that files can be
+   * selected. `folder` is the download folder. Adding an existing torrent succeeds with `known` set. Result:
+   * `Added`.
    */
   v.strictObject({
-    ...which,
+    ...commonFields,
     command: v.literal('add'),
     source,
     start: v.optional(v.picklist(['now', 'metadata', 'paused']), 'now'),
@@ -69,31 +68,33 @@ export const Command = v.variant('command', [
     labels: v.optional(labels, []),
     overwrite,
   }),
-  v.strictObject({ ...which, command: v.literal('pause'), torrents }),
-  v.strictObject({ ...which, command: v.literal('resume'), torrents }),
+  v.strictObject({ ...commonFields, command: v.literal('pause'), torrents }),
+  v.strictObject({ ...commonFields, command: v.literal('resume'), torrents }),
   /**
    * `data` also deletes the files that the agent created. With `adopted`, it deletes the torrent's other
    * files too. Result: `Removed`.
    */
   v.strictObject({
-    ...which,
+    ...commonFields,
     command: v.literal('remove'),
     torrents,
     data: v.optional(v.boolean(), false),
     adopted: v.optional(v.boolean(), false),
   }),
   v.strictObject({
-    ...which,
+    ...commonFields,
     command: v.literal('label'),
     torrents,
     add: v.optional(labels, []),
     remove: v.optional(labels, []),
   }),
-  /** Hashes again what is on disk; the state goes to `checking` and on from there. */
-  v.strictObject({ ...which, command: v.literal('verify'), torrents, overwrite }),
-  /** Of the whole agent, of torrents, or of one peer of theirs. What is not named stays. */
+  /** Rechecks the data on disk. The state is `checking` meanwhile. */
+  v.strictObject({ ...commonFields, command: v.literal('verify'), torrents, overwrite }),
+  /**
+   * Sets rate limits for the agent, for torrents, or for one of their peers. An omitted limit is unchanged.
+   */
   v.strictObject({
-    ...which,
+    ...commonFields,
     command: v.literal('limit'),
     torrents: v.optional(torrents),
     peer: v.optional(peer),
@@ -101,14 +102,14 @@ export const Command = v.variant('command', [
     up: v.optional(rate),
   }),
   v.strictObject({
-    ...which,
+    ...commonFields,
     command: v.literal('prioritize'),
     torrent: infoHash,
-    /** By their places in the torrent. */
+    /** File priorities by file index. */
     files: v.optional(
       v.pipe(
         v.array(v.strictObject({ file: amount, priority: v.picklist(['skip', 'low', 'normal', 'high']) })),
-        v.maxLength(FILES_MOST),
+        v.maxLength(MAX_FILES_PER_COMMAND),
       ),
     ),
     peers: v.optional(
@@ -117,97 +118,112 @@ export const Command = v.variant('command', [
         v.maxLength(1000),
       ),
     ),
-    /** Pieces in their order, for what is watched while it arrives. */
+    /** Downloads pieces in order, for streaming. */
     sequential: v.optional(v.boolean()),
   }),
   /**
-   * Makes a torrent of a file or folder of the agent's machine and seeds it from there. `Progress` comes
-   * while it is hashed. Result: `Published`.
+   * Creates a torrent from a file or folder on the agent's machine and seeds it in place. Sends `progress`
+   * messages while hashing. Result: `Published`.
    */
   v.strictObject({
-    ...which,
+    ...commonFields,
     command: v.literal('publish'),
     path: text,
     name: v.optional(text),
     version: v.optional(torrentVersion, 'v1'),
     private: v.optional(v.boolean(), false),
     comment: v.optional(text),
-    /** Instead of the agent's own. */
+    /** Replaces the agent's default trackers. */
     trackers: v.optional(v.pipe(v.array(text), v.maxLength(100))),
     pieceLengthBytes: v.optional(amount),
     tickets,
   }),
   /** Result: `Exported`. */
-  v.strictObject({ ...which, command: v.literal('export'), torrent: infoHash, tickets }),
+  v.strictObject({ ...commonFields, command: v.literal('export'), torrent: infoHash, tickets }),
   /**
    * Its files to another folder of the agent's machine; answered when they are there. Result: `KeptFiles`.
    */
-  v.strictObject({ ...which, command: v.literal('move'), torrent: infoHash, folder: text }),
+  v.strictObject({ ...commonFields, command: v.literal('move'), torrent: infoHash, folder: text }),
   /**
    * One of its files, here or not here yet; `name` is no path: the file stays in its folder. Result:
    * `KeptFiles`.
    */
-  v.strictObject({ ...which, command: v.literal('rename'), torrent: infoHash, file: amount, name: text }),
   v.strictObject({
-    ...which,
+    ...commonFields,
+    command: v.literal('rename'),
+    torrent: infoHash,
+    file: amount,
+    name: text,
+  }),
+  v.strictObject({
+    ...commonFields,
     command: v.literal('add-peers'),
     torrent: infoHash,
     peers: v.pipe(v.array(peer), v.minLength(1), v.maxLength(100)),
   }),
-  /** What is named is set. Result: all `Settings`. */
+  /** Changes the given settings. Result: the complete `Settings`. */
   v.strictObject({
-    ...which,
+    ...commonFields,
     command: v.literal('settings'),
     ...v.partial(v.strictObject(settings)).entries,
   }),
   /** Result: `Listed`. */
-  v.strictObject({ ...which, command: v.literal('list') }),
-  /** Result: `Details`, all rows. */
-  v.strictObject({ ...which, command: v.literal('show'), torrent: infoHash, parts }),
-  /** From now on `State`, then `Patch` after `Patch`; again: the whole state again. */
-  v.strictObject({ ...which, command: v.literal('subscribe'), sparing }),
-  v.strictObject({ ...which, command: v.literal('unsubscribe') }),
-  /** From now on `Details` of one torrent instead of another's; null: of none. */
+  v.strictObject({ ...commonFields, command: v.literal('list') }),
+  /** Result: `Details`, with all rows. */
+  v.strictObject({ ...commonFields, command: v.literal('show'), torrent: infoHash, parts }),
+  /** Subscribes to a `State` followed by `Patch` messages. Sending it again yields a new `State`. */
+  v.strictObject({ ...commonFields, command: v.literal('subscribe'), sparing }),
+  v.strictObject({ ...commonFields, command: v.literal('unsubscribe') }),
+  /** Subscribes to one torrent's `Details`, replacing the previous watch. Null stops watching. */
   v.strictObject({
-    ...which,
+    ...commonFields,
     command: v.literal('watch'),
     torrent: v.nullable(infoHash),
     parts: v.optional(parts),
     sparing,
   }),
-  /** A way to a file's bytes for players and browsers, while it arrives, too. Result: `Media`. */
-  v.strictObject({ ...which, command: v.literal('media'), torrent: infoHash, file: amount }),
+  /** Returns a URL for streaming a file, even while it downloads. Result: `Media`. */
+  v.strictObject({ ...commonFields, command: v.literal('media'), torrent: infoHash, file: amount }),
   /**
-   * Bytes of a file from a place on, as they arrive: for pages that reach the agent through a tracker
-   * cluster, where its own address does not. Result: `Stretch`.
+   * Reads a chunk of a file at an offset, waiting until it is downloaded. Clients behind the relay use this
+   * because they cannot reach media URLs. The result has the bytes in base64.
    */
-  v.strictObject({ ...which, command: v.literal('read'), torrent: infoHash, file: amount, from: amount }),
-  /** A code by which one more device may command this agent. Result: `PairingOffer`. */
-  v.strictObject({ ...which, command: v.literal('pair') }),
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('read'),
+    torrent: infoHash,
+    file: amount,
+    from: amount,
+  }),
+  /** Issues a pairing code for a new device. Result: `PairingOffer`. */
+  v.strictObject({ ...commonFields, command: v.literal('pair') }),
   /** Result: `Devices`. */
-  v.strictObject({ ...which, command: v.literal('devices') }),
-  /** A device and those that came by its codes: their connections end. Result: `Revoked`. */
-  v.strictObject({ ...which, command: v.literal('revoke'), device: text }),
-  /** By which browsers subscribe to notifications of this agent. Result: `PushKey`. */
-  v.strictObject({ ...which, command: v.literal('push-key') }),
-  /** From now on a browser is told what `wire/notice.ts` has; a device that is revoked no more. */
-  v.strictObject({ ...which, command: v.literal('push'), subscription }),
-  v.strictObject({ ...which, command: v.literal('push-end'), endpoint: text }),
-  /** Answered once the push service has taken it. */
-  v.strictObject({ ...which, command: v.literal('push-test'), endpoint: text }),
-  /** A folder that `publish`, `move` and `add` may name; none: those at the top. Result: `Folder`. */
-  v.strictObject({ ...which, command: v.literal('browse'), path: v.optional(text) }),
+  v.strictObject({ ...commonFields, command: v.literal('devices') }),
+  /** Revokes a device and the devices paired through it, and closes their connections. Result: `Revoked`. */
+  v.strictObject({ ...commonFields, command: v.literal('revoke'), device: text }),
+  /** Returns the key with which browsers subscribe to the agent's notifications. Result: `PushKey`. */
+  v.strictObject({ ...commonFields, command: v.literal('push-key') }),
+  /** Subscribes a browser to notifications (wire/notice.ts), until its device is revoked. */
+  v.strictObject({ ...commonFields, command: v.literal('push'), subscription }),
+  v.strictObject({ ...commonFields, command: v.literal('push-end'), endpoint: text }),
+  /** Sends a test notification. Replies once the push service has accepted it. */
+  v.strictObject({ ...commonFields, command: v.literal('push-test'), endpoint: text }),
+  /**
+   * Lists a folder that `publish`, `move` and `add` may use. Without `path`, lists the allowed roots. Result:
+   * `Folder`.
+   */
+  v.strictObject({ ...commonFields, command: v.literal('browse'), path: v.optional(text) }),
 ])
 export type Command = v.InferOutput<typeof Command>
-/** As it is written: what has a default may be left out. */
+/** A command as a client writes it, with defaults optional. */
 export type CommandInput = v.InferInput<typeof Command>
 
 export type ReadCommand =
   | { readonly ok: true; readonly command: Command }
-  /** `id` where one could be read: then it is an answer, else the connection ends. */
+  /** If `id` could be parsed, the agent replies with an error. Otherwise it closes the connection. */
   | { readonly ok: false; readonly id: number | null; readonly reason: string }
 
-/** Never throws, whatever the text is. */
+/** Parses and validates a command. Never throws. */
 export function readCommand(message: string): ReadCommand {
   let raw: unknown
   try {
@@ -217,7 +233,7 @@ export function readCommand(message: string): ReadCommand {
   }
   const read = v.safeParse(Command, raw, { abortEarly: true })
   if (read.success) return { ok: true, command: read.output }
-  const id = v.safeParse(v.object({ id: which.id }), raw)
+  const id = v.safeParse(v.object({ id: commonFields.id }), raw)
   const [issue] = read.issues
   const at = v.getDotPath(issue)
   return {
@@ -229,70 +245,70 @@ export function readCommand(message: string): ReadCommand {
 
 export type Settings = v.InferOutput<v.StrictObjectSchema<typeof settings, undefined>>
 
-/** One torrent among many. Rates are means of the last seconds. */
+/** Summary of one torrent. Rates are averages over the last few seconds. */
 export type TorrentRow = {
-  /** 40 hexadecimal digits: of version 1 where it has one, else the first of version 2's. */
+  /** 40 hex digits: the v1 infohash if there is one, otherwise the truncated v2 infohash. */
   readonly infoHash: string
   readonly name: string
   readonly state: TorrentState
-  /** Why it failed, or what it waits for; null: all is well. */
+  /** Why the torrent failed or what it is waiting for, or null if there is no problem. */
   readonly problem: string | null
-  /** 0 to 1, of what is wanted; while `checking`, of the check. */
+  /** Fraction of the wanted data that is complete. While `checking`, the progress of the check. */
   readonly progress: number
-  /** Of what is wanted; 0 while `metadata`. */
+  /** Size of the wanted data, or 0 while in state `metadata`. */
   readonly sizeBytes: number
   readonly downBytesPerSecond: number
   readonly upBytesPerSecond: number
   readonly downloadedBytes: number
   readonly uploadedBytes: number
-  /** Connected. */
+  /** Number of connected peers. */
   readonly peers: number
-  /** In the swarm, as a tracker says; null: none said. */
+  /** Swarm counts from a tracker, or null if none has reported any. */
   readonly seeders: number | null
   readonly leechers: number | null
-  /** Until it is complete; null: not to be said. */
+  /** Estimated time to completion, or null if unknown. */
   readonly secondsLeft: number | null
-  /** Milliseconds since 1970. */
+  /** Unix time in milliseconds. */
   readonly addedAt: number
   readonly completedAt: number | null
   readonly private: boolean
   readonly sequential: boolean
-  /** Bytes a second; null: no limit of its own. */
+  /** The torrent's own limits in bytes per second, or null for none. */
   readonly downLimit: number | null
   readonly upLimit: number | null
-  /** It has reached the ratio from which on it seeds slowly (`Settings.slowSeeding`). */
+  /** True if it has reached the share ratio of `Settings.slowSeeding`. */
   readonly slowed: boolean
   readonly labels: readonly string[]
-  /** In which its files, or its own folder, lie. */
+  /** The folder that contains its file or its own folder. */
   readonly folder: string
 }
 
 export type AgentRow = {
   readonly name: string
   readonly version: string
-  /** Where peers reach it; 0: nowhere. */
+  /** The peer listen port, or 0 if the agent is not listening. */
   readonly listenPort: number
   readonly downBytesPerSecond: number
   readonly upBytesPerSecond: number
-  /** In force now; null: none. */
+  /** The active limits, or null for none. */
   readonly downLimit: number | null
   readonly upLimit: number | null
-  /** The alternative limits are those in force. */
+  /** True if the alternative limits are active. */
   readonly alternative: boolean
-  /** On the download folder's disk; null: not to be said. */
+  /** Free space on the download folder's disk, or null if unknown. */
   readonly freeBytes: number | null
-  /** Answering nodes; null: the DHT is off. */
+  /** Number of responsive DHT nodes, or null if the DHT is disabled. */
   readonly dhtNodes: number | null
-  /** It runs beside a cluster, and hands calls of that on. */
+  /** True if the agent runs alongside a cluster and proxies its API. */
   readonly cluster: boolean
   /** The default announce URLs of `publish`. `/…` replaces a path that can hold a passkey. */
   readonly trackers: readonly string[]
 }
 
 export type FileRow = {
-  /** Its place among the torrent's files, from 0; padding is not counted. */
+  /** Zero-based file index, not counting padding files. */
   readonly file: number
-  /** Below the torrent's folder, parts joined by `/`. */
+  /** Path below the torrent's folder, with `/` as the separator. */
   readonly path: string
   readonly sizeBytes: number
   /** 0 to 1. */
@@ -334,9 +350,9 @@ export type Removed = KeptFiles & { readonly deleted: number }
 export type PeerRow = {
   /** `ADDRESS:PORT`. */
   readonly peer: string
-  /** What it calls itself: untrusted text of at most 63 bytes; null: it did not say. */
+  /** The peer's self-reported name (untrusted, at most 63 bytes), or null if it sent none. */
   readonly name: string | null
-  /** Program and version, by its extended handshake or peer_id; untrusted, too. */
+  /** Client name and version, from the extended handshake or peer ID. This is untrusted text. */
   readonly client: string
   readonly source: string
   readonly incoming: boolean
@@ -346,17 +362,17 @@ export type PeerRow = {
   readonly upBytesPerSecond: number
   readonly downloadedBytes: number
   readonly uploadedBytes: number
-  /** We ask it for blocks, and it lets us; it asks us, and we let it. */
+  /** `downloading`: we are interested and the peer has unchoked us. `uploading`: the reverse. */
   readonly downloading: boolean
   readonly uploading: boolean
   /**
-   * Why it is let: its user pinned or boosted it; it gives us most (when all is here: takes most); it is its
-   * turn, as it is everybody's; or there is room for all. Null: it is not.
+   * Why the peer is unchoked, or null if it is not. `pinned` and `boosted`: by the user. `merit`: it is among
+   * the fastest. `turn`: optimistic unchoke. `room`: there are enough slots for all.
    */
   readonly servedFor: 'pinned' | 'boosted' | 'merit' | 'turn' | 'room' | null
-  /** Of all peers at its address. */
+  /** The priority, which applies to all peers at its address. */
   readonly priority: PeerPriority
-  /** Bytes a second; null: no limit of its own. */
+  /** The peer's own limits in bytes per second, or null for none. */
   readonly downLimit: number | null
   readonly upLimit: number | null
 }
@@ -365,13 +381,13 @@ export type TrackerRow = {
   readonly url: string
   readonly tier: number
   readonly state: 'waiting' | 'announcing' | 'working' | 'failing'
-  /** Of the last failure; null: the last announce was answered. */
+  /** The error of the last announce, or null if it succeeded. */
   readonly problem: string | null
-  /** Which of several behind that URL answered last, as `ADDRESS:PORT`; null: none has. */
+  /** The `ADDRESS:PORT` behind the URL that last responded, or null if none has. */
   readonly answeredBy: string | null
   readonly seeders: number | null
   readonly leechers: number | null
-  /** Milliseconds since 1970; null: none is planned. */
+  /** Time of the next announce in Unix milliseconds, or null if none is scheduled. */
   readonly nextAt: number | null
 }
 
@@ -389,43 +405,48 @@ export type WebSeedRow = {
 export type PieceMap = {
   readonly count: number
   readonly lengthBytes: number
-  /** One bit a piece, high bit first as in BEP 3, in base64. */
+  /** Bitfield of the complete pieces in base64, high bit first as in BEP 3. */
   readonly have: string
-  /** Pieces that have begun to arrive. */
+  /** Indices of the partial pieces. */
   readonly begun: readonly number[]
   /**
-   * Connected peers that have each piece, one byte a piece (255: that or more), in base64; null: not known.
+   * Availability in base64: one byte per piece with the number of connected peers that have it, capped at
+   * 255. Null if unknown.
    */
   readonly peers: string | null
 }
 
 /**
- * What happened since the agent started. `learnt`: peers have told what is in it; `disk`: it refused, and is
- * `ready` again; `wrong`: a piece; `banned`: a peer; `answers` and `silent`: a tracker.
- * `source`: the download of a magnet link's .torrent file (`xs`) failed.
+ * An entry of a torrent's event log, which starts when the agent does. The less obvious kinds:
+ * - `learnt`: the metadata was received.
+ * - `disk`, `ready`: a disk error began or ended.
+ * - `wrong`: a piece failed its hash check.
+ * - `banned`: a peer was banned.
+ * - `answers`, `silent`: a tracker works or fails.
+ * - `source`: the download of a magnet link's .torrent file (`xs`) failed.
  */
 export type LogRow = {
-  /** Milliseconds since 1970. */
+  /** Unix time in milliseconds. */
   readonly at: number
   readonly what:
     | ('started' | 'paused' | 'learnt' | 'complete' | 'failed' | 'moved' | 'conflict')
     | ('disk' | 'ready' | 'wrong' | 'banned' | 'answers' | 'silent' | 'source')
-  /** Which one, and why, in the agent's words or a stranger's; empty: there is no more to say. */
+  /** Details, which may include untrusted text, or empty. */
   readonly about: string
 }
 
-/** Parts that were not asked for, or did not change, are left out. */
+/** A torrent's details. Parts that were not requested or have not changed are omitted. */
 export type Details = {
   readonly infoHash: string
-  /** At first every file, later those that changed, each whole. */
+  /** All files at first, and later only the rows that changed. */
   readonly files?: readonly FileRow[]
-  /** Always all of them. */
+  /** Always the complete list. */
   readonly peers?: readonly PeerRow[]
   readonly trackers?: readonly TrackerRow[]
   /** Sent with the `trackers` part. Empty unless the torrent is running. */
   readonly webSeeds?: readonly WebSeedRow[]
   readonly pieces?: PieceMap
-  /** Always its newest lines, oldest first. */
+  /** The most recent entries, oldest first. */
   readonly log?: readonly LogRow[]
 }
 
@@ -437,49 +458,51 @@ export type Added = {
   /** Present if the .torrent file supplied the metadata that a magnet link was waiting for. */
   readonly metadataAdded?: true
 }
-type HandedOn = {
+type SharedTorrent = {
   readonly magnet: string
   readonly torrent: string
-  /** The number of announce URLs that were left out or lost their ticket. 0 with `tickets`. */
+  /** The number of announce URLs that were left out or lost their passkey. It is 0 if `tickets` was set. */
   readonly ticketsLeftOut: number
   /** The other top-level fields of the .torrent file that were left out, such as `url-list` and `comment`. */
   readonly fieldsLeftOut: readonly string[]
 }
-/** `torrent`: path of the .torrent file on the agent's machine. */
-export type Published = HandedOn & { readonly infoHash: string }
-/** `torrent`: bytes of the .torrent file in base64. */
-export type Exported = HandedOn & { readonly name: string }
-/**
- * `path`: to be asked of the control port by GET, until `expiresAt` (milliseconds since 1970); no token
- * needed.
- */
+/** `torrent` is the path of the .torrent file on the agent's machine. */
+export type Published = SharedTorrent & { readonly infoHash: string }
+/** `torrent` is the .torrent file in base64. */
+export type Exported = SharedTorrent & { readonly name: string }
+/** `path` can be fetched from the control port without a token until `expiresAt` (Unix milliseconds). */
 export type Media = { readonly path: string; readonly type: string; readonly expiresAt: number }
-/** `bytes`: in base64, none after the end of the file. `sizeBytes`: of all of it. */
-export type Stretch = { readonly bytes: string; readonly sizeBytes: number; readonly type: string }
+/**
+ * A chunk of a file. `bytes` is base64 and is empty at the end of the file. `sizeBytes` is the size of the
+ * whole file.
+ */
+export type FileChunk = { readonly bytes: string; readonly sizeBytes: number; readonly type: string }
 export type Folder = {
   readonly path: string
   readonly entries: readonly { readonly name: string; readonly folder: boolean; readonly sizeBytes: number }[]
 }
 
-/** A browser or phone that may command the agent by a token of its own. */
+/** A paired browser or phone, which controls the agent with its own token. */
 export type DeviceRow = {
   readonly name: string
-  /** Whose code it came by; null: it was made at the agent's machine. */
+  /** The device that issued its pairing code, or null if the local user did. */
   readonly pairedBy: string | null
-  /** Milliseconds since 1970. */
+  /** Unix time in milliseconds. */
   readonly pairedAt: number
   readonly seenAt: number
   readonly connected: boolean
-  /** The one that asks. */
+  /** True for the device that sent the command. */
   readonly own: boolean
 }
 export type Devices = { readonly devices: readonly DeviceRow[] }
-/** By name. */
+/** Names of the revoked devices. */
 export type Revoked = { readonly revoked: readonly string[] }
 /**
- * `origins`: where the page is to be had, such as `http://192.0.2.1:5550`, the likeliest for another device
- * first; `local`: from the agent's machine only. `relay`: where it is to be had through a tracker cluster,
- * and the agent's public key; null: nowhere.
+ * A pairing code and where to use it.
+ * - `origins`: the web UI's origins, such as `http://192.0.2.1:5550`, with the most likely to be reachable
+ *   first.
+ * - `local`: true if they are reachable only from the agent's machine.
+ * - `relay`: the relay's origin and the agent's public key, or null without a relay.
  */
 export type PairingOffer = {
   readonly code: string
@@ -489,10 +512,10 @@ export type PairingOffer = {
   readonly relay: { readonly origin: string; readonly key: string } | null
 }
 
-/** The agent's public key, in base64url (RFC 8292). */
+/** The agent's VAPID public key in base64url (RFC 8292). */
 export type PushKey = { readonly publicKey: string }
 
-/** What each command is answered with; the others: null. */
+/** Result types by command. Other commands return null. */
 export type Results = {
   'push-key': PushKey
   add: Added
@@ -505,7 +528,7 @@ export type Results = {
   list: Listed
   show: Details
   media: Media
-  read: Stretch
+  read: FileChunk
   browse: Folder
   pair: PairingOffer
   devices: Devices
@@ -513,17 +536,17 @@ export type Results = {
 }
 
 export type ErrorCode =
-  /** The command is not of this protocol's shape. */
+  /** The command does not match the schema. */
   | 'malformed'
   /** No such torrent, file or peer. */
   | 'unknown'
-  /** The agent may not reach that path or address. */
+  /** The agent is not allowed to access that path or address. */
   | 'forbidden'
-  /** It is understood, and not possible now, or at all. */
+  /** The command is valid but cannot be carried out, at least for now. */
   | 'impossible'
-  /** A limit is reached. */
+  /** A limit has been reached. */
   | 'busy'
-  /** The agent's own fault; its log has more. */
+  /** An internal error. The agent's log has details. */
   | 'internal'
 
 export type Reply =
@@ -534,27 +557,27 @@ export type Reply =
       readonly error: { readonly code: ErrorCode; readonly message: string }
     }
 
-/** The whole state: everything known before is void. */
+/** A full snapshot, which replaces all earlier state. */
 export type State = { readonly kind: 'state'; readonly number: number } & Listed
 /**
- * What changed since the message before, whose `number` is one less; after any other, ask for the whole state
- * by `subscribe`. At most four a second.
+ * The changes since the message with the previous `number`. After a gap, send `subscribe` again. There are at
+ * most four patches per second.
  */
 export type Patch = {
   readonly kind: 'patch'
   readonly number: number
   readonly agent?: Partial<AgentRow>
-  /** Changed members; a torrent not seen before has all of them. */
+  /** The changed fields of each torrent. A new torrent has all fields. */
   readonly torrents?: readonly (Pick<TorrentRow, 'infoHash'> & Partial<TorrentRow>)[]
   readonly removed?: readonly string[]
 }
 
 export type FromAgent =
-  /** Comes first, unasked. */
+  /** The first message on a connection. */
   | { readonly kind: 'welcome'; readonly agent: AgentRow }
   | Reply
   | State
   | Patch
   | ({ readonly kind: 'details' } & Details)
-  /** How far a command is that takes its time, 0 to 1. */
+  /** Progress of a long-running command, from 0 to 1. */
   | { readonly kind: 'progress'; readonly id: number; readonly progress: number }

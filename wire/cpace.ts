@@ -1,52 +1,55 @@
-// CPace (draft-irtf-cfrg-cpace, suite CPACE-RISTR255-SHA512): two who know the same short password come to a
-// long secret. Whoever listens learns nothing of either, and whoever takes part can try one password each
-// time. Refuses: to say whether the other side knew the password; the first sealed message tells.
+// CPace (draft-irtf-cfrg-cpace, suite CPACE-RISTR255-SHA512), a password-authenticated key exchange. Two
+// parties that share a short password derive a strong key. An eavesdropper learns nothing, and an active
+// attacker gets one guess per run. There is no key confirmation: a wrong password shows when the first
+// encrypted message fails to decrypt.
 
 import { ristretto255, ristretto255_hasher } from '@noble/curves/ed25519.js'
 import { sha512 } from '@noble/hashes/sha2.js'
 import { concatBytes, randomBytes } from '@noble/hashes/utils.js'
 
 const NAME = 'CPaceRistretto255'
-/** Input block of SHA-512, bytes: the password fills one. */
+/** SHA-512 block size in bytes. The password is padded to fill the first block. */
 const BLOCK_BYTES = 128
-/** Of each side's message. */
+/** Size of each side's public share. */
 export const SHARE_BYTES = 32
 export const SESSION_BYTES = 16
 
 const { Point } = ristretto255
 const utf8 = (text: string): Uint8Array => new TextEncoder().encode(text)
 
-/** Each with its length before it; nothing here is longer than 127 bytes. */
-const lengthsAnd = (...parts: readonly Uint8Array[]): Uint8Array =>
+/**
+ * Concatenates the parts, each with a length prefix (`lv_cat` in the draft). No part may exceed 127 bytes.
+ */
+const lengthPrefixed = (...parts: readonly Uint8Array[]): Uint8Array =>
   concatBytes(...parts.flatMap((part) => [Uint8Array.of(part.length), part]))
 
-export type Shared = {
-  /** For the other side. */
+export type CpaceExchange = {
+  /** The public share to send to the other side. */
   readonly share: Uint8Array
-  /** 64 bytes; null: what came is no share. `theirs`: what the other side sent. */
+  /** Returns the 64-byte session key, given the other side's share. Returns null if that share is invalid. */
   finish(theirs: Uint8Array): Uint8Array | null
 }
 
 export type Session = {
   readonly password: string
-  /** What both sides know of each other and of why they speak. */
+  /** The channel identifier (CI), which both sides know. */
   readonly channel: Uint8Array
-  /** SESSION_BYTES, drawn anew by whoever begins. */
+  /** The session ID: `SESSION_BYTES` random bytes, chosen by the initiator for each run. */
   readonly session: Uint8Array
-  /** Whether this side has begun. */
+  /** True for the initiator. */
   readonly begins: boolean
-  /** What each side says beside its share, as the draft's test vectors have it; both say nothing. */
+  /** Associated data of each side. Only the draft's test vectors use it. */
   readonly said?: { readonly first: string; readonly second: string }
 }
 
-/** `random`: 64 bytes, for tests. */
+/** Starts an exchange. `random` is 64 bytes and is passed only by tests. */
 export function share(
   { password, channel, session, begins, said }: Session,
   random: Uint8Array = randomBytes(64),
-): Shared {
-  const known = lengthsAnd(utf8(NAME), utf8(password))
+): CpaceExchange {
+  const known = lengthPrefixed(utf8(NAME), utf8(password))
   const padding = new Uint8Array(Math.max(0, BLOCK_BYTES - 1 - known.length))
-  const start = sha512(concatBytes(known, lengthsAnd(padding, channel, session)))
+  const start = sha512(concatBytes(known, lengthPrefixed(padding, channel, session)))
   const secret = scalarOf(random)
   const own = ristretto255_hasher.deriveToCurve!(start).multiply(secret).toBytes()
   return {
@@ -56,17 +59,17 @@ export function share(
       if (point === null) return null
       const common = point.multiply(secret).toBytes()
       const [first, second] = begins ? [own, theirs] : [theirs, own]
-      const words = [first, utf8(said?.first ?? ''), second, utf8(said?.second ?? '')]
-      return sha512(lengthsAnd(utf8(`${NAME}_ISK`), session, common, ...words))
+      const transcript = [first, utf8(said?.first ?? ''), second, utf8(said?.second ?? '')]
+      return sha512(lengthPrefixed(utf8(`${NAME}_ISK`), session, common, ...transcript))
     },
   }
 }
 
-/** From more bits than it has, so that none is likelier than another; zero does not come. */
+/** Reduces 512 bits to a scalar, so that the bias and the probability of zero are negligible. */
 const scalarOf = (bytes: Uint8Array): bigint =>
   Point.Fn.create(bytes.reduceRight((sum, byte) => (sum << 8n) | BigInt(byte), 0n))
 
-/** Null: it is no point, or the one that every secret leads to. */
+/** Decodes a group element. Returns null if it is invalid or the identity. */
 function pointOf(bytes: Uint8Array): InstanceType<typeof Point> | null {
   try {
     const point = Point.fromBytes(bytes)

@@ -1,17 +1,16 @@
-// The messages of the DHT: BEP 5's own examples, byte for byte, and what others send that is not as it should
-// be.
+// Tests DHT messages against the examples in BEP 5 and with malformed input.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decode, encode, latin1 } from './bencode.ts'
-import { DHT_MOST_BYTES, type DhtMessage, decodeDht, encodeDhtAnswer, encodeQuery } from './dht.ts'
+import { type DhtMessage, decodeDht, encodeDhtResponse, encodeQuery, MAX_DHT_DATAGRAM_BYTES } from './dht.ts'
 
 const bytes = (text: string): Uint8Array => Uint8Array.from(text, (character) => character.charCodeAt(0))
 const ID = bytes('abcdefghij0123456789')
 const TARGET = bytes('mnopqrstuvwxyz123456')
 const HERE = { address: '192.0.2.7', port: 6881 }
 
-/** Without `v` and `ip`, which the examples of BEP 5 leave out. */
+/** Removes `v` and `ip`, which the examples in BEP 5 omit. */
 function bare(message: Uint8Array): string {
   const decoded = decode(message)
   assert.ok(decoded.ok && decoded.value instanceof Map)
@@ -21,7 +20,7 @@ function bare(message: Uint8Array): string {
   return latin1(encode(members))
 }
 
-test('queries are those of BEP 5', () => {
+test('encodes queries exactly as in BEP 5', () => {
   const t = bytes('aa')
   const query = (question: Parameters<typeof encodeQuery>[2]) => bare(encodeQuery(t, ID, question, false))
   assert.equal(query({ method: 'ping' }), 'd1:ad2:id20:abcdefghij0123456789e1:q4:ping1:t2:aa1:y1:qe')
@@ -40,7 +39,7 @@ test('queries are those of BEP 5', () => {
   )
 })
 
-test('answers of BEP 5 and BEP 32 are read: peers of both families, nodes, the asker as it was seen', () => {
+test('decodes responses with peers of both families, nodes and our external address', () => {
   const message = decodeDht(
     encode({
       ip: bytes('\xc0\0\x02\x07\x1a\xe1'),
@@ -60,11 +59,11 @@ test('answers of BEP 5 and BEP 32 are read: peers of both families, nodes, the a
     { address: '97.120.106.101', port: 11893 },
     { address: '2001:db8::1', port: 5 },
   ])
-  // The second node has port 0, where nobody can be.
+  // The second node has port 0 and is dropped.
   assert.deepEqual(message.answer.nodes4, [{ id: ID, address: '10.0.0.1', port: 6881 }])
 })
 
-test('what a query lacks is said with the code that it is owed; what is no message is nothing', () => {
+test('decodes an invalid query to its error code, and a non-message to null', () => {
   const code = (message: Parameters<typeof encode>[0]): DhtMessage | number | null => {
     const read = decodeDht(encode(message))
     return read?.kind === 'refused' ? read.code : read
@@ -80,7 +79,7 @@ test('what a query lacks is said with the code that it is owed; what is no messa
   assert.ok(later?.kind === 'query' && later.question.method === 'find_node')
 })
 
-test('an answer with all that can be in it fits a datagram, in both families', () => {
+test('a response is filled with peers up to the datagram limit, in both families', () => {
   for (const address of ['10.1.2.3', '2001:db8:1:2:3:4:5:6']) {
     const nodes = Array.from({ length: 8 }, () => ({ id: ID, address, port: 6881 }))
     const peers = Array.from({ length: 500 }, (_, i) => ({ address, port: i + 1 }))
@@ -90,13 +89,16 @@ test('an answer with all that can be in it fits a datagram, in both families', (
       token: ID,
       peers,
     }
-    const sent = encodeDhtAnswer(
+    const sent = encodeDhtResponse(
       bytes('aaaa'),
       { ...answer, nodes6: address.includes(':') ? nodes : [] },
       HERE,
     )
     const each = address.includes(':') ? 21 : 8
-    assert.ok(sent.length <= DHT_MOST_BYTES && sent.length > DHT_MOST_BYTES - each, `${sent.length} bytes`)
+    assert.ok(
+      sent.length <= MAX_DHT_DATAGRAM_BYTES && sent.length > MAX_DHT_DATAGRAM_BYTES - each,
+      `${sent.length} bytes`,
+    )
     const read = decodeDht(sent)
     assert.ok(read?.kind === 'answer' && read.answer.peers!.length >= 15)
   }

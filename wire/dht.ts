@@ -1,44 +1,51 @@
-// Messages of the DHT: KRPC (BEP 5), both address families (BEP 32), `ip` (BEP 42) and `ro` (BEP 43). One
-// bencoded dictionary a datagram. Refuses: to throw on bytes from outside, node IDs and addresses of a wrong
-// length, port 0. A query that is understood but cannot be answered decodes to the error that it is owed.
+// DHT messages: KRPC (BEP 5) for both address families (BEP 32), with `ip` (BEP 42) and `ro` (BEP 43). Each
+// datagram is one bencoded dictionary. Decoding never throws. Rejects node IDs and addresses of the wrong
+// length, and port 0. An invalid query decodes to the error code to send back.
 //
-// Keys of the dictionary: t transaction, y one of q, r, e; q method and a arguments; r values;
-// e [code, text]; v client; ip the asker's address as the answerer sees it; ro 1: the asker answers nobody.
+// Dictionary keys:
+//   t    transaction ID
+//   y    message type: q (query), r (response) or e (error)
+//   q, a method and arguments of a query
+//   r    return values
+//   e    [code, text]
+//   v    client version
+//   ip   the requester's address as the responder sees it
+//   ro   1 if the requester is read-only
 
 import { type Bencode, decode, type Encodable, encode, latin1 } from './bencode.ts'
 import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from './ip.ts'
 
 export const NODE_ID_BYTES = 20
-/** Longest datagram that may be sent (BEP 32, "Maximum packet size"). */
-export const DHT_MOST_BYTES = 1024
-/** Longest that is read: others keep to an Ethernet frame only. */
-const READ_MOST_BYTES = 1500
-const LIMITS = { depth: 5, bytes: READ_MOST_BYTES, values: 512 }
-/** Longest transaction and token taken, bytes. Both are given back as they came. */
-const TRANSACTION_MOST = 32
-const TOKEN_MOST = 64
+/** Maximum size of an outgoing datagram (BEP 32, "Maximum packet size"). */
+export const MAX_DHT_DATAGRAM_BYTES = 1024
+/** Maximum size of an incoming datagram. Other clients stay only within an Ethernet frame. */
+const MAX_INCOMING_BYTES = 1500
+const LIMITS = { depth: 5, bytes: MAX_INCOMING_BYTES, values: 512 }
+/** Maximum lengths of a transaction ID and a token, in bytes. Both are echoed back. */
+const MAX_TRANSACTION_BYTES = 32
+const MAX_TOKEN_BYTES = 64
 
 export type Family = 4 | 6
 export type Endpoint = { readonly address: string; readonly port: number }
 export type NodeInfo = Endpoint & { readonly id: Uint8Array }
 
-/** Which nodes an answer shall hold; null: those of the family that the query came by. */
+/** The address families of the nodes to return (BEP 32). Null means the family of the query. */
 export type Want = { readonly 4: boolean; readonly 6: boolean } | null
 
-/** What a query asks, without its envelope. */
-export type Question =
+/** The method and arguments of a query. */
+export type DhtQuery =
   | { readonly method: 'ping' }
   | { readonly method: 'find_node'; readonly target: Uint8Array; readonly want: Want }
   | { readonly method: 'get_peers'; readonly target: Uint8Array; readonly want: Want }
   | {
       readonly method: 'announce_peer'
       readonly target: Uint8Array
-      /** 0: the port that the datagram came from (`implied_port`). */
+      /** 0 means the datagram's source port (`implied_port`). */
       readonly port: number
       readonly token: Uint8Array
     }
 
-export type Answer = {
+export type DhtResponse = {
   readonly id: Uint8Array
   readonly nodes4?: readonly NodeInfo[] | undefined
   readonly nodes6?: readonly NodeInfo[] | undefined
@@ -52,31 +59,31 @@ export type DhtMessage =
       readonly transaction: Uint8Array
       readonly id: Uint8Array
       readonly readOnly: boolean
-      readonly question: Question
+      readonly question: DhtQuery
     }
   | {
       readonly kind: 'answer'
       readonly transaction: Uint8Array
-      readonly answer: Answer
-      /** Us, as the answerer sees us. */
+      readonly answer: DhtResponse
+      /** Our address as the responder sees it. */
       readonly seenAs: Endpoint | null
     }
   | { readonly kind: 'error'; readonly transaction: Uint8Array; readonly code: number }
-  /** A query that is owed an error: `protocol` (203) or `method` (204). */
+  /** An invalid query, which must get error 203 (protocol error) or 204 (method unknown). */
   | { readonly kind: 'refused'; readonly transaction: Uint8Array; readonly code: 203 | 204 }
 
-/** Null: no message of the DHT, or an answer that breaks its form. Never throws. */
+/** Decodes a datagram. Returns null if it is not a DHT message or is a malformed response. Never throws. */
 export function decodeDht(bytes: Uint8Array): DhtMessage | null {
   const decoded = decode(bytes, LIMITS)
   if (!decoded.ok || !(decoded.value instanceof Map)) return null
   const message = decoded.value as Dictionary
   const transaction = message.get('t')
-  if (!(transaction instanceof Uint8Array) || transaction.length > TRANSACTION_MOST) return null
+  if (!(transaction instanceof Uint8Array) || transaction.length > MAX_TRANSACTION_BYTES) return null
   switch (textOf(message.get('y'))) {
     case 'q':
       return readQuery(message, transaction)
     case 'r':
-      return readAnswer(message, transaction)
+      return readResponse(message, transaction)
     case 'e': {
       const code = Array.isArray(message.get('e')) ? (message.get('e') as readonly Bencode[])[0] : null
       return typeof code === 'number' ? { kind: 'error', transaction, code } : null
@@ -97,13 +104,15 @@ function readQuery(message: Dictionary, transaction: Uint8Array): DhtMessage {
   const values = message.get('a')
   const id = values instanceof Map ? bytesOf((values as Dictionary).get('id'), NODE_ID_BYTES) : null
   if (id === null) return { kind: 'refused', transaction, code: 203 }
-  const question = readQuestion(textOf(message.get('q')), values as Dictionary)
+  const question = readQueryArguments(textOf(message.get('q')), values as Dictionary)
   if (typeof question === 'number') return { kind: 'refused', transaction, code: question }
   return { kind: 'query', transaction, id, readOnly: message.get('ro') === 1, question }
 }
 
-/** Methods of later BEPs that name a target are answered with nodes near it, as other clients do. */
-function readQuestion(method: string, values: Dictionary): Question | 203 | 204 {
+/**
+ * Parses a query's arguments. An unknown method with a target is treated as `find_node`, as in other clients.
+ */
+function readQueryArguments(method: string, values: Dictionary): DhtQuery | 203 | 204 {
   if (method === 'ping') return { method }
   const target = bytesOf(values.get('info_hash') ?? values.get('target'), NODE_ID_BYTES)
   const known = method === 'find_node' || method === 'get_peers' || method === 'announce_peer'
@@ -117,7 +126,7 @@ function readQuestion(method: string, values: Dictionary): Question | 203 | 204 
   const token = values.get('token')
   const implied = values.get('implied_port')
   const port = implied !== undefined && implied !== 0 ? 0 : values.get('port')
-  if (!(token instanceof Uint8Array) || token.length > TOKEN_MOST) return 203
+  if (!(token instanceof Uint8Array) || token.length > MAX_TOKEN_BYTES) return 203
   if (typeof port !== 'number' || port < 0 || port > 65_535 || (port === 0 && !implied)) return 203
   return { method, target, port, token }
 }
@@ -129,7 +138,7 @@ function readWant(value: Bencode | undefined): Want {
   return want[4] || want[6] ? want : null
 }
 
-function readAnswer(message: Dictionary, transaction: Uint8Array): DhtMessage | null {
+function readResponse(message: Dictionary, transaction: Uint8Array): DhtMessage | null {
   const values = message.get('r')
   if (!(values instanceof Map)) return null
   const id = bytesOf(values.get('id'), NODE_ID_BYTES)
@@ -141,14 +150,14 @@ function readAnswer(message: Dictionary, transaction: Uint8Array): DhtMessage | 
     nodes4: readNodes(values.get('nodes'), 4),
     nodes6: readNodes(values.get('nodes6'), 6),
     peers: Array.isArray(peers) ? peers.map(readEndpoint).filter((peer) => peer !== null) : [],
-    ...(token instanceof Uint8Array && token.length <= TOKEN_MOST ? { token } : {}),
+    ...(token instanceof Uint8Array && token.length <= MAX_TOKEN_BYTES ? { token } : {}),
   }
   return { kind: 'answer', transaction, answer, seenAs: readEndpoint(message.get('ip')) }
 }
 
 const ADDRESS_BYTES = { 4: 4, 6: 16 } as const
 
-/** Compact nodes; none where the length is no multiple of one. Those with port 0 are left out. */
+/** Decodes compact node info, dropping nodes with port 0. Returns an empty list if the length is invalid. */
 export function readNodes(value: Bencode | undefined, family: Family): NodeInfo[] {
   const size = NODE_ID_BYTES + ADDRESS_BYTES[family] + 2
   if (!(value instanceof Uint8Array) || value.length % size !== 0) return []
@@ -168,7 +177,7 @@ function readEndpoint(value: Bencode | undefined): Endpoint | null {
   return port === 0 ? null : { address: at === 4 ? formatIPv4(value) : formatIPv6(value), port }
 }
 
-/** The bytes of an address: 4 or 16. RangeError: it is none. */
+/** Returns the 4 or 16 bytes of an IP address. Throws a RangeError if it is invalid. */
 export function addressBytes(address: string): Uint8Array {
   const bytes = address.includes(':') ? parseIPv6(address) : parseIPv4(address)
   if (bytes === null) throw new RangeError(`${address}: not an IP address`)
@@ -184,7 +193,7 @@ function endpointBytes({ address, port }: Endpoint): Uint8Array {
   return out
 }
 
-/** Compact nodes, all of one family. */
+/** Encodes nodes of one address family as compact node info. */
 export function writeNodes(nodes: readonly NodeInfo[]): Uint8Array {
   const parts = nodes.flatMap((node) => [node.id, endpointBytes(node)])
   const out = new Uint8Array(parts.reduce((sum, { length }) => sum + length, 0))
@@ -196,13 +205,13 @@ export function writeNodes(nodes: readonly NodeInfo[]): Uint8Array {
   return out
 }
 
-/** Who we are, in `v`: two letters of a client (BEP 20) and two bytes of its version. */
+/** Our `v` value: a two-letter client ID (BEP 20) and two version bytes. */
 const VERSION = Uint8Array.of(0x53, 0x6b, 0, 3)
 
 export function encodeQuery(
   transaction: Uint8Array,
   id: Uint8Array,
-  question: Question,
+  question: DhtQuery,
   readOnly: boolean,
 ): Uint8Array {
   const a: { [key: string]: Encodable | undefined } = { id }
@@ -219,12 +228,18 @@ export function encodeQuery(
   return encode({ a, q: question.method, ...(readOnly ? { ro: 1 } : {}), t: transaction, v: VERSION, y: 'q' })
 }
 
-/** As many of `answer.peers` as a datagram holds, from the first on. `asker`: where it goes (BEP 42). */
-export function encodeDhtAnswer(transaction: Uint8Array, answer: Answer, asker: Endpoint): Uint8Array {
+/**
+ * Encodes a response with as many of its peers as fit in a datagram. `requester` is echoed in `ip` (BEP 42).
+ */
+export function encodeDhtResponse(
+  transaction: Uint8Array,
+  answer: DhtResponse,
+  requester: Endpoint,
+): Uint8Array {
   const { id, nodes4, nodes6, token, peers = [] } = answer
   const whole = (values: readonly Uint8Array[]): Uint8Array =>
     encode({
-      ip: endpointBytes(asker),
+      ip: endpointBytes(requester),
       r: {
         id,
         nodes: nodes4 && writeNodes(nodes4),
@@ -239,8 +254,8 @@ export function encodeDhtAnswer(transaction: Uint8Array, answer: Answer, asker: 
   const bare = whole([])
   if (peers.length === 0) return bare
   const first = endpointBytes(peers[0]!)
-  const room = DHT_MOST_BYTES - bare.length - '6:valuesle'.length
-  const fit = Math.max(0, Math.floor(room / (first.length + `${first.length}:`.length)))
+  const spaceLeft = MAX_DHT_DATAGRAM_BYTES - bare.length - '6:valuesle'.length
+  const fit = Math.max(0, Math.floor(spaceLeft / (first.length + `${first.length}:`.length)))
   return whole(peers.slice(0, fit).map(endpointBytes))
 }
 

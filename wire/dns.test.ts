@@ -1,4 +1,4 @@
-// Messages of multicast DNS: bytes as other programs write them, and that what is written is read again.
+// Tests the mDNS codec with hand-written messages and round trips.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -8,18 +8,18 @@ import { type DnsRecord, decodeDns, encodeDns, escapeLabel, labelsOf, sameName }
 const hex = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text.replaceAll(/\s+/g, ''), 'hex'))
 const nothing = { questions: [], answers: [], authorities: [], additionals: [] }
 
-test('a question says whether a unicast answer is welcome, and keeps its class', () => {
-  // _skep._tcp.local PTR, class 0x8001, then the same type of a name that points into the first.
-  const asked = hex(`0000 0000 0002 0000 0000 0000
+test("decodes a question's unicast-response bit and a compressed name", () => {
+  // _skep._tcp.local PTR with class 0x8001, then an ANY question whose name points into the first.
+  const query = hex(`0000 0000 0002 0000 0000 0000
     05 5f736b6570 04 5f746370 05 6c6f63616c 00 000c 8001
     02 6f6b c012 00ff 0001`)
-  assert.deepEqual(decodeDns(asked)?.questions, [
+  assert.deepEqual(decodeDns(query)?.questions, [
     { name: '_skep._tcp.local', type: 'PTR', unicast: true },
     { name: 'ok._tcp.local', type: 'ANY', unicast: false },
   ])
 })
 
-test('names that lead in circles, forward or out of the message are refused', () => {
+test('rejects looping, forward and out-of-bounds names, invalid UTF-8 and error codes', () => {
   const head = '0000 0000 0001 0000 0000 0000'
   assert.equal(decodeDns(hex(`${head} c00c 000c 0001`)), null, 'to itself')
   assert.equal(decodeDns(hex(`${head} 01 61 c00c 000c 0001`)), null, 'to its own start')
@@ -29,7 +29,7 @@ test('names that lead in circles, forward or out of the message are refused', ()
   assert.equal(decodeDns(hex('0000 0003 0000 0000 0000 0000')), null, 'an error code')
 })
 
-test('a dot inside an instance name stays there', () => {
+test('preserves a dot inside a label and ignores only ASCII case', () => {
   assert.deepEqual(labelsOf(`${escapeLabel('Skep 0.2 \\ one')}._skep._tcp.local`), [
     'Skep 0.2 \\ one',
     '_skep',
@@ -40,7 +40,7 @@ test('a dot inside an instance name stays there', () => {
   assert.ok(!sameName('ÄB.local', 'äb.local'), 'only letters of ASCII')
 })
 
-test('whatever is written is read again', () => {
+test('messages survive an encode and decode round trip', () => {
   const label = fc.string({ minLength: 1, maxLength: 8, unit: 'binary' }).map(escapeLabel)
   const name = fc.array(label, { minLength: 1, maxLength: 4 }).map((labels) => labels.join('.'))
   const text = fc.stringMatching(/^[ -~]{1,255}$/)
@@ -64,16 +64,22 @@ test('whatever is written is read again', () => {
     additionals: fc.array(record, { maxLength: 2 }),
   })
   fc.assert(
-    fc.property(message, (made) => {
-      const said = JSON.parse(JSON.stringify(made))
+    fc.property(message, (generated) => {
+      const said = JSON.parse(JSON.stringify(generated))
       assert.deepEqual(decodeDns(encodeDns(said)), said)
     }),
   )
 })
 
-test('a record that says that no other types exist names them as RFC 4034 has it', () => {
-  const no: DnsRecord = { name: 'a.local', type: 'NSEC', types: ['A', 'AAAA'], ttlSeconds: 120, flush: true }
-  const said = encodeDns({ ...nothing, id: 0, response: true, truncated: false, answers: [no] })
+test('encodes an NSEC type bitmap as in RFC 4034', () => {
+  const nsec: DnsRecord = {
+    name: 'a.local',
+    type: 'NSEC',
+    types: ['A', 'AAAA'],
+    ttlSeconds: 120,
+    flush: true,
+  }
+  const said = encodeDns({ ...nothing, id: 0, response: true, truncated: false, answers: [nsec] })
   const data = '01 61 05 6c6f63616c 00 00 04 40000008'
   assert.ok(
     Buffer.from(said)

@@ -1,11 +1,13 @@
-// Messages of multicast DNS (RFC 1035 section 4, RFC 6762): what finds services on a link, both ways. Names
-// are text: labels joined by dots, with a backslash before a dot or backslash that belongs to a label.
-// Refuses: names that are no UTF-8, pointers that do not lead back, other operations than queries, answers
-// with an error code (RFC 6762 section 18.11 has them ignored). Never throws on bytes from outside.
+// Encodes and decodes multicast DNS messages (RFC 1035 section 4, RFC 6762). Names are strings of
+// dot-separated labels, in which a literal dot or backslash is escaped with a backslash.
 //
-//   0 ID 2   2 flags 2   4 questions 2   6 answers 2   8 authorities 2   10 additionals 2
-//   question: name, type 2, class 2 (top bit: a unicast answer is welcome)
-//   record:   name, type 2, class 2 (top bit: replaces all of that name and type), TTL 4, length 2, data
+// Decoding never throws. Rejects names that are not UTF-8, compression pointers that do not point backward,
+// and messages with a nonzero opcode or response code (RFC 6762 section 18.11).
+//
+// Layout, with sizes in bytes:
+//   header    ID 2, flags 2, then counts: questions 2, answers 2, authorities 2, additionals 2
+//   question  name, type 2, class 2 (top bit: unicast response requested)
+//   record    name, type 2, class 2 (top bit: cache flush), TTL 4, length 2, data
 
 import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from './ip.ts'
 
@@ -15,7 +17,7 @@ export const MDNS_PORT = 5353
 
 export type Question = {
   readonly name: string
-  /** A name of RECORD_TYPES, 'ANY', or a number as text. */
+  /** A type name such as 'PTR' or 'ANY', or an unknown type's number as a string. */
   readonly type: string
   readonly unicast: boolean
 }
@@ -23,26 +25,26 @@ export type Question = {
 export type RecordData =
   | { readonly type: 'PTR'; readonly target: string }
   | { readonly type: 'SRV'; readonly port: number; readonly target: string }
-  /** One character a byte. */
+  /** The strings are Latin-1, with one character per byte. */
   | { readonly type: 'TXT'; readonly strings: readonly string[] }
   | { readonly type: 'A' | 'AAAA'; readonly address: string }
-  /** No other types than these exist under the name. */
+  /** Asserts that the name has only these record types. */
   | { readonly type: 'NSEC'; readonly types: readonly string[] }
-  /** Any other, by its number; data is not kept. */
+  /** Any other type. Its data is discarded. */
   | { readonly type: 'OTHER'; readonly number: number }
 
 export type DnsRecord = RecordData & {
   readonly name: string
-  /** 0: it is no more. */
+  /** 0 withdraws the record. */
   readonly ttlSeconds: number
-  /** It replaces what was known of that name and type (the cache-flush bit). */
+  /** The cache-flush bit: the record replaces all cached ones with the same name and type. */
   readonly flush: boolean
 }
 
 export type DnsMessage = {
   readonly id: number
   readonly response: boolean
-  /** More known answers follow in another message. */
+  /** The TC bit: more known answers follow in another message. */
   readonly truncated: boolean
   readonly questions: readonly Question[]
   readonly answers: readonly DnsRecord[]
@@ -59,33 +61,33 @@ const TOP_BIT = 0x8000
 const RESPONSE = 0x8000
 const AUTHORITATIVE = 0x0400
 const TRUNCATED = 0x0200
-/** Operation and error code. */
-const PLAIN = 0x780f
+/** Mask of the opcode and response code. */
+const OPCODE_RCODE_MASK = 0x780f
 
-/** Longest message, bytes (RFC 6762 section 17). */
-const MESSAGE_MOST_BYTES = 9000
-const NAME_MOST_BYTES = 255
-const LABEL_MOST_BYTES = 63
-/** Of a whole message; more are no honest one's. */
-const RECORDS_MOST = 512
-const HEAD_BYTES = 12
+/** Maximum message size in bytes (RFC 6762 section 17). */
+const MAX_MESSAGE_BYTES = 9000
+const MAX_NAME_BYTES = 255
+const MAX_LABEL_BYTES = 63
+/** Maximum number of questions and records per message. */
+const MAX_RECORDS = 512
+const HEADER_BYTES = 12
 
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 const encoder = new TextEncoder()
 
-/** One label of a name as text. */
+/** Escapes dots and backslashes in a label. */
 export const escapeLabel = (label: string): string => label.replace(/[.\\]/g, '\\$&')
 
-/** The labels of a name. */
+/** Splits a name into unescaped labels. */
 export const labelsOf = (name: string): string[] =>
   (name.match(/(?:\\.|[^.\\])+/gsu) ?? []).map((label) => label.replace(/\\(.)/gsu, '$1'))
 
-/** Names are equal in any case of ASCII letters. */
+/** Compares names, ignoring the case of ASCII letters. */
 export const sameName = (a: string, b: string): boolean =>
   a.length === b.length && (a === b || fold(a) === fold(b))
 const fold = (name: string): string => name.replace(/[A-Z]/g, (letter) => letter.toLowerCase())
 
-class Unreadable extends Error {}
+class MalformedMessageError extends Error {}
 
 class Reader {
   at = 0
@@ -97,27 +99,30 @@ class Reader {
     this.view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
   }
 
-  private room(count: number): number {
+  private advance(count: number): number {
     const from = this.at
-    if (from + count > this.bytes.length) throw new Unreadable()
+    if (from + count > this.bytes.length) throw new MalformedMessageError()
     this.at += count
     return from
   }
 
   two(): number {
-    return this.view.getUint16(this.room(2))
+    return this.view.getUint16(this.advance(2))
   }
 
   four(): number {
-    return this.view.getUint32(this.room(4))
+    return this.view.getUint32(this.advance(4))
   }
 
   take(count: number): Uint8Array {
-    const from = this.room(count)
+    const from = this.advance(count)
     return this.bytes.subarray(from, from + count)
   }
 
-  /** Every pointer leads before all that was read of the name so far, so it ends. */
+  /**
+   * Reads a possibly compressed name. Each pointer must lead before everything read so far, which rules out
+   * loops.
+   */
   name(): string {
     const labels: string[] = []
     let total = 1
@@ -126,19 +131,19 @@ class Reader {
     let end = -1
     for (;;) {
       const length = this.bytes[at]
-      if (length === undefined) throw new Unreadable()
+      if (length === undefined) throw new MalformedMessageError()
       if (length >= 0xc0) {
         const to = ((length & 0x3f) << 8) | (this.bytes[at + 1] ?? 0)
-        if (at + 2 > this.bytes.length || to >= first) throw new Unreadable()
+        if (at + 2 > this.bytes.length || to >= first) throw new MalformedMessageError()
         if (end < 0) end = at + 2
         at = first = to
         continue
       }
-      if (length > LABEL_MOST_BYTES || at + 1 + length > this.bytes.length) throw new Unreadable()
+      if (length > MAX_LABEL_BYTES || at + 1 + length > this.bytes.length) throw new MalformedMessageError()
       at += 1 + length
       if (length === 0) break
       total += 1 + length
-      if (total > NAME_MOST_BYTES) throw new Unreadable()
+      if (total > MAX_NAME_BYTES) throw new MalformedMessageError()
       labels.push(escapeLabel(decoder.decode(this.bytes.subarray(at - length, at))))
     }
     this.at = end < 0 ? at : end
@@ -146,15 +151,16 @@ class Reader {
   }
 }
 
-/** Null: nothing that multicast DNS answers or learns from. */
+/** Decodes a message. Returns null if it is malformed or mDNS must ignore it. */
 export function decodeDns(bytes: Uint8Array): DnsMessage | null {
-  if (bytes.length < HEAD_BYTES || bytes.length > MESSAGE_MOST_BYTES) return null
+  if (bytes.length < HEADER_BYTES || bytes.length > MAX_MESSAGE_BYTES) return null
   const reader = new Reader(bytes)
   try {
     const id = reader.two()
     const flags = reader.two()
     const counts = [reader.two(), reader.two(), reader.two(), reader.two()] as const
-    if ((flags & PLAIN) !== 0 || counts[0] + counts[1] + counts[2] + counts[3] > RECORDS_MOST) return null
+    if ((flags & OPCODE_RCODE_MASK) !== 0 || counts[0] + counts[1] + counts[2] + counts[3] > MAX_RECORDS)
+      return null
     const many = <T>(count: number, one: () => T): T[] => Array.from({ length: count }, one)
     return {
       id,
@@ -166,8 +172,8 @@ export function decodeDns(bytes: Uint8Array): DnsMessage | null {
       additionals: many(counts[3], () => readRecord(reader)),
     }
   } catch (error) {
-    // A name that is no UTF-8 is a TypeError of the decoder.
-    if (error instanceof Unreadable || error instanceof TypeError) return null
+    // TextDecoder throws a TypeError for invalid UTF-8.
+    if (error instanceof MalformedMessageError || error instanceof TypeError) return null
     throw error
   }
 }
@@ -188,8 +194,8 @@ function readRecord(reader: Reader): DnsRecord {
   const length = reader.two()
   const end = reader.at + length
   const data = readData(reader, number, length)
-  // What stands there is data of this record, whether it was understood or not.
-  if (reader.at > end) throw new Unreadable()
+  // Skip any record data that was not parsed.
+  if (reader.at > end) throw new MalformedMessageError()
   reader.take(end - reader.at)
   return { name, ttlSeconds, flush, ...data }
 }
@@ -207,16 +213,16 @@ function readData(reader: Reader, number: number, length: number): RecordData {
       const bytes = reader.take(length)
       const strings: string[] = []
       for (let at = 0; at < bytes.length; at += 1 + bytes[at]!) {
-        if (at + 1 + bytes[at]! > bytes.length) throw new Unreadable()
+        if (at + 1 + bytes[at]! > bytes.length) throw new MalformedMessageError()
         strings.push(String.fromCharCode(...bytes.subarray(at + 1, at + 1 + bytes[at]!)))
       }
       return { type: 'TXT', strings }
     }
     case 'A':
-      if (length !== 4) throw new Unreadable()
+      if (length !== 4) throw new MalformedMessageError()
       return { type: 'A', address: formatIPv4(reader.take(4)) }
     case 'AAAA':
-      if (length !== 16) throw new Unreadable()
+      if (length !== 16) throw new MalformedMessageError()
       return { type: 'AAAA', address: formatIPv6(reader.take(16)) }
     default:
       return { type: 'OTHER', number }
@@ -225,7 +231,7 @@ function readData(reader: Reader, number: number, length: number): RecordData {
 
 class Writer {
   readonly bytes: number[] = []
-  /** Where a name, folded, was written before. */
+  /** Offsets of the names already written, keyed by lowercase name, for compression. */
   private readonly known = new Map<string, number>()
 
   two(value: number): void {
@@ -237,19 +243,19 @@ class Writer {
     this.two(value & 0xffff)
   }
 
-  /** `short`: what was written before is only pointed at. */
-  name(name: string, short: boolean): void {
+  /** Writes a name. With `compress`, a suffix that was already written becomes a pointer. */
+  name(name: string, compress: boolean): void {
     const labels = labelsOf(name)
     for (let i = 0; i < labels.length; i++) {
       const rest = fold(labels.slice(i).map(escapeLabel).join('.'))
       const before = this.known.get(rest)
-      if (short && before !== undefined) {
+      if (compress && before !== undefined) {
         this.two(0xc000 | before)
         return
       }
       if (this.bytes.length < 0x4000 && before === undefined) this.known.set(rest, this.bytes.length)
       const label = encoder.encode(labels[i]!)
-      if (label.length > LABEL_MOST_BYTES) throw new RangeError(`a label of ${label.length} bytes`)
+      if (label.length > MAX_LABEL_BYTES) throw new RangeError(`a label of ${label.length} bytes`)
       this.bytes.push(label.length, ...label)
     }
     this.bytes.push(0)
@@ -257,7 +263,8 @@ class Writer {
 }
 
 /**
- * The message as bytes. Throws RangeError: a label over 63 bytes, a text over 255, an address that is none.
+ * Encodes a message. Throws a RangeError for a label over 63 bytes, a TXT string over 255 bytes or an invalid
+ * address.
  */
 export function encodeDns(message: DnsMessage): Uint8Array {
   const { questions, answers, authorities, additionals } = message
@@ -285,7 +292,7 @@ export function encodeDns(message: DnsMessage): Uint8Array {
   return Uint8Array.from(writer.bytes)
 }
 
-/** Names in the data of other records than PTR stand in full: not everybody reads pointers there. */
+/** Only PTR data uses name compression, because some decoders do not support it in other records. */
 function writeData(writer: Writer, record: DnsRecord): void {
   switch (record.type) {
     case 'PTR':
@@ -297,7 +304,7 @@ function writeData(writer: Writer, record: DnsRecord): void {
       writer.name(record.target, false)
       return
     case 'TXT':
-      // An empty TXT record has one empty text (RFC 6763 section 6.1).
+      // An empty TXT record has one empty string (RFC 6763 section 6.1).
       for (const text of record.strings.length === 0 ? [''] : record.strings) {
         if (text.length > 255) throw new RangeError(`a text of ${text.length} bytes`)
         writer.bytes.push(text.length, ...Array.from(text, (character) => character.charCodeAt(0) & 0xff))
@@ -321,8 +328,8 @@ function writeData(writer: Writer, record: DnsRecord): void {
 }
 
 /**
- * Type and data as bytes, names in full: whose are the later ones keeps a name that two ask for at once
- * (RFC 6762 section 8.2).
+ * Returns a record's type and uncompressed data for probe tie-breaking, in which the lexicographically later
+ * record wins (RFC 6762 section 8.2).
  */
 export function orderOf(record: DnsRecord): Uint8Array {
   const writer = new Writer()

@@ -1,4 +1,4 @@
-// What peers tell beside the torrent's data survives the way, and a stranger's words are fit to be shown.
+// Tests extension protocol messages and the sanitizing of untrusted names.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -11,10 +11,10 @@ import {
   encodeExtendedHandshake,
   encodeMetadata,
   encodePex,
-  NAME_MOST_BYTES,
+  MAX_AGENT_NAME_BYTES,
 } from './extensions.ts'
 
-const SAID: ExtendedHandshake = {
+const HANDSHAKE: ExtendedHandshake = {
   metadata: 1,
   pex: 2,
   client: 'Skep 0.3.0',
@@ -26,26 +26,26 @@ const SAID: ExtendedHandshake = {
   uploadOnly: true,
 }
 
-test('an extended handshake says what was meant', () => {
-  const body = encodeExtendedHandshake(SAID)
+test('an extended handshake round-trips and omits unset fields', () => {
+  const body = encodeExtendedHandshake(HANDSHAKE)
   assert.equal(body[0], 0)
-  assert.deepEqual(decodeExtendedHandshake(body.subarray(1)), SAID)
-  const nothing = { ...SAID, metadata: 0, pex: 0, client: '', name: '', requestsMost: 0, port: 0 }
-  const least = { ...nothing, yourAddress: null, metadataBytes: 0, uploadOnly: false }
-  assert.equal(Buffer.from(encodeExtendedHandshake(least)).toString('latin1'), '\0d1:mdee')
-  assert.deepEqual(decodeExtendedHandshake(encode({})), least)
+  assert.deepEqual(decodeExtendedHandshake(body.subarray(1)), HANDSHAKE)
+  const nothing = { ...HANDSHAKE, metadata: 0, pex: 0, client: '', name: '', requestsMost: 0, port: 0 }
+  const minimal = { ...nothing, yourAddress: null, metadataBytes: 0, uploadOnly: false }
+  assert.equal(Buffer.from(encodeExtendedHandshake(minimal)).toString('latin1'), '\0d1:mdee')
+  assert.deepEqual(decodeExtendedHandshake(encode({})), minimal)
 })
 
-test('a name cannot steer a terminal, turn the direction of reading, or go on for ever', () => {
+test('strips control and bidirectional characters from a name and limits its length', () => {
   const named = (name: string): string | undefined =>
     decodeExtendedHandshake(encode({ skep_name: name }))?.name
   assert.equal(named('a\x1b[2Jb\u202Ec\u2028d\0'), 'a[2Jbcd')
-  assert.equal(named('ü'.repeat(100)), 'ü'.repeat(Math.floor(NAME_MOST_BYTES / 2)))
+  assert.equal(named('ü'.repeat(100)), 'ü'.repeat(Math.floor(MAX_AGENT_NAME_BYTES / 2)))
   assert.equal(decodeExtendedHandshake(encode({ skep_name: 7, m: [], reqq: -1 }))?.name, '')
   assert.equal(decodeExtendedHandshake(Uint8Array.of(1, 2)), null)
 })
 
-test('parts of an info dictionary come with their bytes behind the message', () => {
+test('metadata messages round-trip, with the piece data after the dictionary', () => {
   const data = { kind: 'data' as const, part: 2, totalBytes: 40_000, bytes: Uint8Array.of(100, 101, 0) }
   assert.deepEqual(decodeMetadata(encodeMetadata(3, data).subarray(1)), data)
   const request = { kind: 'request' as const, part: 0 }
@@ -55,7 +55,7 @@ test('parts of an info dictionary come with their bytes behind the message', () 
   assert.equal(decodeMetadata(encode({ msg_type: 7, piece: 0 })), null, 'a kind to come')
 })
 
-test('peers heard of come in both families, with who seeds, and not more than a message may bring', () => {
+test('PEX messages carry both address families and seed flags, and are capped at 50 peers', () => {
   const peers = [
     { address: '10.0.0.1', port: 6881, seeder: true },
     { address: '2001:db8::1', port: 51413, seeder: false },

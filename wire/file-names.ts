@@ -3,15 +3,15 @@
 
 import { type Bencode, latin1 } from './bencode.ts'
 
-/** Said of a torrent that is not taken, for people. */
-export class Refused extends Error {}
+/** An invalid torrent. The message is shown to users. */
+export class InvalidTorrentError extends Error {}
 
 export type Dictionary = ReadonlyMap<string, Bencode>
 export const isList = (value: Bencode | undefined): value is readonly Bencode[] => Array.isArray(value)
 export const isDictionary = (value: Bencode | undefined): value is Dictionary => value instanceof Map
 
-/** Of an encoding's name. */
-const LABEL_MOST_BYTES = 40
+/** Maximum length of an encoding label. */
+const MAX_LABEL_BYTES = 40
 
 /** The name of a file whose path has only empty components, as in libtorrent. */
 const UNNAMED_FILE = '_'
@@ -22,13 +22,19 @@ const lenient = new TextDecoder('utf-8', { ignoreBOM: true })
 export type Names = {
   /** `name` of an info dictionary; undefined if it is missing or empty. */
   readonly ofTorrent: (info: Dictionary) => string | undefined
-  /** `path` of a v1 file, without empty components. `field` names the file in errors. Throws `Refused`. */
+  /**
+   * `path` of a v1 file, without empty components. `field` names the file in errors. Throws
+   * `InvalidTorrentError`.
+   */
   readonly ofPath: (file: Dictionary, field: string) => readonly string[]
-  /** A key of the file tree of version 2. */
+  /** Decodes a key of the v2 file tree. */
   readonly ofKey: (key: string) => string
 }
 
-/** `encoding` is that of names which are no UTF-8; a member whose key ends in `.utf-8` stands in for them. */
+/**
+ * Returns the name decoders. `encoding` applies to names that are not valid UTF-8. A `.utf-8` variant of a
+ * field takes precedence.
+ */
 export function namesIn(encoding: string): Names {
   let other: TextDecoder | null | undefined
   const textOf = (bytes: Uint8Array): string => {
@@ -59,8 +65,8 @@ const isNonEmptyString = (value: Bencode | undefined): value is Uint8Array =>
   value instanceof Uint8Array && value.length > 0
 
 /** The error for a field that is missing or has the wrong type or value. */
-export const invalid = (field: string, value: Bencode | undefined, expected: string): Refused =>
-  new Refused(`${field} is ${describeValue(value)}; expected ${expected}`)
+export const invalid = (field: string, value: Bencode | undefined, expected: string): InvalidTorrentError =>
+  new InvalidTorrentError(`${field} is ${describeValue(value)}; expected ${expected}`)
 
 function describeValue(value: Bencode | undefined): string {
   if (value === undefined) return 'missing'
@@ -85,10 +91,10 @@ function decoderOf(encoding: string): TextDecoder | null {
   }
 }
 
-/** What a .torrent says of its names' encoding. */
+/** Returns the label in a .torrent's `encoding` field, or an empty string. */
 export const encodingOf = (label: Bencode | undefined): string =>
-  label instanceof Uint8Array ? latin1(label.subarray(0, LABEL_MOST_BYTES)) : ''
+  label instanceof Uint8Array ? latin1(label.subarray(0, MAX_LABEL_BYTES)) : ''
 
-/** Undefined: there is none, or it is no UTF-8. */
+/** Decodes a UTF-8 string. Returns undefined if it is missing, empty or invalid. */
 export const utf8Of = (bytes: Bencode | undefined): string | undefined =>
   bytes instanceof Uint8Array && bytes.length > 0 ? strictly(strict, bytes) : undefined

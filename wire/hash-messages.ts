@@ -1,14 +1,14 @@
-// How peers ask each other for hashes of a torrent of version 2 (BEP 52): the bodies of `hash request`,
-// `hashes` and `hash reject`. Refuses: to judge them (merkle.ts).
+// Encodes and decodes the bodies of the v2 messages `hash request`, `hashes` and `hash reject` (BEP 52).
+// merkle.ts verifies the hashes.
 
 import { type HashRequest, NODE_BYTES } from './merkle.ts'
 
-/** Root of the file's tree, base layer, index, length, proof layers: four bytes each, big end first. */
+/** The 32-byte pieces root, then base layer, index, length and proof layers as big-endian u32 values. */
 const REQUEST_BYTES = NODE_BYTES + 4 * 4
 
 export type Hashes = {
   readonly request: HashRequest
-  /** 32 bytes after 32 bytes; none in a request or a reject. */
+  /** The concatenated 32-byte hashes. Empty in a request or reject. */
   readonly hashes: Uint8Array
 }
 
@@ -23,7 +23,9 @@ export function encodeHashes(request: HashRequest, hashes: Uint8Array = new Uint
   return bytes
 }
 
-/** Null: too short, or no whole hashes. What it returns are views into `body`. */
+/**
+ * Returns null if the body is too short or ends with a partial hash. The result contains views into `body`.
+ */
 export function decodeHashes(body: Uint8Array): Hashes | null {
   if (body.length < REQUEST_BYTES || (body.length - REQUEST_BYTES) % NODE_BYTES !== 0) return null
   const view = new DataView(body.buffer, body.byteOffset)

@@ -1,4 +1,4 @@
-// HTTP tracker replies: what is written is read, what other trackers write is read, what is none is refused.
+// Tests HTTP tracker responses: round trips, irregular responses of other trackers and malformed input.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -29,7 +29,7 @@ const peers = fc.array(fc.record({ address: ip, port: fc.nat({ max: 65535 }) }, 
   maxLength: 10,
 })
 
-test('announce replies come back as they were written, both forms', () => {
+test('announce responses round-trip in the compact and dictionary formats', () => {
   fc.assert(
     fc.property(peers, fc.nat(), fc.nat(), fc.boolean(), (list, complete, intervalSeconds, compact) => {
       const sorted = compact
@@ -48,7 +48,7 @@ test('announce replies come back as they were written, both forms', () => {
   )
 })
 
-test('failures say why and when to come back', () => {
+test('failure responses round-trip with their reason and retry time', () => {
   for (const retryIn of [5, 'never'] as const) {
     const failure = { kind: 'failure', reason: 'no', intervalSeconds: 60, retryIn } as const
     assert.deepEqual(decodeAnnounceReply(encodeFailureReply(failure)), failure)
@@ -56,7 +56,7 @@ test('failures say why and when to come back', () => {
   }
 })
 
-test('scrape replies come back as they were written, whatever bytes the hashes have', () => {
+test('scrape responses round-trip for arbitrary infohashes', () => {
   const hash = fc.uint8Array({ minLength: 20, maxLength: 20 }).map((b) => Buffer.from(b).toString('hex'))
   const counts = fc.record(
     { complete: fc.nat(), downloaded: fc.nat(), incomplete: fc.nat() },
@@ -70,7 +70,7 @@ test('scrape replies come back as they were written, whatever bytes the hashes h
   )
 })
 
-test('replies as other trackers write them are read', () => {
+test('decodes responses in the forms that other trackers use', () => {
   const read = (text: string) => decodeAnnounceReply(bytes(text))
   assert.deepEqual(read('d8:intervali1800e5:peers0:e'), {
     kind: 'announce',
@@ -157,14 +157,14 @@ test('queries are percent-encoded byte by byte', () => {
   )
 })
 
-test('the scrape URL follows from the announce URL, or there is none', () => {
+test('derives the scrape URL from the announce URL where possible', () => {
   assert.equal(scrapeUrl('http://t/announce'), 'http://t/scrape')
   assert.equal(scrapeUrl('http://t/x/announce.php?a=/announce'), 'http://t/x/scrape.php?a=/announce')
   assert.equal(scrapeUrl('http://t/a'), null)
   assert.equal(scrapeUrl('http://t/announce/x'), null)
 })
 
-test('the external ip is shown as text', () => {
+test('formats the external IP and returns null for an invalid length', () => {
   assert.equal(externalIpText(Uint8Array.of(10, 0, 0, 1)), '10.0.0.1')
   assert.equal(externalIpText(Uint8Array.of(1)), null)
 })

@@ -1,6 +1,6 @@
-// Tracker answers over HTTP (BEP 3, 7, 23, 24, 31, 48): announce and scrape replies as bencoded dictionaries,
-// and the query strings that ask for them. For clients, tests and tools; the tracker builds its own answers
-// without objects. Refuses: sockets, redirects, anything that is no tracker reply.
+// The HTTP tracker protocol (BEP 3, 7, 23, 24, 31, 48): query strings, and bencoded announce and scrape
+// responses. Clients, tests and tools use it. The tracker encodes its responses separately, without
+// allocating objects.
 
 import {
   type Bencode,
@@ -14,7 +14,7 @@ import {
 import { decodePeers, encodePeers, wholePeers } from './compact.ts'
 import { formatIPv4, formatIPv6, parseIPv6 } from './ip.ts'
 
-/** Largest reply a client should read: 1000 peers of both families with room to spare. */
+/** Limits for decoding a response. They easily allow 1,000 peers of each address family. */
 export const REPLY_LIMITS: BencodeLimits = { depth: 32, bytes: 1024 * 1024, values: 200_000 }
 /** For a response without `interval`, as in libtorrent. */
 const DEFAULT_INTERVAL_SECONDS = 1800
@@ -29,9 +29,9 @@ export type AnnounceRequest = {
   readonly port: number
   readonly uploaded: number | bigint
   readonly downloaded: number | bigint
-  /** Bytes still missing; 0 makes a seeder. */
+  /** Bytes still missing. 0 means the client is a seeder. */
   readonly left: number | bigint
-  /** `paused`: by a partial seed (BEP 21). */
+  /** A partial seed announces `paused` (BEP 21). */
   readonly event?: AnnounceEvent | 'paused'
   readonly numwant?: number
   /** 32 bits; sent as eight hex digits. */
@@ -42,7 +42,7 @@ export type AnnounceRequest = {
 }
 
 export type HttpPeer = {
-  /** Address without brackets, or a host name where the tracker sent one. */
+  /** An IP address without brackets, or a host name if the tracker sent one. */
   readonly address: string
   readonly port: number
   /** 20 bytes, only in the dictionary form. */
@@ -54,12 +54,12 @@ export type AnnounceReply = {
   /** Seconds until the next announce. */
   readonly intervalSeconds: number
   readonly minIntervalSeconds?: number
-  /** Seeders. */
+  /** Number of seeders. */
   readonly complete?: number
-  /** Leechers. */
+  /** Number of leechers. */
   readonly incomplete?: number
   readonly downloaded?: number
-  /** The asker's address as the tracker sees it (BEP 24): 4 or 16 bytes. */
+  /** The client's address as the tracker sees it (BEP 24): 4 or 16 bytes. */
   readonly externalIp?: Uint8Array
   readonly trackerId?: string
   readonly warning?: string
@@ -70,7 +70,7 @@ export type FailureReply = {
   readonly kind: 'failure'
   readonly reason: string
   readonly intervalSeconds?: number
-  /** BEP 31: minutes, or not at all. */
+  /** Minutes to wait before retrying, or `never` (BEP 31). */
   readonly retryIn?: number | 'never'
 }
 
@@ -82,17 +82,17 @@ export type ScrapeCounts = {
 
 export type ScrapeReply = {
   readonly kind: 'scrape'
-  /** By info_hash, 40 hex digits. */
+  /** Counts by infohash, as 40 hex digits. */
   readonly files: ReadonlyMap<string, ScrapeCounts>
   readonly minRequestIntervalSeconds?: number
 }
 
-/** What arrived was no tracker reply. */
+/** A response that could not be parsed. */
 export type NoReply = { readonly kind: 'malformed'; readonly reason: string }
 
 const UNRESERVED = /[A-Za-z0-9._~-]/
 
-/** Every byte percent-encoded but RFC 3986's unreserved characters. */
+/** Percent-encodes every byte except the unreserved characters of RFC 3986. */
 export function percentEncode(bytes: Uint8Array): string {
   let text = ''
   for (const byte of bytes) {
@@ -102,7 +102,7 @@ export function percentEncode(bytes: Uint8Array): string {
   return text
 }
 
-/** The query of an announce, without question mark. */
+/** Returns the query string of an announce, without the question mark. */
 export function announceQuery(request: AnnounceRequest): string {
   const parts = [
     `info_hash=${percentEncode(request.infoHash)}`,
@@ -121,13 +121,13 @@ export function announceQuery(request: AnnounceRequest): string {
   return parts.join('&')
 }
 
-/** The query of a scrape, without question mark. */
+/** Returns the query string of a scrape, without the question mark. */
 export const scrapeQuery = (infoHashes: readonly Uint8Array[]): string =>
   infoHashes.map((hash) => `info_hash=${percentEncode(hash)}`).join('&')
 
 /**
- * BEP 48: the scrape URL has `scrape` for `announce` in the last part of the path; null if that is not how it
- * begins.
+ * Derives the scrape URL by replacing `announce` at the start of the last path segment (BEP 48). Returns null
+ * if the segment starts differently.
  */
 export function scrapeUrl(announceUrl: string): string | null {
   const query = announceUrl.indexOf('?')
@@ -270,7 +270,7 @@ function failureOf(members: Members): FailureReply | null {
   })
 }
 
-/** The valid peers under `key`. Adds to `problems` what it had to skip or tolerate. */
+/** Returns the valid peers under `key`. Appends to `problems` whatever had to be skipped or tolerated. */
 function peersOf(members: Members, key: 'peers' | 'peers6', problems: string[]): HttpPeer[] {
   const value = members.get(key)
   if (value === undefined) return []
@@ -310,11 +310,11 @@ function text(members: Members, key: string): string | undefined {
 
 type Stripped<T> = { [K in keyof T]: Exclude<T[K], undefined> }
 
-/** Leaves out members that are undefined. */
+/** Removes undefined properties. */
 function strip<T extends object>(value: T): Stripped<T> {
   return Object.fromEntries(Object.entries(value).filter(([, member]) => member !== undefined)) as Stripped<T>
 }
 
-/** A BEP 24 address as text; null for another length. */
+/** Formats a BEP 24 address. Returns null if its length is invalid. */
 export const externalIpText = (bytes: Uint8Array): string | null =>
   bytes.length === 4 ? formatIPv4(bytes) : bytes.length === 16 ? formatIPv6(bytes) : null

@@ -1,12 +1,11 @@
-// An info_hash as people write it: hexadecimal, base32, or a magnet link (BEP 9, 52).
-// Refuses: anything else; null says so.
+// Parses an infohash from hex, base32 or a magnet link (BEP 9, 52).
 
 import { hexOfBase32, readMagnet } from './magnet.ts'
 
-/** Bytes of an info_hash (version 2 hashes are cut to this, as trackers see them: BEP 52). */
+/** Size of an infohash. Trackers see v2 hashes truncated to this length (BEP 52). */
 export const INFO_HASH_BYTES = 20
 
-/** 40 hexadecimal digits of an info_hash as people write it, or null. */
+/** Returns the infohash as 40 lowercase hex digits, or null if the text is invalid. */
 export function readInfoHash(entry: string): string | null {
   if (/^[0-9a-f]{40}$/i.test(entry)) return entry.toLowerCase()
   if (/^[a-z2-7]{32}$/i.test(entry)) return hexOfBase32(entry)

@@ -1,12 +1,12 @@
-// IP addresses as text and as the bytes on the wire. Pure: no node:net.
-// Refuses: zone indices (fe80::1%eth0), prefixes, host names, octal or short IPv4 forms.
+// Converts IP addresses between text and bytes, without node:net. Rejects zone IDs (fe80::1%eth0), prefixes,
+// host names, and octal or short IPv4 forms.
 
 const DOT = 0x2e
 const ZERO = 0x30
 
 /**
- * The four bytes of a dotted address; null if it is not one (leading zeros are refused: they mean octal to
- * some).
+ * Parses a dotted-decimal address to four bytes, or returns null. Leading zeros are rejected because some
+ * parsers read them as octal.
  */
 export function parseIPv4(text: string): Uint8Array | null {
   const bytes = new Uint8Array(4)
@@ -32,7 +32,7 @@ export function parseIPv4(text: string): Uint8Array | null {
 export const formatIPv4 = (bytes: Uint8Array, at = 0): string =>
   `${bytes[at]}.${bytes[at + 1]}.${bytes[at + 2]}.${bytes[at + 3]}`
 
-/** The sixteen bytes of an IPv6 address in any notation of RFC 4291 2.2; null if it is not one. */
+/** Parses an IPv6 address in any notation of RFC 4291 section 2.2 to 16 bytes, or returns null. */
 export function parseIPv6(text: string): Uint8Array | null {
   let rest = text
   let tail: Uint8Array | null = null
@@ -66,7 +66,9 @@ function groups(text: string): number[] | null {
   return parts.map((part) => Number.parseInt(part, 16))
 }
 
-/** The canonical text of RFC 5952, except that IPv4-mapped addresses stay hexadecimal. */
+/**
+ * Formats an address in the canonical form of RFC 5952, except that IPv4-mapped addresses stay hexadecimal.
+ */
 export function formatIPv6(bytes: Uint8Array, at = 0): string {
   const words: number[] = []
   for (let i = 0; i < 8; i++) words.push((bytes[at + i * 2]! << 8) | bytes[at + i * 2 + 1]!)

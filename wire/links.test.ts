@@ -1,4 +1,4 @@
-// Pasted lists of links.
+// Tests the splitting and labeling of pasted links.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

@@ -1,12 +1,12 @@
-// BEP 14's messages as real clients write them, and that what is written is read again.
+// Tests BEP 14 messages from real clients, and round trips.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { decodeLocalAnnounce, encodeLocalAnnounce, LSD_MOST_BYTES } from './lsd.ts'
+import { decodeLocalAnnounce, encodeLocalAnnounce, MAX_LSD_BYTES } from './lsd.ts'
 
 const HASH = '0123456789abcdef0123456789abcdef01234567'
-/** What is read, in a line. */
+/** Decodes a message and summarizes it in one line. */
 const read = (...lines: string[]): string => {
   const said = decodeLocalAnnounce(new TextEncoder().encode(lines.join('\r\n')))
   if (said === null) return 'none'
@@ -15,7 +15,7 @@ const read = (...lines: string[]): string => {
 }
 const FIRST = 'BT-SEARCH * HTTP/1.1'
 
-test('the messages of libtorrent and of transmission are read', () => {
+test('decodes the announces of libtorrent and Transmission', () => {
   const host = 'Host: 239.192.152.143:6771'
   assert.equal(
     read(FIRST, host, 'Port: 6881', `Infohash: ${HASH}`, 'cookie: 1a2b', '', '', ''),
@@ -27,13 +27,13 @@ test('the messages of libtorrent and of transmission are read', () => {
   )
 })
 
-test('several torrents come in one message, each counts once', () => {
+test('decodes several infohashes per message and removes duplicates', () => {
   const other = HASH.replaceAll('0', '9')
   const lines = [HASH, other, HASH].map((hash) => `infohash:${hash}`)
   assert.equal(read(FIRST, 'PORT:1', ...lines, 'X-New: thing', '', ''), `1 ${HASH} ${other}`)
 })
 
-test('what is no whole message of one client says nothing', () => {
+test('rejects malformed, truncated and oversized messages', () => {
   const rest = ['Port: 6881', `Infohash: ${HASH}`]
   assert.equal(read('M-SEARCH * HTTP/1.1', ...rest, '', ''), 'none', 'another protocol')
   assert.equal(read(FIRST, ...rest), 'none', 'cut short')
@@ -44,10 +44,10 @@ test('what is no whole message of one client says nothing', () => {
   assert.equal(read(FIRST, 'Port: 1', ...rest, '', ''), 'none', 'two ports')
   assert.equal(read(FIRST, 'Port: 1', `Infohash: ${HASH}00`, '', ''), 'none', 'a hash of another length')
   assert.equal(read(FIRST, ...rest, '', 'more'), 'none', 'a body')
-  assert.equal(read(FIRST, ...rest, `X: ${'x'.repeat(LSD_MOST_BYTES)}`, '', ''), 'none', 'too long')
+  assert.equal(read(FIRST, ...rest, `X: ${'x'.repeat(MAX_LSD_BYTES)}`, '', ''), 'none', 'too long')
 })
 
-test('whatever is written is read again', () => {
+test('announces survive an encode and decode round trip', () => {
   const hash = fc.uint8Array({ minLength: 20, maxLength: 20 })
   const key = (bytes: Uint8Array): string => bytes.join()
   const hashes = fc.uniqueArray(hash, { minLength: 1, maxLength: 20, selector: key })

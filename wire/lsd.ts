@@ -1,35 +1,34 @@
-// BEP 14, local service discovery: how a client says by multicast which torrents it has. It is text in the
-// form of an HTTP request. Refuses: messages without a port or an info_hash, a port given twice, hashes that
-// are no 40 hexadecimal digits, longer messages than a datagram of Ethernet holds. Whoever sent it is known
-// by the datagram's source only: nothing in the text says an address that counts.
+// Messages of local service discovery (BEP 14), with which a client announces its torrents by multicast. The
+// sender's address is the datagram's source. Rejects messages with a missing or repeated port, a missing or
+// invalid infohash, or more than an Ethernet frame's payload.
 //
+// The format resembles an HTTP request. Lines end with CRLF, and two empty lines end the message:
 //   BT-SEARCH * HTTP/1.1
-//   Host: the group and its port
-//   Port: where the client takes connections
-//   Infohash: 40 hexadecimal digits; may come several times
-//   cookie: anything; a client knows its own messages by it
-//   then two empty lines. Each line ends with CR LF.
+//   Host: <multicast group and port>
+//   Port: <the client's listen port>
+//   Infohash: <40 hex digits; the header may repeat>
+//   cookie: <opaque value by which a client recognizes its own messages>
 
-/** The groups of BEP 14; both have LSD_PORT. */
+/** The multicast groups of BEP 14. Both use `LSD_PORT`. */
 export const LSD_GROUP_4 = '239.192.152.143'
 export const LSD_GROUP_6 = 'ff15::efc0:988f'
 export const LSD_PORT = 6771
 
-/** Longest message, bytes: an Ethernet frame's, less the headers of IPv6 and UDP. */
-export const LSD_MOST_BYTES = 1452
+/** Maximum message size in bytes: the Ethernet MTU minus the IPv6 and UDP headers. */
+export const MAX_LSD_BYTES = 1452
 const FIRST_LINE = /^BT-SEARCH \* HTTP\/1\.[01]$/
 const LINE = /^([A-Za-z][A-Za-z0-9-]*):[ \t]*(.*?)[ \t]*$/
 
 export type LocalAnnounce = {
   /** 1 to 65535. */
   readonly port: number
-  /** Each once, 20 bytes; one at least. */
+  /** One or more distinct 20-byte infohashes. */
   readonly infoHashes: readonly Uint8Array[]
-  /** '': none came. */
+  /** Empty if the message has no cookie. */
   readonly cookie: string
 }
 
-/** The message as bytes; `host`: the group with its port, as BEP 14 has it. */
+/** Encodes an announce. `host` is the multicast group with its port. */
 export function encodeLocalAnnounce(host: string, { port, infoHashes, cookie }: LocalAnnounce): Uint8Array {
   const lines = ['BT-SEARCH * HTTP/1.1', `Host: ${host}`, `Port: ${port}`]
   for (const hash of infoHashes)
@@ -38,9 +37,9 @@ export function encodeLocalAnnounce(host: string, { port, infoHashes, cookie }: 
   return new TextEncoder().encode(`${lines.join('\r\n')}\r\n\r\n\r\n`)
 }
 
-/** Null: no message of BEP 14. Lines of unknown names are passed over. */
+/** Decodes an announce, ignoring unknown headers. Returns null if it is invalid. */
 export function decodeLocalAnnounce(bytes: Uint8Array): LocalAnnounce | null {
-  if (bytes.length > LSD_MOST_BYTES) return null
+  if (bytes.length > MAX_LSD_BYTES) return null
   let text = ''
   for (const byte of bytes) {
     if (byte > 0x7e || (byte < 0x20 && byte !== 0x0d && byte !== 0x0a && byte !== 0x09)) return null

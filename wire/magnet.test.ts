@@ -1,4 +1,4 @@
-// Magnet links as they are found in the world, and that what is written is read again.
+// Tests parsing of real-world magnet link variants, and round trips.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -14,15 +14,15 @@ function good(link: string): Magnet {
   return read.magnet
 }
 
-test('everything that a link may say', () => {
+test('parses all supported parameters', () => {
   const link =
     `magnet:?xt=urn:btih:${V1}&xt=urn:btmh:1220${V2}&dn=C%2B%2B+notes%20%C3%A9&xl=20005` +
     '&tr=udp%3A%2F%2Ft.example%3A6969%2Fannounce&tr=http://u.example/a+b?key=1%262&tr=udp%3A%2F%2Ft.example%3A6969%2Fannounce' +
     '&xs=https%3A%2F%2Fw.example%2Fa.torrent' +
     '&ws=https%3A%2F%2Fw.example%2F&x.pe=10.0.0.1:6881&x.pe=[2001:db8::1]:1&x.pe=seed.example:80&so=0,2,4-7'
-  const { infoHashV1, infoHashV2, ...said } = good(link)
+  const { infoHashV1, infoHashV2, ...fields } = good(link)
   assert.deepEqual([infoHashV1?.toHex(), infoHashV2?.toHex()], [V1, V2])
-  assert.deepEqual(said, {
+  assert.deepEqual(fields, {
     name: 'C++ notes é',
     sizeBytes: 20_005,
     trackers: ['udp://t.example:6969/announce', 'http://u.example/a+b?key=1&2'],
@@ -41,7 +41,7 @@ test('everything that a link may say', () => {
   })
 })
 
-test('other ways to write the same', () => {
+test('accepts uppercase, base32, numbered and escaped variants', () => {
   for (const link of [
     `MAGNET:?xt=urn:btih:${V1.toUpperCase()}`,
     'magnet:?xt=urn:btih:YEX6DQDLXISUVHOJ6UM3GNNKPQJWPKEK',
@@ -53,7 +53,7 @@ test('other ways to write the same', () => {
   assert.deepEqual(good(`magnet:?tr.1=a:1&tr.2=b:1&xt=urn:btmh:1220${V2}`).trackers, ['a:1', 'b:1'])
 })
 
-test('what is no link to one torrent is refused with the reason', () => {
+test('rejects a link that does not name exactly one torrent, with the reason', () => {
   for (const [link, reason] of [
     ['http://x', /does not start with/],
     ['magnet:?dn=x', /"xt" is missing/],
@@ -67,14 +67,14 @@ test('what is no link to one torrent is refused with the reason', () => {
   }
 })
 
-test('what makes no sense beside the hash is left out', () => {
+test('ignores invalid optional parameters', () => {
   const { peers, files, sizeBytes, name } = good(
     `magnet:?xt=urn:btih:${V1}&x.pe=a&x.pe=a:0&x.pe=a:65536&x.pe=[1:2]:3&x.pe=a/b:1&so=3-1,x&xl=-1&dn=%ff`,
   )
   assert.deepEqual([peers, files, sizeBytes, name], [[], null, null, '\ufffd'])
 })
 
-test('what is written is read again', () => {
+test('magnet links survive a format and parse round trip', () => {
   const bytes = (length: number) =>
     fc.option(fc.uint8Array({ minLength: length, maxLength: length }), { nil: null })
   const urls = fc.uniqueArray(
@@ -105,10 +105,10 @@ test('what is written is read again', () => {
       files: fc.option(fc.array(run, { minLength: 1, maxLength: 5 }), { nil: null }),
     })
     .filter(({ infoHashV1, infoHashV2 }) => infoHashV1 !== null || infoHashV2 !== null)
-  fc.assert(fc.property(magnet, (said) => assert.deepEqual(good(magnetLink(said)), { ...said })))
+  fc.assert(fc.property(magnet, (fields) => assert.deepEqual(good(magnetLink(fields)), { ...fields })))
 })
 
-test('a peer whose name has signs of links in it is the same after writing and reading', () => {
+test('a peer host name with URL metacharacters survives a round trip', () => {
   const hash = '0f'.repeat(20)
   const read = readMagnet(`magnet:?xt=urn:btih:${hash}&x.pe=a%2551%26b:6881&x.pe=tracker.example:80`)
   assert.ok(read.ok)

@@ -1,28 +1,27 @@
-// Magnet links (BEP 9, 52, 53): a torrent by its hashes, with what helps to find it: a name, trackers, peers,
-// servers that have the files, and which of them are wanted. Refuses: a link without a hash of a torrent, one
-// with two torrents in it, and more than a limit of anything.
+// Parses and formats magnet links (BEP 9, 52, 53): infohashes, name, trackers, peers, web seeds and file
+// selection. Rejects a link that is too long or does not name exactly one torrent.
 
 import { quote } from './bencode.ts'
 import { parseIPv6 } from './ip.ts'
 
 export type Magnet = {
-  /** 20 bytes; null: of version 2 only. */
+  /** 20 bytes, or null for a v2-only torrent. */
   readonly infoHashV1: Uint8Array | null
-  /** 32 bytes; null: of version 1 only. */
+  /** 32 bytes, or null for a v1-only torrent. */
   readonly infoHashV2: Uint8Array | null
-  /** Empty: not said. Anybody's text. */
+  /** The display name (`dn`), which is untrusted. Empty if absent. */
   readonly name: string
-  /** Null: not said. */
+  /** The size (`xl`), or null if absent. */
   readonly sizeBytes: number | null
-  /** Announce URLs, in their order. */
+  /** Announce URLs (`tr`), in order. */
   readonly trackers: readonly string[]
-  /** `x.pe`: an address without brackets, or a host's name. */
+  /** Peers (`x.pe`). `address` is an IP address without brackets, or a host name. */
   readonly peers: readonly { readonly address: string; readonly port: number }[]
-  /** `ws` (BEP 19). */
+  /** Web seeds (`ws`, BEP 19). */
   readonly webSeeds: readonly string[]
   /** `xs` (exact source): URLs of the .torrent file. */
   readonly exactSources: readonly string[]
-  /** `so` (BEP 53): places of files, first and last of each run; null: all are wanted. */
+  /** The selected files (`so`, BEP 53) as inclusive index ranges. Null selects all. */
   readonly files: readonly (readonly [first: number, last: number])[] | null
 }
 
@@ -30,12 +29,12 @@ export type ReadMagnet =
   | { readonly ok: true; readonly magnet: Magnet }
   | { readonly ok: false; readonly reason: string }
 
-/** Characters of a link that is read. */
-const LINK_MOST = 64 * 1024
-/** Of each sort: trackers, peers, web seeds, runs of files. */
-const ENTRIES_MOST = 256
-const PORT_MOST = 65_535
-const NOTHING = {
+/** Maximum link length in characters. */
+const MAX_LINK_LENGTH = 64 * 1024
+/** Maximum number of trackers, peers, web seeds and file ranges, each. */
+const MAX_ENTRIES = 256
+const MAX_PORT = 65_535
+const DEFAULTS = {
   name: '',
   sizeBytes: null,
   trackers: [],
@@ -51,15 +50,15 @@ const MAX_DISPLAY_NAME = 1024
 /** A torrent's name as links and lists carry it: at most 1,024 characters. */
 export const displayName = (name: string): string => name.slice(0, MAX_DISPLAY_NAME).toWellFormed()
 
-/** What is not said is left out. */
+/** Formats a magnet link, omitting empty fields. */
 export function magnetLink(magnet: Pick<Magnet, 'infoHashV1' | 'infoHashV2'> & Partial<Magnet>): string {
   const { infoHashV1, infoHashV2, name, sizeBytes, trackers, peers, webSeeds, exactSources, files } = {
-    ...NOTHING,
+    ...DEFAULTS,
     ...magnet,
   }
   const members = [
     ...(infoHashV1 === null ? [] : [`xt=urn:btih:${infoHashV1.toHex()}`]),
-    // A multihash: SHA-256, 32 bytes.
+    // The multihash prefix 1220 means SHA-256 with 32 bytes.
     ...(infoHashV2 === null ? [] : [`xt=urn:btmh:1220${infoHashV2.toHex()}`]),
     ...(name === '' ? [] : [`dn=${encodeURIComponent(displayName(name))}`]),
     ...(sizeBytes === null ? [] : [`xl=${sizeBytes}`]),
@@ -77,36 +76,36 @@ export function magnetLink(magnet: Pick<Magnet, 'infoHashV1' | 'infoHashV2'> & P
   return `magnet:?${members.join('&')}`
 }
 
-/** Never throws, whatever the text is. */
+/** Parses a magnet link. Never throws. */
 export function readMagnet(link: string): ReadMagnet {
-  const refuse = (reason: string): ReadMagnet => ({ ok: false, reason })
-  if (link.length > LINK_MOST)
-    return refuse(`the link has ${link.length} characters; the limit is ${LINK_MOST}`)
-  if (!/^magnet:\?/i.test(link)) return refuse('the link does not start with "magnet:?"')
-  // As web pages have it in their text.
+  const failure = (reason: string): ReadMagnet => ({ ok: false, reason })
+  if (link.length > MAX_LINK_LENGTH)
+    return failure(`the link has ${link.length} characters; the limit is ${MAX_LINK_LENGTH}`)
+  if (!/^magnet:\?/i.test(link)) return failure('the link does not start with "magnet:?"')
+  // Links copied from HTML source may still be escaped.
   const query = link.slice('magnet:?'.length).replaceAll('&amp;', '&')
   const topics = valuesOf(new URLSearchParams(query), 'xt')
   const hashes = topics.map(hashOf).filter((hash) => hash !== null)
   const [first, second] = [20, 32].map((length) => hashes.filter((hash) => hash.length === length))
   if (hashes.length === 0)
-    return refuse(`"xt" is ${topics.length === 0 ? 'missing' : quote(topics[0]!)}; expected ${XT_FORMATS}`)
+    return failure(`"xt" is ${topics.length === 0 ? 'missing' : quote(topics[0]!)}; expected ${XT_FORMATS}`)
   if ([first!, second!].some(([one, ...more]) => more.some((hash) => hash.toHex() !== one!.toHex())))
-    return refuse('the "xt" parameters name different torrents; use one link for each')
+    return failure('the "xt" parameters name different torrents; use one link for each')
   return {
     ok: true,
-    magnet: { infoHashV1: first![0] ?? null, infoHashV2: second![0] ?? null, ...besides(query) },
+    magnet: { infoHashV1: first![0] ?? null, infoHashV2: second![0] ?? null, ...optionalFields(query) },
   }
 }
 
-function besides(query: string): Omit<Magnet, 'infoHashV1' | 'infoHashV2'> {
-  // A plus stands for a space in a name, and for itself in a URL.
-  const [words, urls] = [new URLSearchParams(query), new URLSearchParams(query.replaceAll('+', '%2B'))]
-  const size = words.get('xl') ?? ''
-  const wanted = words.get('so')
+function optionalFields(query: string): Omit<Magnet, 'infoHashV1' | 'infoHashV2'> {
+  // A plus sign means a space in the name, but is literal in a URL.
+  const [params, urls] = [new URLSearchParams(query), new URLSearchParams(query.replaceAll('+', '%2B'))]
+  const size = params.get('xl') ?? ''
+  const wanted = params.get('so')
   const distinct = (key: string): string[] =>
-    [...new Set(valuesOf(urls, key))].filter((url) => url !== '').slice(0, ENTRIES_MOST)
+    [...new Set(valuesOf(urls, key))].filter((url) => url !== '').slice(0, MAX_ENTRIES)
   return {
-    name: words.get('dn') ?? '',
+    name: params.get('dn') ?? '',
     sizeBytes: /^\d{1,15}$/.test(size) ? Number(size) : null,
     trackers: distinct('tr'),
     peers: peersOf(distinct('x.pe')),
@@ -116,11 +115,11 @@ function besides(query: string): Omit<Magnet, 'infoHashV1' | 'infoHashV2'> {
   }
 }
 
-/** Of a key that may come several times, numbered or not: `tr`, `tr.1`. */
+/** Returns all values of a parameter, including numbered ones such as `tr.1`. */
 const valuesOf = (members: URLSearchParams, key: string): string[] =>
   [...members].filter(([name]) => name.replace(/\.\d+$/, '').toLowerCase() === key).map(([, value]) => value)
 
-/** 20 or 32 bytes; null: of something else than a torrent, or wrong. */
+/** Returns the 20- or 32-byte hash in an `xt` value, or null if it is invalid or not a BitTorrent hash. */
 function hashOf(topic: string): Uint8Array | null {
   const [, kind, hash] = /^urn:(btih|btmh):(\w+)$/i.exec(topic) ?? []
   if (kind === undefined) return null
@@ -130,7 +129,7 @@ function hashOf(topic: string): Uint8Array | null {
   return /^[a-z2-7]{32}$/i.test(hash!) ? Uint8Array.fromHex(hexOfBase32(hash!)) : null
 }
 
-/** 40 hexadecimal digits of an info_hash in 32 characters (RFC 4648), as older links have it. */
+/** Converts a 32-character base32 infohash (RFC 4648), as older links use, to 40 hex digits. */
 export function hexOfBase32(text: string): string {
   let bits = 0n
   for (const letter of text.toLowerCase())
@@ -138,7 +137,7 @@ export function hexOfBase32(text: string): string {
   return bits.toString(16).padStart(40, '0')
 }
 
-/** Each once, however its port is written. */
+/** Parses peers and removes duplicates, even if their ports are spelled differently. */
 const peersOf = (texts: readonly string[]): Magnet['peers'] => [
   ...new Map(
     texts
@@ -151,16 +150,16 @@ const peersOf = (texts: readonly string[]): Magnet['peers'] => [
 function peerOf(text: string): { address: string; port: number } | null {
   const [, inner, plain, digits] = /^(?:\[([0-9a-f:.]+)\]|([^\s:/[\]]+)):(\d{1,5})$/i.exec(text) ?? []
   const port = Number(digits)
-  if (digits === undefined || port === 0 || port > PORT_MOST) return null
+  if (digits === undefined || port === 0 || port > MAX_PORT) return null
   if (inner !== undefined && parseIPv6(inner) === null) return null
   return { address: (inner ?? plain)!, port }
 }
 
-/** What is no number or run is left out; nothing left: all are wanted. */
+/** Parses `so`, ignoring invalid entries. Returns null, meaning all files, if none is valid. */
 function runsOf(text: string): Magnet['files'] {
   const runs = text
     .split(',')
-    .slice(0, ENTRIES_MOST)
+    .slice(0, MAX_ENTRIES)
     .map((run) => /^(\d{1,9})(?:-(\d{1,9}))?$/.exec(run))
     .filter((run) => run !== null)
     .map(([, first, last]) => [Number(first), Number(last ?? first)] as const)

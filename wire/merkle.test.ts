@@ -1,4 +1,4 @@
-// Trees against ones made the slow way, libtorrent's piece layers, and proofs of every part of a file.
+// Tests Merkle trees against a naive implementation and libtorrent's piece layers.
 
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
@@ -10,7 +10,7 @@ import {
   type HashRequest,
   hashesFor,
   heightOf,
-  isPossible,
+  isValidHashRequest,
   LEAF_BYTES,
   layersFrom,
   leavesOf,
@@ -24,7 +24,7 @@ import { readMetainfo } from './metainfo.ts'
 const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()
 const sha256 = (...parts: Uint8Array[]) => createHash('sha256').update(Buffer.concat(parts)).digest()
 
-/** Every layer in full, leaves first: as BEP 52 says it. */
+/** Builds every layer in full, leaves first, directly from the definition in BEP 52. */
 function slowTree(leaves: Buffer[]): Buffer[][] {
   const layers = [[...leaves]]
   while (layers[0]!.length < widthOf(leaves.length)) layers[0]!.push(Buffer.alloc(NODE_BYTES))
@@ -37,7 +37,7 @@ function slowTree(leaves: Buffer[]): Buffer[][] {
 
 const leaves = (count: number) => Array.from({ length: count }, (_, i) => sha256(Buffer.from([i, i >> 8])))
 
-test('roots and every hash that can be asked for are those of the whole tree', () => {
+test('roots and responses to all valid hash requests match the naive tree', () => {
   for (const count of [1, 2, 3, 5, 8, 11, 33]) {
     const tree = slowTree(leaves(count))
     const nodes = Buffer.concat(leaves(count))
@@ -50,22 +50,22 @@ test('roots and every hash that can be asked for are those of the whole tree', (
         for (let index = 0; index < 2 ** (height - baseLayer); index += length)
           for (let proofLayers = 0; proofLayers < height - baseLayer; proofLayers++) {
             const request: HashRequest = { piecesRoot: root, baseLayer, index, length, proofLayers }
-            assert(isPossible(request, fileBytes))
-            const answer = hashesFor(request, layersFrom(nodes, 0, fileBytes, hash), 0, hash)
+            assert(isValidHashRequest(request, fileBytes))
+            const response = hashesFor(request, layersFrom(nodes, 0, fileBytes, hash), 0, hash)
             assert.deepEqual(
-              Buffer.from(answer.subarray(0, length * NODE_BYTES)),
+              Buffer.from(response.subarray(0, length * NODE_BYTES)),
               Buffer.concat(tree[baseLayer]!.slice(index, index + length)),
             )
-            const proven = provenBy(request, answer, hash)
+            const proven = provenBy(request, response, hash)
             assert(proven !== null && tree[proven.layer]![proven.index]!.equals(proven.node))
             if (proofLayers === height - baseLayer - 1) assert.equal(proven.layer, height)
-            answer[answer.length - 1]! ^= 1
-            assert(!tree[proven.layer]![proven.index]!.equals(provenBy(request, answer, hash)!.node))
+            response[response.length - 1]! ^= 1
+            assert(!tree[proven.layer]![proven.index]!.equals(provenBy(request, response, hash)!.node))
           }
   }
 })
 
-test('a piece layer leads to the same answers as the leaves under it', () => {
+test('a response built from the piece layer equals one built from the leaves', () => {
   const count = 21
   const tree = slowTree(leaves(count))
   const pieces = Buffer.concat(tree[2]!.slice(0, Math.ceil(count / 4)))
@@ -77,10 +77,10 @@ test('a piece layer leads to the same answers as the leaves under it', () => {
   )
 })
 
-test('impossible requests are known', () => {
+test('rejects invalid hash requests', () => {
   const good = { piecesRoot: new Uint8Array(32), baseLayer: 0, index: 0, length: 4, proofLayers: 1 }
   const file = 8 * LEAF_BYTES
-  assert(isPossible(good, file))
+  assert(isValidHashRequest(good, file))
   for (const wrong of [
     { baseLayer: 3 },
     { baseLayer: 2 ** 32 - 1 },
@@ -95,12 +95,12 @@ test('impossible requests are known', () => {
     { proofLayers: 3 },
     { proofLayers: 2 ** 32 - 1 },
   ])
-    assert(!isPossible({ ...good, ...wrong }, file), JSON.stringify(wrong))
-  assert(!isPossible(good, 5))
+    assert(!isValidHashRequest({ ...good, ...wrong }, file), JSON.stringify(wrong))
+  assert(!isValidHashRequest(good, 5))
   assert.equal(provenBy(good, new Uint8Array(5 * NODE_BYTES - 1), hash), null)
 })
 
-test("libtorrent's piece layer has its file's root", () => {
+test("libtorrent's piece layer hashes to its file's root", () => {
   const read = readMetainfo(readFileSync(new URL('testdata/metainfo/v2.torrent', import.meta.url)), hash)
   assert(read.ok)
   const { files, pieceLayers } = read.metainfo
@@ -108,6 +108,6 @@ test("libtorrent's piece layer has its file's root", () => {
   const layer = pieceLayers.get(latin1(root))!
   assert.equal(layer.length, 2 * NODE_BYTES)
   assert.deepEqual(Buffer.from(merkleRoot(layer, 2, hash)), root)
-  // Of "small", whose one block is its tree.
+  // The root of a single-block file is its leaf hash.
   assert.deepEqual(Buffer.from(leavesOf(Buffer.from('hello'), hash)), files[2]!.piecesRoot)
 })

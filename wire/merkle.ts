@@ -1,36 +1,37 @@
-// Merkle trees over the blocks of a file (BEP 52): roots, the layer with a hash for each piece, and hashes as
-// peers ask for them and prove them. A tree has a power of two of leaves; those behind the end of the file
-// are zeros, not hashes of zeros. Refuses: to keep trees.
+// Per-file Merkle trees of v2 torrents (BEP 52): roots, piece layers, and building and verifying hash proofs.
+// The leaf count is a power of two. Leaves beyond the end of the file are all zeros, not hashes of zeros.
 
 import type { Hash } from './contents.ts'
 
-/** Of the file under one leaf; the last one may have less. */
+/** Bytes of the file per leaf. The last leaf may cover fewer. */
 export const LEAF_BYTES = 16 * 1024
-/** SHA-256. */
+/** Size of a node: a SHA-256 hash. */
 export const NODE_BYTES = 32
-/** Hashes in one message: those of pieces of 128 MiB, as in libtorrent. */
-const HASHES_MOST = 8192
+/** Maximum number of hashes per message, as in libtorrent. It covers the blocks of a 128 MiB piece. */
+const MAX_HASHES = 8192
 
-/** What a peer asks for (BEP 52, `hash request`). */
+/** A `hash request` (BEP 52). */
 export type HashRequest = {
-  /** Names the file. */
+  /** The Merkle root, which identifies the file. */
   readonly piecesRoot: Uint8Array
-  /** Layers above the leaves. */
+  /** The layer of the requested hashes, where 0 is the leaves. */
   readonly baseLayer: number
-  /** Of the first hash in that layer: a multiple of `length`. */
+  /** Index of the first hash in that layer. It is a multiple of `length`. */
   readonly index: number
-  /** A power of two. */
+  /** Number of hashes, a power of two. */
   readonly length: number
-  /** Layers above the base whose hashes are to prove it; those that follow from the base are left out. */
+  /**
+   * Number of ancestor layers in the proof. Hashes that can be computed from the requested ones are omitted.
+   */
   readonly proofLayers: number
 }
 
-/** Leaves of the smallest tree with so many of them in use. */
+/** Returns the leaf count of the smallest tree that holds `count` leaves. */
 export const widthOf = (count: number): number => (count <= 1 ? 1 : 2 ** Math.ceil(Math.log2(count)))
-/** Layers above the leaves of a tree that is so wide. */
+/** Returns the number of layers above the leaves in a tree of the given width. */
 export const heightOf = (width: number): number => Math.log2(width)
 
-/** Roots of trees of nothing but zeros, by height. */
+/** Cached roots of all-zero subtrees, by height. */
 const empty: Uint8Array[] = [new Uint8Array(NODE_BYTES)]
 function emptyRoot(height: number, hash: Hash): Uint8Array {
   while (empty.length <= height) {
@@ -48,8 +49,8 @@ function hashPair(left: Uint8Array, right: Uint8Array, hash: Hash): Uint8Array {
 }
 
 /**
- * The root over `nodes`, 32 bytes after 32 bytes: neighbours of a layer that is `layer` above the leaves, and
- * the first of `width`; the others are behind the end of the file. Costs a SHA-256 of 64 bytes for each.
+ * Returns the root of a subtree that is `width` nodes wide at `layer`. `nodes` holds its leading 32-byte
+ * hashes, and the rest are padding. Costs about one 64-byte SHA-256 per node.
  */
 export function merkleRoot(nodes: Uint8Array, width: number, hash: Hash, layer = 0): Uint8Array {
   let count = nodes.length / NODE_BYTES
@@ -65,7 +66,7 @@ export function merkleRoot(nodes: Uint8Array, width: number, hash: Hash, layer =
   return work.subarray(0, NODE_BYTES)
 }
 
-/** The leaves of these bytes, which begin with a block; the last block may be short. */
+/** Returns the leaf hashes of block-aligned data. The last block may be short. */
 export function leavesOf(bytes: Uint8Array, hash: Hash): Uint8Array {
   const leaves = new Uint8Array(Math.ceil(bytes.length / LEAF_BYTES) * NODE_BYTES)
   for (let at = 0, to = 0; at < bytes.length; at += LEAF_BYTES, to += NODE_BYTES)
@@ -73,15 +74,15 @@ export function leavesOf(bytes: Uint8Array, hash: Hash): Uint8Array {
   return leaves
 }
 
-/** Could this be answered for a file of so many bytes? Numbers of strangers: whole, from 0 to 2^32 - 1. */
-export function isPossible(request: HashRequest, fileBytes: number): boolean {
+/** True if the request is valid for a file of this size. Its numbers are untrusted u32 values. */
+export function isValidHashRequest(request: HashRequest, fileBytes: number): boolean {
   const { baseLayer, index, length, proofLayers } = request
   const height = heightOf(widthOf(Math.ceil(fileBytes / LEAF_BYTES)))
   const layerWidth = 2 ** (height - baseLayer)
   return (
     baseLayer < height &&
     length >= 2 &&
-    length <= HASHES_MOST &&
+    length <= MAX_HASHES &&
     (length & (length - 1)) === 0 &&
     index % length === 0 &&
     index + length <= layerWidth &&
@@ -89,13 +90,13 @@ export function isPossible(request: HashRequest, fileBytes: number): boolean {
   )
 }
 
-/** Hashes that prove others: of those layers that do not follow from the `length` hashes themselves. */
+/** Returns the number of uncle hashes in the proof for a request. */
 export const unclesOf = ({ length, proofLayers }: HashRequest): number =>
   Math.max(0, proofLayers - heightOf(length) + 1)
 
 /**
- * `hashes` as a peer sends them for a request that is possible: those of the base, then the proof. Gives the
- * node that follows from them, and which one of the tree it should be; null: not as many as there have to be.
+ * Computes the node that a response implies, with its position in the tree. `hashes` holds the base hashes
+ * and then the proof, for a valid request. Returns null if their number is wrong.
  */
 export function provenBy(
   request: HashRequest,
@@ -118,17 +119,20 @@ export function provenBy(
 }
 
 /**
- * All layers of a file's tree below its root, from one on: `nodes` are that one's, without those behind the
- * end of the file. Costs a SHA-256 for each of them.
+ * Returns the layers from `layer` up to just below the root. `nodes` is the starting layer without padding.
+ * Costs about one SHA-256 per node.
  */
 export function layersFrom(nodes: Uint8Array, layer: number, fileBytes: number, hash: Hash): Uint8Array[] {
   const rows = [nodes]
   const height = heightOf(widthOf(Math.ceil(fileBytes / LEAF_BYTES)))
-  for (let at = layer; at < height - 1; at++) rows.push(above(rows.at(-1)!, at, hash))
+  for (let at = layer; at < height - 1; at++) rows.push(parentLayer(rows.at(-1)!, at, hash))
   return rows
 }
 
-/** The answer to a possible request; `rows`: of `layersFrom`, whose first is at or below the base. */
+/**
+ * Builds the response to a valid request. `rows` comes from `layersFrom` and starts at `layer`, which must
+ * not be above the request's base layer.
+ */
 export function hashesFor(
   request: HashRequest,
   rows: readonly Uint8Array[],
@@ -136,16 +140,16 @@ export function hashesFor(
   hash: Hash,
 ): Uint8Array {
   const { baseLayer, length, index } = request
-  const answer = new Uint8Array((length + unclesOf(request)) * NODE_BYTES)
-  fill(answer, rows[baseLayer - layer]!, index, length, emptyRoot(baseLayer, hash))
+  const response = new Uint8Array((length + unclesOf(request)) * NODE_BYTES)
+  fill(response, rows[baseLayer - layer]!, index, length, emptyRoot(baseLayer, hash))
   let at = baseLayer + heightOf(length)
   let node = index / length
-  for (let to = length * NODE_BYTES; to < answer.length; to += NODE_BYTES) {
-    fill(answer.subarray(to), rows[at - layer]!, node ^ 1, 1, emptyRoot(at, hash))
+  for (let to = length * NODE_BYTES; to < response.length; to += NODE_BYTES) {
+    fill(response.subarray(to), rows[at - layer]!, node ^ 1, 1, emptyRoot(at, hash))
     node >>>= 1
     at++
   }
-  return answer
+  return response
 }
 
 function fill(to: Uint8Array, row: Uint8Array, index: number, count: number, rest: Uint8Array): void {
@@ -155,8 +159,8 @@ function fill(to: Uint8Array, row: Uint8Array, index: number, count: number, res
   }
 }
 
-/** The next layer of a tree, as far as the file goes. */
-function above(row: Uint8Array, layer: number, hash: Hash): Uint8Array {
+/** Returns the parent layer, without padding. */
+function parentLayer(row: Uint8Array, layer: number, hash: Hash): Uint8Array {
   const count = Math.ceil(row.length / (2 * NODE_BYTES))
   const next = new Uint8Array(count * NODE_BYTES)
   for (let i = 0; i < count; i++)

@@ -1,4 +1,4 @@
-// .torrent files of another maker in all versions, what a generated one says, and bytes that mean harm.
+// Tests .torrent parsing with libtorrent's files in all versions, generated files and malicious input.
 
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
@@ -30,8 +30,10 @@ const info = (more: Record<string, Encodable | undefined> = {}) => ({
 const torrent = (more: Record<string, Encodable | undefined> = {}, beside: Record<string, Encodable> = {}) =>
   encode({ info: info(more), ...beside })
 
-/** Made by libtorrent 2.1.1, which names these hashes, of files of 20,000, 5 and 0 bytes. */
-const MADE = [
+/**
+ * Infohashes that libtorrent 2.1.1 reports for torrents that it created from files of 20,000, 5 and 0 bytes.
+ */
+const FIXTURES = [
   ['v1', '5e7479599935178fc02dc30a42ffae66cb7d8ec9', null, true],
   ['v2', null, '376ae9df126fdd610098eb64fb36d786278af496598509d11da036d1dc870e16', false],
   [
@@ -41,8 +43,8 @@ const MADE = [
     false,
   ],
 ] as const
-for (const [name, v1, v2, isPrivate] of MADE)
-  test(`libtorrent's ${name} file has its hashes here, and files without their padding`, () => {
+for (const [name, v1, v2, isPrivate] of FIXTURES)
+  test(`libtorrent's ${name} torrent has the expected infohashes, size and trackers`, () => {
     const read = good(readFileSync(new URL(`testdata/metainfo/${name}.torrent`, import.meta.url)))
     assert.deepEqual([hex(read.infoHashV1), hex(read.infoHashV2)], [v1, v2])
     const { name: is, sizeBytes, filesCount, pieceLengthBytes, private: closed, tiers } = read
@@ -60,14 +62,14 @@ for (const [name, v1, v2, isPrivate] of MADE)
     )
   })
 
-test('the hash is that of the bytes as they stand, not of what they would be if encoded again', () => {
-  // Keys in another order, and an integer that no number holds.
+test('hashes the original bytes of the info dictionary, not a re-encoding', () => {
+  // Unsorted keys, and an integer beyond the safe range.
   const raw = Buffer.from('d1:zi9007199254740993e4:name1:a12:piece lengthi16384e6:lengthi0e6:pieces0:e')
   const { infoHashV1 } = good(Buffer.concat([Buffer.from('d4:info'), raw, Buffer.from('8:url-list0:e')]))
   assert.equal(hex(infoHashV1), createHash('sha1').update(raw).digest('hex'))
 })
 
-test('whatever files there are, their count and size are told', () => {
+test('file count and size exclude padding for arbitrary file lists', () => {
   const file = fc.record({ length: fc.nat(2 ** 34), padding: fc.boolean() })
   fc.assert(
     fc.property(
@@ -101,7 +103,7 @@ test('whatever files there are, their count and size are told', () => {
   )
 })
 
-test('names are read in the encoding that the file names, and never guessed', () => {
+test('decodes names in the declared encoding and never guesses', () => {
   const name = (more: Record<string, Encodable>, beside = {}) => good(torrent(more, beside)).name
   const cyrillic = Uint8Array.of(0xcc, 0xe8, 0xf0)
   assert.equal(name({ name: cyrillic }, { encoding: 'windows-1251' }), 'Мир')
@@ -110,7 +112,7 @@ test('names are read in the encoding that the file names, and never guessed', ()
   assert.match(name({ name: cyrillic }, { encoding: 'no such one' }), /\ufffd/)
 })
 
-test('private is any integer but 0; tiers that are none are passed over, and the single URL stands in for them', () => {
+test('treats any nonzero `private` as true, skips invalid tiers and falls back to `announce`', () => {
   assert.equal(good(torrent({ private: 0 })).private, false)
   assert.equal(good(torrent({ private: 1 })).private, true)
   assert.equal(good(torrent({ private: 2 })).private, true)
@@ -128,7 +130,7 @@ test('private is any integer but 0; tiers that are none are passed over, and the
 const v2 = (tree: Encodable, more = {}) =>
   torrent({ length: undefined, pieces: undefined, 'meta version': 2, 'file tree': tree, ...more })
 const leaf = { '': { length: 5, 'pieces root': new Uint8Array(32) } }
-const refusals: readonly (readonly [string, Uint8Array, RegExp])[] = [
+const invalidInputs: readonly (readonly [string, Uint8Array, RegExp])[] = [
   [
     'a page of a web site',
     Buffer.from('<html>'),
@@ -162,14 +164,14 @@ const refusals: readonly (readonly [string, Uint8Array, RegExp])[] = [
     /^info.length is 5.5/,
   ],
 ]
-for (const [name, bytes, reason] of refusals)
-  test(`refused: ${name}`, () => {
+for (const [name, bytes, reason] of invalidInputs)
+  test(`rejects ${name}`, () => {
     const read = readMetainfo(bytes, hash)
     assert(!read.ok)
     assert.match(read.reason, reason)
   })
 
-test('folders in folders are read as deep as the limits let them be, and no deeper', () => {
+test('accepts nested directories up to the depth limit', () => {
   const deep = (depth: number): Encodable => (depth === 0 ? leaf : { f: deep(depth - 1) })
   assert.equal(good(v2({ a: deep(90) })).filesCount, 1)
   assert(!readMetainfo(v2({ a: deep(100) }), hash).ok)

@@ -1,26 +1,26 @@
-// A .torrent file (BEP 3; BEP 12, 19, 27, 47, 52): what it holds, by which hashes its swarms are known, and
-// where it is to be had. Hashes are made of the file's bytes as they stand. Refuses: what contents.ts does.
+// Parses a .torrent file (BEP 3, 12, 19, 27, 47, 52): its contents, infohashes, trackers and other sources.
+// Infohashes are computed from the original bytes. contents.ts validates the info dictionary.
 
 import { type Bencode, decodeMembers, describeError, latin1, type Member } from './bencode.ts'
 import { type Contents, contentsOf, type Hash, METAINFO_LIMITS, sizeOf } from './contents.ts'
-import { encodingOf, invalid, isDictionary, isList, Refused, utf8Of } from './file-names.ts'
+import { encodingOf, InvalidTorrentError, invalid, isDictionary, isList, utf8Of } from './file-names.ts'
 import { INFO_HASH_BYTES } from './info-hash.ts'
 import { magnetLink, readMagnet } from './magnet.ts'
 
 export type Metainfo = Contents & {
-  /** Of all files together, without padding. */
+  /** Total size of all files, excluding padding. */
   readonly sizeBytes: number
-  /** Without padding. */
+  /** Number of files, excluding padding. */
   readonly filesCount: number
-  /** Announce URLs, those of a tier to be tried before the next tier's (BEP 12). */
+  /** Announce URLs grouped by tier, in order of preference (BEP 12). */
   readonly tiers: readonly (readonly string[])[]
-  /** `url-list` (BEP 19): servers that have the files, too. */
+  /** Web seed URLs (`url-list`, BEP 19). */
   readonly webSeeds: readonly string[]
   /** `nodes` (BEP 5): DHT nodes to bootstrap from. `host` is a name or an address without brackets. */
   readonly nodes: readonly { readonly host: string; readonly port: number }[]
   /**
-   * By the `pieces root` of a file, one character a byte: roots of its pieces, 32 bytes after 32 bytes (BEP
-   * 52), as they stand. Files of one piece have none.
+   * The unverified `piece layers` (BEP 52): concatenated 32-byte piece roots, keyed by the file's `pieces
+   * root` as a Latin-1 string. Single-piece files have no entry.
    */
   readonly pieceLayers: ReadonlyMap<string, Uint8Array>
 }
@@ -29,18 +29,18 @@ export type ReadMetainfo =
   | { readonly ok: true; readonly metainfo: Metainfo }
   | { readonly ok: false; readonly reason: string }
 
-/** URLs that are taken, of all tiers, and of web seeds; the rest is left out. */
-const URLS_MOST = 256
-const URL_MOST_BYTES = 4096
+/** Maximum number of tracker URLs, and of web seeds. Further ones are ignored. */
+const MAX_URLS = 256
+const MAX_URL_BYTES = 4096
 
-/** Never throws, whatever the bytes are; what it returns has views into them. */
+/** Parses a .torrent file. Never throws. The result contains views into `bytes`. */
 export function readMetainfo(bytes: Uint8Array, hash: Hash, limits = METAINFO_LIMITS): ReadMetainfo {
   const decoded = decodeMembers(bytes, limits)
   if (!decoded.ok) return { ok: false, reason: describeError(decoded) }
   try {
     return { ok: true, metainfo: read(decoded.value, hash) }
   } catch (error) {
-    if (error instanceof Refused) return { ok: false, reason: error.message }
+    if (error instanceof InvalidTorrentError) return { ok: false, reason: error.message }
     throw error
   }
 }
@@ -70,8 +70,8 @@ export function readMagnetStub(bytes: Uint8Array): string | null {
 }
 
 /**
- * By which a tracker knows the swarms of a torrent: 20 bytes each, version 1 first; version 2 is cut (BEP
- * 52). A hybrid torrent has two.
+ * Returns the 20-byte hashes under which trackers know the torrent: v1 first, then the truncated v2 hash (BEP
+ * 52). A hybrid torrent has both.
  */
 export const swarmHashes = ({
   infoHashV1,
@@ -96,7 +96,7 @@ function read(members: ReadonlyMap<string, Member>, hash: Hash): Metainfo {
 
 /** Trims whitespace and control characters, and percent-encodes bytes that are not UTF-8. */
 function urlOf(value: Bencode | undefined): string | undefined {
-  if (!(value instanceof Uint8Array) || value.length > URL_MOST_BYTES) return undefined
+  if (!(value instanceof Uint8Array) || value.length > MAX_URL_BYTES) return undefined
   const isVisible = (byte: number): boolean => byte > 0x20
   const bytes = value.subarray(value.findIndex(isVisible), value.findLastIndex(isVisible) + 1)
   const escaped = (byte: string): string => `%${byte.charCodeAt(0).toString(16).toUpperCase()}`
@@ -104,13 +104,13 @@ function urlOf(value: Bencode | undefined): string | undefined {
 }
 
 function tiersOf(list: Bencode | undefined, single: Bencode | undefined): string[][] {
-  let room = URLS_MOST
+  let remaining = MAX_URLS
   const urls = (tier: Bencode): string[] => {
     const taken = (isList(tier) ? tier : [])
       .map(urlOf)
       .filter((url) => url !== undefined)
-      .slice(0, room)
-    room -= taken.length
+      .slice(0, remaining)
+    remaining -= taken.length
     return taken
   }
   const tiers = (isList(list) ? list : []).map(urls).filter((tier) => tier.length > 0)
@@ -119,16 +119,16 @@ function tiersOf(list: Bencode | undefined, single: Bencode | undefined): string
   return fallback === undefined || tiers.flat().includes(fallback) ? tiers : [[fallback], ...tiers]
 }
 
-/** One URL, or a list. */
-const webSeedsOf = (said: Bencode | undefined): string[] =>
-  (said === undefined ? [] : isList(said) ? said : [said])
-    .slice(0, URLS_MOST)
+/** `url-list` may be a single URL or a list. */
+const webSeedsOf = (field: Bencode | undefined): string[] =>
+  (field === undefined ? [] : isList(field) ? field : [field])
+    .slice(0, MAX_URLS)
     .map(urlOf)
     .filter((url) => url !== undefined)
 
 /** A list of `[host, port]` pairs. Invalid entries are ignored. */
 const nodesOf = (list: Bencode | undefined): Metainfo['nodes'] =>
-  (isList(list) ? list : []).slice(0, URLS_MOST).flatMap((node) => {
+  (isList(list) ? list : []).slice(0, MAX_URLS).flatMap((node) => {
     const [name, port] = isList(node) ? node : []
     const host = name === undefined ? undefined : urlOf(name)?.replace(/^\[(.*)\]$/, '$1')
     return host && typeof port === 'number' && Number.isInteger(port) && port > 0 && port <= 65_535
@@ -136,9 +136,9 @@ const nodesOf = (list: Bencode | undefined): Metainfo['nodes'] =>
       : []
   })
 
-const layersOf = (said: Bencode | undefined): ReadonlyMap<string, Uint8Array> =>
+const layersOf = (field: Bencode | undefined): ReadonlyMap<string, Uint8Array> =>
   new Map(
-    isDictionary(said)
-      ? [...said].filter((layer): layer is [string, Uint8Array] => layer[1] instanceof Uint8Array)
+    isDictionary(field)
+      ? [...field].filter((layer): layer is [string, Uint8Array] => layer[1] instanceof Uint8Array)
       : [],
   )

@@ -1,18 +1,26 @@
-// What the sidecars of one cluster tell each other on a link, so that the leader's can name every replica to
-// those who ask: where a replica takes announces here. Sealed with a key made from the network key; sealing
-// and opening are arguments (AES-256-GCM of node:crypto). Never throws on bytes from outside. Refuses: what
-// was not sealed by this cluster.
+// Messages between the sidecars of one cluster on a LAN. Each advertises its replica's announce endpoints, so
+// that the leader's sidecar can list all replicas in discovery responses. They are encrypted with
+// AES-256-GCM, supplied by the caller, under a key derived from the network key. Decoding never throws and
+// rejects messages that fail authentication.
 //
-// Bytes (the first 40 are sealed with the rest, and can be read by anybody):
-//   0 "skep" 4   4 version, 1   5 kind, 3   6 zero 2   8 cluster ID 16   24 name of the key 4
-//   28 session 8, random   36 counter 4, from 1 on in a session; both together are the nonce
-//   40 a bencoded dictionary, encrypted; then the tag, 16
+// Layout. The first 40 bytes are authenticated but not encrypted:
+//   offset  size  field
+//   0       4     "skep"
+//   4       1     version: 1
+//   5       1     kind: 3
+//   6       2     zero
+//   8       16    cluster ID
+//   24      4     key ID
+//   28      8     random session ID
+//   36      4     counter, from 1 in each session; session ID and counter form the nonce
+//   40            encrypted bencoded dictionary, then the 16-byte tag
+//
 // Keys of the dictionary:
-//   addresses  IP addresses of this link where the replica takes announces
-//   heard      sessions of other sidecars heard lately, 8 bytes each: whoever finds its own newest one here
-//              knows that this was said just now, and is no recording
-//   http, udp  ports; 0: none
-//   name       of the replica
+//   addresses  the replica's announce addresses on this link
+//   heard      8-byte session IDs recently received from other sidecars; a receiver that
+//              finds its own latest session here knows that the message is not a replay
+//   http, udp  ports, or 0 for none
+//   name       the replica's name
 
 import { decode, encode } from './bencode.ts'
 import { HEAD_BYTES, kindOf, listOf, NEIGHBOUR, textOf, writeHead } from './discovery.ts'
@@ -25,9 +33,9 @@ const COUNTER_AT = 36
 const BODY_AT = 40
 export const SESSION_BYTES = 8
 const TAG_BYTES = 16
-/** Most sessions and addresses that one tells of. */
-export const HEARD_MOST = 64
-const ADDRESSES_MOST = 8
+/** Maximum numbers of sessions and addresses per message. */
+export const MAX_HEARD_SESSIONS = 64
+const MAX_ADDRESSES = 8
 
 export type Neighbour = {
   readonly name: string
@@ -36,25 +44,25 @@ export type Neighbour = {
   readonly httpPort: number
 }
 
-export type Said = {
+export type NeighbourMessage = {
   readonly neighbour: Neighbour
-  /** 16 hexadecimal digits each. */
+  /** The session ID as 16 hex digits, like those in `heard`. */
   readonly session: string
   readonly counter: number
   readonly heard: readonly string[]
 }
 
-/** A key in use: `name` has 8 hexadecimal digits and says nothing of it. */
+/** An encryption key. `name` is its ID: 8 hex digits that reveal nothing about the key. */
 export type SealingKey = {
   readonly name: string
-  /** `body` encrypted, and the tag behind it; `head` is authenticated with it. */
+  /** Returns the encrypted `body` followed by the tag. `head` is the associated data. */
   seal(nonce: Uint8Array, head: Uint8Array, body: Uint8Array): Uint8Array
-  /** Null: it was not sealed with this key. */
+  /** Returns the plaintext, or null if authentication fails. */
   open(nonce: Uint8Array, head: Uint8Array, sealed: Uint8Array): Uint8Array | null
 }
 
-/** `cluster`: its ID, 32 hexadecimal digits. */
-export function encodeNeighbour(cluster: string, key: SealingKey, said: Said): Uint8Array {
+/** Encodes and encrypts a message. `cluster` is the cluster ID as 32 hex digits. */
+export function encodeNeighbour(cluster: string, key: SealingKey, said: NeighbourMessage): Uint8Array {
   const head = new Uint8Array(BODY_AT)
   writeHead(head, NEIGHBOUR)
   head.set(bytesOf(cluster), HEAD_BYTES)
@@ -62,9 +70,9 @@ export function encodeNeighbour(cluster: string, key: SealingKey, said: Said): U
   head.set(bytesOf(said.session), NONCE_AT)
   new DataView(head.buffer).setUint32(COUNTER_AT, said.counter)
   const { name, addresses, udpPort, httpPort } = said.neighbour
-  const heard = bytesOf(said.heard.slice(0, HEARD_MOST).join(''))
+  const heard = bytesOf(said.heard.slice(0, MAX_HEARD_SESSIONS).join(''))
   const body = encode({
-    addresses: addresses.slice(0, ADDRESSES_MOST),
+    addresses: addresses.slice(0, MAX_ADDRESSES),
     heard,
     http: httpPort,
     name,
@@ -77,16 +85,23 @@ export function encodeNeighbour(cluster: string, key: SealingKey, said: Said): U
   return out
 }
 
-/** `stranger`: of another cluster, named by `cluster`. `sealed`: by none of these keys, or damaged. */
-export type Heard =
-  | { readonly kind: 'said'; readonly said: Said }
+/**
+ * The decoding result. `said`: a valid message. `stranger`: from another cluster. `sealed`: malformed, or not
+ * encrypted with a known key.
+ */
+export type DecodedNeighbour =
+  | { readonly kind: 'said'; readonly said: NeighbourMessage }
   | { readonly kind: 'stranger'; readonly cluster: string }
   | { readonly kind: 'sealed' }
 
 const LIMITS = { depth: 3, bytes: 1500, values: 100 }
 const NAME = /^[\w.-]{1,63}$/
 
-export function decodeNeighbour(bytes: Uint8Array, cluster: string, keys: readonly SealingKey[]): Heard {
+export function decodeNeighbour(
+  bytes: Uint8Array,
+  cluster: string,
+  keys: readonly SealingKey[],
+): DecodedNeighbour {
   if (kindOf(bytes, 0, bytes.length) !== NEIGHBOUR || bytes.length < BODY_AT + TAG_BYTES)
     return { kind: 'sealed' }
   const from = hex(bytes, HEAD_BYTES, CLUSTER_BYTES)
@@ -102,7 +117,7 @@ export function decodeNeighbour(bytes: Uint8Array, cluster: string, keys: readon
   return { kind: 'said', said: { ...neighbour, session, counter } }
 }
 
-function readBody(body: Uint8Array): Pick<Said, 'neighbour' | 'heard'> | null {
+function readBody(body: Uint8Array): Pick<NeighbourMessage, 'neighbour' | 'heard'> | null {
   const decoded = decode(body, LIMITS)
   if (!decoded.ok || !(decoded.value instanceof Map)) return null
   const { value } = decoded

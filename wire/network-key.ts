@@ -1,6 +1,6 @@
-// What is derived from a network key where both a replica and its clients need it: the bearer tokens of the
-// control API and of lists of swarms, and the name by which a key is told apart from others. HKDF-SHA-256
-// (RFC 5869) is an argument: `hkdfSync` of node:crypto. Refuses: to read files, and to show keys.
+// Values derived from the network key that both replicas and clients need: the bearer tokens for the control
+// API and for swarm listings, and the key's ID. The caller supplies HKDF-SHA-256 (RFC 5869), such as
+// `hkdfSync` of node:crypto.
 
 export type Hkdf = (
   digest: 'sha256',
@@ -10,20 +10,20 @@ export type Hkdf = (
   bytes: number,
 ) => ArrayBuffer | Uint8Array
 
-/** Fewest and most characters of a key: 32 hexadecimal digits are 128 bits. */
-export const KEY_LEAST = 32
-export const KEY_MOST = 4096
+/** Minimum and maximum key length in characters. 32 hex digits are 128 bits. */
+export const MIN_NETWORK_KEY_LENGTH = 32
+export const MAX_NETWORK_KEY_LENGTH = 4096
 const TOKEN_BYTES = 32
 const NAME_BYTES = 12
 
 /**
- * The control API's, which may do everything. Sent as `authorization: Bearer TOKEN`: 32 bytes, base64url
- * without padding. `networkKey`: without white space around it.
+ * Returns the control API's admin token, sent as `authorization: Bearer TOKEN`. It is 32 bytes in unpadded
+ * base64url. `networkKey` must have no surrounding whitespace.
  */
 export const controlToken = (networkKey: string, hkdf: Hkdf): string =>
   tokenOf(networkKey, hkdf, 'skep control api v1')
 
-/** Shows swarms and their peers, and changes nothing: for pages, scripts and whoever else only looks. */
+/** Returns the read-only token for listing swarms and their peers. */
 export const listingToken = (networkKey: string, hkdf: Hkdf): string =>
   tokenOf(networkKey, hkdf, 'skep reading swarms v1')
 
@@ -33,10 +33,10 @@ const tokenOf = (networkKey: string, hkdf: Hkdf, label: string): string =>
     .replaceAll('/', '_')
     .replaceAll('=', '')
 
-/** 12 bytes of a hash, hexadecimal: says nothing of the key. */
+/** Returns the key's ID: 12 derived bytes in hex, which reveal nothing about the key. */
 export const networkKeyName = (networkKey: string, hkdf: Hkdf): string =>
   Array.from(bytes(hkdf('sha256', networkKey, '', 'skep replica key name v1', NAME_BYTES)), (byte) =>
     byte.toString(16).padStart(2, '0'),
   ).join('')
 
-const bytes = (made: ArrayBuffer | Uint8Array): Uint8Array => new Uint8Array(made)
+const bytes = (derived: ArrayBuffer | Uint8Array): Uint8Array => new Uint8Array(derived)

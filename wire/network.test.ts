@@ -1,10 +1,10 @@
-// Networks between text and bytes.
+// Tests parsing and formatting of CIDR networks.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { formatNetwork, parseNetwork } from './network.ts'
 
-test('each network has one spelling in bytes', () => {
+test('normalizes each network to one canonical form', () => {
   for (const [text, shown] of [
     ['192.0.2.77/24', '192.0.2.0/24'],
     ['10.1.2.3', '10.1.2.3/32'],
@@ -16,7 +16,7 @@ test('each network has one spelling in bytes', () => {
     assert.equal(formatNetwork(parseNetwork(text)!), shown)
 })
 
-test('what is no network, and the network of everybody', () => {
+test('rejects invalid networks and those that match all addresses', () => {
   for (const text of [
     '',
     '10.0.0.0/33',

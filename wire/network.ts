@@ -1,14 +1,14 @@
-// Networks (CIDR, RFC 4632 and 4291) as 20 bytes: the prefix length as 32 bits, then the address; IPv4 as
-// mapped (::ffff:0:0/96), so that its prefixes are 97 to 128. Bytes beyond the prefix are 0, so each network
-// has one spelling. Refuses: the network of everybody.
+// Encodes CIDR networks (RFC 4632, RFC 4291) in 20 bytes: a 32-bit prefix length, then the 16-byte address.
+// IPv4 networks are mapped into ::ffff:0:0/96, so their prefix lengths are 97 to 128. Host bits are zeroed,
+// which makes the encoding canonical. Rejects /0.
 
 import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from './ip.ts'
 
 const NETWORK_BYTES = 20
-/** Bits before an IPv4 address. */
+/** Prefix length of the IPv4-mapped range. */
 const MAPPED = 96
 
-/** `192.0.2.0/24`, `2001:db8::/32` or an address alone; null: it is none. */
+/** Parses `192.0.2.0/24`, `2001:db8::/32` or a bare address. Returns null if the text is invalid. */
 export function parseNetwork(text: string): Uint8Array | null {
   const [address = '', bits, ...more] = text.split('/')
   const four = parseIPv4(address)
@@ -22,13 +22,13 @@ export function parseNetwork(text: string): Uint8Array | null {
   if (four !== null) out.fill(0xff, 14, 16)
   out.set(raw, NETWORK_BYTES - raw.length)
   for (let i = 0; i < 16; i++) {
-    const kept = Math.min(8, Math.max(0, prefix - i * 8))
-    out[4 + i]! &= 0xff00 >> kept
+    const prefixBits = Math.min(8, Math.max(0, prefix - i * 8))
+    out[4 + i]! &= 0xff00 >> prefixBits
   }
   return prefix === MAPPED && isMapped(out) ? null : out
 }
 
-/** The address is one of IPv4. */
+/** True for an IPv4-mapped address. */
 const isMapped = (bytes: Uint8Array): boolean =>
   bytes.subarray(4, 16).every((byte, i) => byte === (i < 10 ? 0 : 0xff))
 

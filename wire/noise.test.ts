@@ -1,13 +1,13 @@
-// The handshakes against published vectors of others: Noise's by cacophony, CPace's from its draft.
+// Tests the handshakes against published test vectors: cacophony's for Noise, and the draft's for CPace.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { share } from './cpace.ts'
-import { answer, call, newSecret, publicOf } from './noise.ts'
+import { newSecret, noiseInitiate, noiseRespond, publicOf } from './noise.ts'
 
 const hex = (text: string): Uint8Array => Uint8Array.fromHex(text.replaceAll(/\s/g, ''))
 
-test('Noise_NK_25519_ChaChaPoly_SHA256 says what cacophony’s vector has', () => {
+test('Noise_NK_25519_ChaChaPoly_SHA256 matches the cacophony test vector', () => {
   const secret = hex('4a3acbfdb163dec651dfa3194dece676d437029c62a408b4c5ea9114246e4893')
   const messages = [
     [
@@ -31,42 +31,42 @@ test('Noise_NK_25519_ChaChaPoly_SHA256 says what cacophony’s vector has', () =
   ].map(([payload, sealed]) => ({ payload: hex(payload!), sealed: hex(sealed!) }))
   const [first, second, ...later] = messages
   const ephemeral = hex('893e28b9dc6ca8d611ab664754b8ceb7bac5117349a4439a6b0569da977c464a')
-  const called = call(publicOf(secret), 'John Galt', first!.payload, ephemeral)
-  assert.deepEqual(called.message, first!.sealed)
+  const initiator = noiseInitiate(publicOf(secret), 'John Galt', first!.payload, ephemeral)
+  assert.deepEqual(initiator.message, first!.sealed)
   const other = hex('bbdb4cdbd309f1a1f2e1456967fe288cadd6f712d65dc7b7793d5e63da6b375b')
-  const answered = answer(secret, 'John Galt', called.message, second!.payload, other)!
-  assert.deepEqual(answered.payload, first!.payload)
-  assert.deepEqual(answered.message, second!.sealed)
-  const finished = called.finish(answered.message)!
+  const responder = noiseRespond(secret, 'John Galt', initiator.message, second!.payload, other)!
+  assert.deepEqual(responder.payload, first!.payload)
+  assert.deepEqual(responder.message, second!.sealed)
+  const finished = initiator.finish(responder.message)!
   assert.deepEqual(finished.payload, second!.payload)
   for (const [i, { payload, sealed }] of later.entries()) {
     const [from, to] =
-      i % 2 === 0 ? [finished.ciphers, answered.ciphers] : [answered.ciphers, finished.ciphers]
+      i % 2 === 0 ? [finished.ciphers, responder.ciphers] : [responder.ciphers, finished.ciphers]
     assert.deepEqual(from.out.seal(payload), sealed)
     assert.deepEqual(to.in.open(sealed), payload)
   }
 })
 
-test('who has another key, another purpose, or no key at all is not understood', () => {
+test('rejects a wrong key, a wrong prologue, an invalid key and a modified message', () => {
   const secret = newSecret()
-  const { message, finish } = call(publicOf(secret), 'a page')
-  assert.equal(answer(newSecret(), 'a page', message), null)
-  assert.equal(answer(secret, 'a relay', message), null)
-  assert.equal(answer(secret, 'a page', new Uint8Array(48)), null)
+  const { message, finish } = noiseInitiate(publicOf(secret), 'a page')
+  assert.equal(noiseRespond(newSecret(), 'a page', message), null)
+  assert.equal(noiseRespond(secret, 'a relay', message), null)
+  assert.equal(noiseRespond(secret, 'a page', new Uint8Array(48)), null)
   assert.equal(
     finish(
-      answer(newSecret(), 'a page', call(publicOf(newSecret()), 'a page').message)?.message ??
+      noiseRespond(newSecret(), 'a page', noiseInitiate(publicOf(newSecret()), 'a page').message)?.message ??
         new Uint8Array(48),
     ),
     null,
   )
-  const { ciphers } = answer(secret, 'a page', message)!
+  const { ciphers } = noiseRespond(secret, 'a page', message)!
   const sealed = ciphers.out.seal(Uint8Array.of(1))
   sealed[0]! ^= 1
   assert.equal(ciphers.in.open(sealed), null)
 })
 
-test('CPace says what the draft’s vector for ristretto255 has', () => {
+test("CPace matches the draft's ristretto255 test vector", () => {
   const session = {
     password: 'Password',
     channel: hex('0b415f696e69746961746f720b425f726573706f6e646572'),

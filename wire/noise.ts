@@ -1,7 +1,6 @@
-// Noise_NK_25519_ChaChaPoly_SHA256 (The Noise Protocol Framework, revision 34): whoever calls knows the
-// public key of whom he calls, and shows none of his own. The one door to X25519, ChaCha20-Poly1305 and HKDF,
-// which browsers have for secure pages alone. Refuses: other patterns; to go on after a message that was
-// changed, left out or said twice.
+// Noise_NK_25519_ChaChaPoly_SHA256 (The Noise Protocol Framework, revision 34). The initiator knows the
+// responder's static key and has none of its own. It uses the noble libraries because WebCrypto is available
+// only in secure contexts. A modified, dropped or replayed transport message fails to decrypt.
 
 import { chacha20poly1305 } from '@noble/ciphers/chacha.js'
 import { x25519 } from '@noble/curves/ed25519.js'
@@ -9,16 +8,16 @@ import { hkdf } from '@noble/hashes/hkdf.js'
 import { sha256 } from '@noble/hashes/sha2.js'
 import { concatBytes } from '@noble/hashes/utils.js'
 
-/** 32 characters: so they are the first hash themselves (section 5.2). */
+/** The name has exactly 32 bytes, so it is the initial hash value itself (section 5.2). */
 const NAME = 'Noise_NK_25519_ChaChaPoly_SHA256'
-/** Of public and secret keys, bytes. */
+/** Size of public and private keys in bytes. */
 export const KEY_BYTES = 32
 const TAG_BYTES = 16
-/** Of a handshake message without a payload. */
+/** Size of a handshake message without a payload. */
 export const HANDSHAKE_BYTES = KEY_BYTES + TAG_BYTES
-const NOTHING = new Uint8Array(0)
+const EMPTY = new Uint8Array(0)
 
-/** One direction: a key, and the number of the next message. */
+/** CipherState for one direction: a key and a nonce counter. */
 class Cipher {
   private readonly key: Uint8Array
   private number = 0n
@@ -33,12 +32,12 @@ class Cipher {
     return nonce
   }
 
-  seal(plain: Uint8Array, data: Uint8Array = NOTHING): Uint8Array {
+  seal(plain: Uint8Array, data: Uint8Array = EMPTY): Uint8Array {
     return chacha20poly1305(this.key, this.nonce(), data).encrypt(plain)
   }
 
-  /** Null: it is not the next message of the other side. */
-  open(sealed: Uint8Array, data: Uint8Array = NOTHING): Uint8Array | null {
+  /** Decrypts the next message. Returns null if authentication fails. */
+  open(sealed: Uint8Array, data: Uint8Array = EMPTY): Uint8Array | null {
     if (sealed.length < TAG_BYTES) return null
     try {
       return chacha20poly1305(this.key, this.nonce(), data).decrypt(sealed)
@@ -50,7 +49,7 @@ class Cipher {
 
 export type Ciphers = { readonly out: Cipher; readonly in: Cipher }
 
-/** For a secret of two sides: `first` has spoken first. */
+/** Derives both directions' ciphers from a shared secret. `first` is true for the initiator. */
 export function ciphersOf(secret: Uint8Array, salt: Uint8Array, first: boolean): Ciphers {
   const keys = hkdf(sha256, secret, salt, undefined, 2 * KEY_BYTES)
   const [one, other] = [new Cipher(keys.slice(0, KEY_BYTES)), new Cipher(keys.slice(KEY_BYTES))]
@@ -60,11 +59,11 @@ export function ciphersOf(secret: Uint8Array, salt: Uint8Array, first: boolean):
 export const newSecret = (): Uint8Array => x25519.utils.randomSecretKey()
 export const publicOf = (secret: Uint8Array): Uint8Array => x25519.getPublicKey(secret)
 
-/** SymmetricState of section 5.2. */
-class State {
+/** SymmetricState (section 5.2). */
+class SymmetricState {
   hash: Uint8Array = new TextEncoder().encode(NAME)
   private chain = this.hash
-  private cipher = new Cipher(NOTHING)
+  private cipher = new Cipher(EMPTY)
 
   constructor(prologue: string, responder: Uint8Array) {
     this.mix(new TextEncoder().encode(prologue))
@@ -75,7 +74,7 @@ class State {
     this.hash = sha256(concatBytes(this.hash, data))
   }
 
-  /** Throws where the public key is none: then there is nothing that only two know. */
+  /** Mixes in a Diffie-Hellman result. Throws if the public key is invalid. */
   mixKey(secret: Uint8Array, other: Uint8Array): void {
     const keys = hkdf(sha256, x25519.getSharedSecret(secret, other), this.chain, undefined, 2 * KEY_BYTES)
     this.chain = keys.slice(0, KEY_BYTES)
@@ -95,74 +94,76 @@ class State {
   }
 
   split(first: boolean): Ciphers {
-    return ciphersOf(NOTHING, this.chain, first)
+    return ciphersOf(EMPTY, this.chain, first)
   }
 }
 
-export type Called = {
+export type InitiatorHandshake = {
   readonly message: Uint8Array
-  /** Null: the answer is not of whoever has that key. */
-  finish(answer: Uint8Array): { readonly ciphers: Ciphers; readonly payload: Uint8Array } | null
+  /** Completes the handshake with the responder's message. Returns null if authentication fails. */
+  finish(noiseRespond: Uint8Array): { readonly ciphers: Ciphers; readonly payload: Uint8Array } | null
 }
 
-/** `prologue`: what both sides know of why they speak; else they do not understand each other. */
-export function call(
+/** Starts a handshake with the responder's public key. Both sides must use the same `prologue`. */
+export function noiseInitiate(
   responder: Uint8Array,
   prologue: string,
-  payload: Uint8Array = NOTHING,
+  payload: Uint8Array = EMPTY,
   ephemeral: Uint8Array = newSecret(),
-): Called {
-  const state = new State(prologue, responder)
+): InitiatorHandshake {
+  const state = new SymmetricState(prologue, responder)
   const own = publicOf(ephemeral)
   state.mix(own)
   state.mixKey(ephemeral, responder)
   const message = concatBytes(own, state.seal(payload))
   return {
     message,
-    finish(answer) {
-      if (answer.length < HANDSHAKE_BYTES) return null
-      const theirs = answer.slice(0, KEY_BYTES)
+    finish(noiseRespond) {
+      if (noiseRespond.length < HANDSHAKE_BYTES) return null
+      const theirs = noiseRespond.slice(0, KEY_BYTES)
       state.mix(theirs)
       try {
         state.mixKey(ephemeral, theirs)
       } catch {
         return null
       }
-      const said = state.open(answer.slice(KEY_BYTES))
-      return said === null ? null : { ciphers: state.split(true), payload: said }
+      const plaintext = state.open(noiseRespond.slice(KEY_BYTES))
+      return plaintext === null ? null : { ciphers: state.split(true), payload: plaintext }
     },
   }
 }
 
-export type Answered = {
+export type ResponderHandshake = {
   readonly message: Uint8Array
   readonly ciphers: Ciphers
-  /** Whoever recorded it could say it again: believe nothing of it before the next message. */
+  /**
+   * The first message's payload. It can be replayed, so do not trust it before a transport message arrives.
+   */
   readonly payload: Uint8Array
 }
 
-/** Null: the call was for another key, or for something else. */
-export function answer(
+/** Responds to a handshake. Returns null if the message was made for another key or prologue. */
+export function noiseRespond(
   secret: Uint8Array,
   prologue: string,
-  called: Uint8Array,
-  payload: Uint8Array = NOTHING,
+  initiatorMessage: Uint8Array,
+  payload: Uint8Array = EMPTY,
   ephemeral: Uint8Array = newSecret(),
-): Answered | null {
-  if (called.length < HANDSHAKE_BYTES) return null
-  const state = new State(prologue, publicOf(secret))
-  const theirs = called.slice(0, KEY_BYTES)
+): ResponderHandshake | null {
+  if (initiatorMessage.length < HANDSHAKE_BYTES) return null
+  const state = new SymmetricState(prologue, publicOf(secret))
+  const theirs = initiatorMessage.slice(0, KEY_BYTES)
   state.mix(theirs)
   try {
     state.mixKey(secret, theirs)
   } catch {
     return null
   }
-  const said = state.open(called.slice(KEY_BYTES))
-  if (said === null) return null
+  const plaintext = state.open(initiatorMessage.slice(KEY_BYTES))
+  if (plaintext === null) return null
   const own = publicOf(ephemeral)
   state.mix(own)
   state.mixKey(ephemeral, theirs)
   const message = concatBytes(own, state.seal(payload))
-  return { message, ciphers: state.split(false), payload: said }
+  return { message, ciphers: state.split(false), payload: plaintext }
 }

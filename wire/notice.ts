@@ -1,14 +1,14 @@
-// What is worth a notification, whoever tells it: an agent by Web Push, a cluster, or the page itself while
-// it is open. Refuses: to tell twice of one thing, and of what only was found on the disk.
+// The notifications that an agent, a cluster or the open web UI can raise. Each state change is reported
+// once, and data that was merely found on disk does not count as a completed download.
 
 import type { TorrentRow } from './control.ts'
 
-/** What a push message holds, as JSON. `from`: who tells, where several do. */
+/** The JSON payload of a push message. `from` names the sender, if it has a name. */
 export type Notice = { readonly from?: string } & (
   | { readonly kind: 'test' }
   | { readonly kind: 'done'; readonly infoHash: string; readonly name: string }
   | { readonly kind: 'failed'; readonly infoHash: string; readonly name: string; readonly problem: string }
-  /** Nobody has had all of it for so long. */
+  /** A swarm has had no seeder for `minutes`. */
   | {
       readonly kind: 'dying'
       readonly infoHash: string
@@ -17,16 +17,19 @@ export type Notice = { readonly from?: string } & (
     }
 )
 
-/** Characters of a name or problem: a push message has room for some 3,900 bytes (RFC 8030, section 7.2). */
-const TEXT_MOST = 200
+/** Maximum length of a name or problem. A push message holds about 3,900 bytes (RFC 8030, section 7.2). */
+const MAX_TEXT_LENGTH = 200
 
-/** `before`: at the last look; undefined: it was not there. Null: nothing that anybody waits for. */
+/**
+ * Returns the notification for a torrent's change, or null if none is due. `before` is undefined for a new
+ * torrent.
+ */
 export function noticeOf(before: TorrentRow | undefined, after: TorrentRow): Notice | null {
   const { infoHash, completedAt, downloadedBytes, problem } = after
-  const name = (after.name || infoHash).slice(0, TEXT_MOST)
+  const name = (after.name || infoHash).slice(0, MAX_TEXT_LENGTH)
   if (completedAt !== null && (before?.completedAt ?? null) === null && downloadedBytes > 0)
     return { kind: 'done', infoHash, name }
   if (problem !== null && (before?.problem ?? null) === null)
-    return { kind: 'failed', infoHash, name, problem: problem.slice(0, TEXT_MOST) }
+    return { kind: 'failed', infoHash, name, problem: problem.slice(0, MAX_TEXT_LENGTH) }
   return null
 }

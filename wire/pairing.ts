@@ -1,53 +1,58 @@
-// How a browser becomes a device that may command an agent: it trades a code, which is good once and for a
-// short while, for a token of its own, by POST of `PairingRequest` in JSON. The code comes in the fragment
-// of the page's address, which no server is told, or is typed by somebody who was told it. Runs in browsers,
-// too. Refuses: chance; who makes a code brings it.
+// The pairing protocol. A browser exchanges a short-lived, single-use code for its own device token by
+// POSTing a `PairingRequest` as JSON. The code is typed in or arrives in the URL fragment, which is never
+// sent to a server. This module also runs in browsers.
 
 import { AGENTS_PATH } from './control-socket.ts'
 
 export const PAIRING_PATH = '/pair'
 export const CODE_CHARACTERS = 8
-const NAME_MOST_CHARACTERS = 64
+const MAX_NAME_LENGTH = 64
 const TOKEN = /^[\w-]{32,128}$/
 
-/** Crockford's Base32: no letter that is taken for a digit, none that makes words. */
+/** Crockford's Base32, which omits letters that look like digits or tend to form words. */
 const ALPHABET = '0123456789ABCDEFGHJKMNPQRSTVWXYZ'
 
 export type PairingRequest = {
   readonly code: string
-  /** What people call the device. */
+  /** The device's display name. */
   readonly name: string
-  /** Of a device that this browser is already, if so: it stays that one. */
+  /** The browser's existing token, if any, so that it stays the same device. */
   readonly token: string | null
 }
 
-/** `wrong`: no such code; `tries`: too many wrong ones, so that the right one is good no more. */
+/**
+ * `wrong`: no such code. `late`: expired. `used`: already redeemed. `tries`: disabled after too many wrong
+ * attempts.
+ */
 export type PairingRefusal = 'wrong' | 'late' | 'used' | 'tries'
 export type PairingReply =
   | { readonly token: string; readonly name: string }
   | { readonly refused: PairingRefusal }
 
-/** `random`: `CODE_CHARACTERS` bytes. */
+/** Creates a code from `CODE_CHARACTERS` random bytes. */
 export const pairingCode = (random: Uint8Array): string =>
   Array.from(random, (byte) => ALPHABET[byte % ALPHABET.length]).join('')
 
-/** As people write and say it: in any case, with a gap, O for 0, I or L for 1. Null: it is no code. */
+/**
+ * Normalizes a typed code. It ignores case, spaces and hyphens, and reads O as 0 and I or L as 1. Returns
+ * null if it is invalid.
+ */
 export function readPairingCode(text: string): string | null {
   const code = text.toUpperCase().replaceAll(/[\s-]/g, '').replaceAll('O', '0').replaceAll(/[IL]/g, '1')
   return code.length === CODE_CHARACTERS && [...code].every((one) => ALPHABET.includes(one)) ? code : null
 }
 
-/** For eyes and ears: in two halves. */
-export const spokenCode = (code: string): string => `${code.slice(0, 4)}-${code.slice(4)}`
+/** Formats a code for display, in two groups. */
+export const formatPairingCode = (code: string): string => `${code.slice(0, 4)}-${code.slice(4)}`
 
-/** `origin`: such as `http://192.0.2.1:5550`. */
+/** Returns the pairing URL for an origin such as `http://192.0.2.1:5550`. */
 export const pairingAddress = (origin: string, code: string): string => `${origin}/#pair=${code}`
 
-/** The same through a cluster: `key` is the agent's, by which its page knows it (agent-relay.ts). */
+/** Returns the pairing URL through a relay. `key` is the agent's public key (agent-relay.ts). */
 export const relayedAddress = (origin: string, code: string, key: string): string =>
   `${origin}${AGENTS_PATH}#pair=${code}.${key}`
 
-/** Null: it is none. Never throws, whatever the text is. */
+/** Parses a pairing request. Returns null if it is invalid, and never throws. */
 export function readPairingRequest(text: string): PairingRequest | null {
   let raw: unknown
   try {
@@ -59,7 +64,7 @@ export function readPairingRequest(text: string): PairingRequest | null {
   const { code, name, token = null } = raw as Record<string, unknown>
   if (typeof code !== 'string' || typeof name !== 'string') return null
   if (token !== null && (typeof token !== 'string' || !TOKEN.test(token))) return null
-  // What a terminal or a page would obey is no part of a name.
+  // Strip control characters, because the name is displayed in terminals and the web UI.
   const plain = name.replaceAll(/\p{C}|\p{Zl}|\p{Zp}/gu, '').trim()
-  return { code, token, name: [...plain].slice(0, NAME_MOST_CHARACTERS).join('').trim() }
+  return { code, token, name: [...plain].slice(0, MAX_NAME_LENGTH).join('').trim() }
 }

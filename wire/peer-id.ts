@@ -6,7 +6,7 @@
  */
 export function peerIdPrefix(version: string): string {
   const numbers = version.split('.')
-  const digit = (place: number): string =>
-    Math.min(35, Number.parseInt(numbers[place] ?? '', 10) || 0).toString(36)
+  const digit = (position: number): string =>
+    Math.min(35, Number.parseInt(numbers[position] ?? '', 10) || 0).toString(36)
   return `-SK${digit(0)}${digit(1)}${digit(2)}0-`.toUpperCase()
 }

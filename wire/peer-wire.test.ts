@@ -1,4 +1,4 @@
-// A stream of messages is heard the same in any pieces, and what is too long is refused before it is there.
+// Tests the peer wire codec: arbitrary chunk boundaries, and early rejection of oversized messages.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -14,8 +14,8 @@ import {
   PeerDecoder,
 } from './peer-wire.ts'
 
-/** What is heard of the pieces, a line a message. */
-function heard(pieces: readonly Uint8Array[], piecesCount: number | null = 100): string[] {
+/** Feeds the chunks to a decoder and returns one line per message. */
+function decodeAll(chunks: readonly Uint8Array[], piecesCount: number | null = 100): string[] {
   const lines: string[] = []
   const decoder = new PeerDecoder(
     {
@@ -30,7 +30,7 @@ function heard(pieces: readonly Uint8Array[], piecesCount: number | null = 100):
     },
     piecesCount,
   )
-  for (const piece of pieces) decoder.feed(piece, 0, piece.length)
+  for (const piece of chunks) decoder.feed(piece, 0, piece.length)
   if (decoder.fault !== null) lines.push(`refused: ${decoder.fault}`)
   return lines
 }
@@ -46,7 +46,7 @@ const block = (piece: number, begin: number, bytes: readonly number[]): Uint8Arr
   return message
 }
 
-test('messages are the bytes of BEP 3, 5 and 6', () => {
+test('encodes messages as specified in BEP 3, 5 and 6', () => {
   assert.deepEqual([...short(MESSAGE.unchoke)], [0, 0, 0, 1, 1])
   assert.deepEqual([...short(MESSAGE.have, 0xfffe)], [0, 0, 0, 5, 4, 0, 0, 0xff, 0xfe])
   assert.deepEqual(
@@ -57,7 +57,7 @@ test('messages are the bytes of BEP 3, 5 and 6', () => {
   assert.deepEqual([...block(2, 3, [7])], [0, 0, 0, 10, 7, 0, 0, 0, 2, 0, 0, 0, 3, 7])
 })
 
-test('a stream is heard the same in whatever pieces it comes', () => {
+test('decodes a stream identically however it is split into chunks', () => {
   const parts = [
     encodeLong(MESSAGE.bitfield, new Uint8Array(13).fill(5)),
     short(MESSAGE.unchoke),
@@ -69,7 +69,7 @@ test('a stream is heard the same in whatever pieces it comes', () => {
     short(MESSAGE.haveAll),
   ]
   const stream = new Uint8Array(Buffer.concat(parts))
-  const whole = heard([stream])
+  const whole = decodeAll([stream])
   assert.deepEqual(whole, [
     `5: ${new Uint8Array(13).fill(5)}`,
     '1 0 0 0',
@@ -82,21 +82,23 @@ test('a stream is heard the same in whatever pieces it comes', () => {
   const cuts = fc.array(fc.integer({ min: 0, max: stream.length }), { maxLength: 12 })
   fc.assert(
     fc.property(cuts, (at) => {
-      const places = [0, ...at.sort((a, b) => a - b), stream.length]
-      const pieces = places.slice(1).map((to, i) => stream.subarray(places[i], to))
-      assert.deepEqual(heard(pieces), whole)
+      const offsets = [0, ...at.sort((a, b) => a - b), stream.length]
+      const chunks = offsets.slice(1).map((to, i) => stream.subarray(offsets[i], to))
+      assert.deepEqual(decodeAll(chunks), whole)
     }),
   )
 })
 
-test('what is too long for its kind is refused at its length, before it is there', () => {
+test('rejects an oversized message by its header, before the body arrives', () => {
   const begins = (length: number, kind: number): string[] => {
     const bytes = new Uint8Array(5)
     new DataView(bytes.buffer).setUint32(0, length)
     bytes[4] = kind
-    return heard([bytes])
+    return decodeAll([bytes])
   }
-  assert.deepEqual(heard([Uint8Array.of(0x7f, 0xff, 0xff, 0xff)]), ['refused: a message of 2147483647 bytes'])
+  assert.deepEqual(decodeAll([Uint8Array.of(0x7f, 0xff, 0xff, 0xff)]), [
+    'refused: a message of 2147483647 bytes',
+  ])
   assert.deepEqual(begins(9 + 128 * 1024 + 1, MESSAGE.piece), ['refused: a block of 131073 bytes'])
   assert.deepEqual(begins(9, MESSAGE.piece), ['refused: a block of 0 bytes'])
   assert.deepEqual(begins(1 + 14, MESSAGE.bitfield), ['refused: a bitfield of 14 bytes'])
@@ -106,7 +108,7 @@ test('what is too long for its kind is refused at its length, before it is there
   assert.deepEqual(begins(128 * 1024 + 2, MESSAGE.extended), ['refused: an extended message of 131073 bytes'])
 })
 
-test('who stops a decoder hears nothing more, not even what has come already', () => {
+test('a stopped decoder emits no further messages, even from the current chunk', () => {
   const kinds: number[] = []
   const nothing = { blockBegins: () => {}, blockBytes: () => true, blockEnds: () => {}, long: () => {} }
   const decoder: PeerDecoder = new PeerDecoder(
@@ -124,7 +126,7 @@ test('who stops a decoder hears nothing more, not even what has come already', (
   assert.deepEqual(kinds, [MESSAGE.choke])
 })
 
-test('a handshake says what both sides can do', () => {
+test('a handshake round-trips with its extension bits', () => {
   const hello = {
     infoHash: new Uint8Array(20).fill(1),
     peerId: new Uint8Array(20).fill(2),

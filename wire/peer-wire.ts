@@ -1,37 +1,37 @@
-// What peers say to each other over a stream of bytes (BEP 3, 5, 6, 10, 52): the handshake, and messages
-// behind their lengths. The decoder takes a stream in pieces of any size, reads in place what lies whole, and
-// hands on a block's bytes as they come, so that they are copied once. Refuses: at its length, a message that
-// is longer than any may be; a message of another size than its kind has. Kinds that it does not know are
-// read over.
+// The peer wire protocol (BEP 3, 5, 6, 10, 52): the handshake and length-prefixed messages.
+//
+// The decoder accepts chunks of any size and parses complete messages in place. Block data is passed on as it
+// arrives, so it is copied only once. Rejects oversized or wrongly sized messages as soon as their header is
+// known, and skips unknown message types.
 
-/** 1 + 19 bytes of protocol, 8 reserved, info_hash, peer_id. */
+/** 1 + 19 bytes of protocol name, 8 reserved bytes, the infohash and the peer ID. */
 export const HANDSHAKE_BYTES = 68
 const PROTOCOL = Uint8Array.from('\x13BitTorrent protocol', (letter) => letter.charCodeAt(0))
 const HASH_AT = 28
 const PEER_ID_AT = 48
 
-/** The longest block that may be asked for or sent: 128 KiB; all clients ask for 16 KiB. */
-const BLOCK_MOST_BYTES = 128 * 1024
+/** Maximum block size. In practice all clients request 16 KiB. */
+const MAX_BLOCK_BYTES = 128 * 1024
 /**
- * The longest message of the extension protocol, with its number: metadata comes in parts of 16 KiB, and
- * nobody has more to say.
+ * Maximum size of an extended message, including its ID. Metadata pieces, the largest in practice, have 16
+ * KiB.
  */
-const EXTENDED_MOST_BYTES = 128 * 1024
-/** The longest `hashes`: 512 of a layer and 64 uncles, as BEP 52 advises. */
-const HASHES_MOST_BYTES = 49 + 576 * 32
-/** Of a bitfield while nobody knows how many pieces there are: 8 million. */
-const BITFIELD_UNKNOWN_MOST_BYTES = 1024 * 1024
+const MAX_EXTENDED_BYTES = 128 * 1024
+/** Maximum size of a `hashes` message: 512 hashes, as BEP 52 advises, plus 64 uncles. */
+const MAX_HASHES_BYTES = 49 + 576 * 32
+/** Maximum bitfield size while the piece count is unknown. It allows 8 million pieces. */
+const MAX_EARLY_BITFIELD_BYTES = 1024 * 1024
 
 export type Handshake = {
   readonly infoHash: Uint8Array
   readonly peerId: Uint8Array
-  /** Ports of DHT nodes may be said (BEP 5). */
+  /** Supports the DHT and its `port` message (BEP 5). */
   readonly dht: boolean
-  /** BEP 6. */
+  /** Supports the fast extension (BEP 6). */
   readonly fast: boolean
-  /** BEP 10. */
+  /** Supports the extension protocol (BEP 10). */
   readonly extended: boolean
-  /** Speaks for a version 2 torrent as well, though the info_hash is version 1's (BEP 52). */
+  /** Supports upgrading a connection with a v1 infohash to v2 (BEP 52). */
   readonly v2: boolean
 }
 
@@ -45,17 +45,17 @@ export function encodeHandshake(hello: Handshake): Uint8Array {
   return bytes
 }
 
-/**
- * Whether a stream that begins with `bytes` may be a plain handshake: encrypted ones begin with anything
- * else.
- */
+/** True if `bytes` could be the start of a plaintext handshake. Anything else may be an encrypted one. */
 export function beginsHandshake(bytes: Uint8Array): boolean {
   const length = Math.min(bytes.length, PROTOCOL.length)
   for (let i = 0; i < length; i++) if (bytes[i] !== PROTOCOL[i]) return false
   return true
 }
 
-/** The handshake at `at`, of which 68 bytes are there; null: another protocol. What it returns is a copy. */
+/**
+ * Decodes the handshake at `at` into copies of its fields. Returns null if it is incomplete or of another
+ * protocol.
+ */
 export function decodeHandshake(bytes: Uint8Array, at = 0): Handshake | null {
   if (bytes.length - at < HANDSHAKE_BYTES || !beginsHandshake(bytes.subarray(at))) return null
   const last = bytes[at + 27]!
@@ -69,7 +69,7 @@ export function decodeHandshake(bytes: Uint8Array, at = 0): Handshake | null {
   }
 }
 
-/** The byte behind a message's length. */
+/** Message IDs. */
 export const MESSAGE = {
   choke: 0,
   unchoke: 1,
@@ -94,7 +94,7 @@ export const MESSAGE = {
 
 const UNKNOWN = -1
 const VARIES = -2
-/** What `length` must say for each kind, its byte included. */
+/** The required length prefix for each message ID, counting the ID byte. */
 const LENGTHS = new Int32Array(256).fill(UNKNOWN)
 for (const kind of [0, 1, 2, 3, 14, 15]) LENGTHS[kind] = 1
 for (const kind of [4, 13, 17]) LENGTHS[kind] = 5
@@ -103,9 +103,9 @@ for (const kind of [5, 7, 20, 22]) LENGTHS[kind] = VARIES
 for (const kind of [21, 23]) LENGTHS[kind] = 49
 LENGTHS[MESSAGE.port] = 3
 
-/** Room that `encodeShort` needs at most. */
-export const SHORT_MOST_BYTES = 17
-/** Length, kind, piece and begin: what stands before a block's bytes. */
+/** Maximum number of bytes that `encodeShort` writes. */
+export const MAX_SHORT_MESSAGE_BYTES = 17
+/** Size of a `piece` message's header: length, ID, piece index and offset. */
 export const BLOCK_HEAD_BYTES = 13
 
 const putWord = (bytes: Uint8Array, at: number, word: number): void => {
@@ -118,7 +118,7 @@ const putWord = (bytes: Uint8Array, at: number, word: number): void => {
 const wordAt = (bytes: Uint8Array, at: number): number =>
   ((bytes[at]! << 24) | (bytes[at + 1]! << 16) | (bytes[at + 2]! << 8) | bytes[at + 3]!) >>> 0
 
-/** Writes a message of nothing but numbers at `at`; returns where the next one begins. */
+/** Writes a fixed-size message with integer fields at `at`. Returns the offset after it. */
 export function encodeShort(
   into: Uint8Array,
   at: number,
@@ -142,7 +142,7 @@ export function encodeShort(
   return at + 4 + length
 }
 
-/** Writes what stands before a block's bytes (`piece`, BEP 3); returns where these go. */
+/** Writes the header of a `piece` message (BEP 3). Returns the offset for the block data. */
 export function encodeBlockHead(
   into: Uint8Array,
   at: number,
@@ -157,7 +157,7 @@ export function encodeBlockHead(
   return at + BLOCK_HEAD_BYTES
 }
 
-/** A message of bytes: bitfield, extended (the body begins with its number), hashes. */
+/** Encodes a message with a byte payload: bitfield, extended (starting with the extended ID) or hashes. */
 export function encodeLong(kind: number, body: Uint8Array): Uint8Array {
   const bytes = new Uint8Array(5 + body.length)
   putWord(bytes, 0, 1 + body.length)
@@ -166,33 +166,33 @@ export function encodeLong(kind: number, body: Uint8Array): Uint8Array {
   return bytes
 }
 
-/** Who hears what a stream says. What is handed over as bytes is only lent for the call. */
+/** The decoder's callbacks. Byte arguments are valid only during the call. */
 export type PeerMessages = {
-  /** A message of at most three numbers; those that its kind does not have are 0. */
+  /** A message with up to three integer fields. Unused ones are 0. */
   short(kind: number, first: number, second: number, third: number): void
-  /** A message whose length varies, blocks excepted; `body` is what follows its kind. */
+  /** A message with a byte payload, other than `piece`. `body` follows the message ID. */
   long(kind: number, body: Uint8Array): void
-  /** A block begins; its bytes come in order, then `blockEnds`. */
+  /** Starts a block. `blockBytes` calls follow in order, then `blockEnds`. */
   blockBegins(piece: number, begin: number, length: number): void
-  /** False: these bytes cannot be taken now; they must be fed again later. */
+  /** Consumes block data. Return false for backpressure: the same bytes must then be fed again later. */
   blockBytes(bytes: Uint8Array, from: number, to: number): boolean
   blockEnds(): void
 }
 
-const NOTHING = new Uint8Array(0)
+const EMPTY = new Uint8Array(0)
 
-/** One direction of one connection, from behind the handshake. */
+/** Decodes one connection's incoming stream after the handshake. */
 export class PeerDecoder {
   private readonly to: PeerMessages
-  private bitfieldMost = BITFIELD_UNKNOWN_MOST_BYTES
-  private messageMost = BITFIELD_UNKNOWN_MOST_BYTES + 1
-  /** Begin of a message that was not there whole. */
-  private held = NOTHING
+  private maxBitfieldBytes = MAX_EARLY_BITFIELD_BYTES
+  private maxMessageBytes = MAX_EARLY_BITFIELD_BYTES + 1
+  /** Buffer for an incomplete message. */
+  private held = EMPTY
   private heldBytes = 0
   private blockLeft = 0
-  /** Of a message of unknown kind. */
-  private overLeft = 0
-  /** Why this peer must not be heard any further; null: it may. */
+  /** Remaining bytes of an unknown message that is being skipped. */
+  private skipLeft = 0
+  /** The protocol error that stopped decoding, or null. */
   fault: string | null = null
 
   constructor(to: PeerMessages, piecesCount: number | null) {
@@ -200,37 +200,38 @@ export class PeerDecoder {
     if (piecesCount !== null) this.knowPieces(piecesCount)
   }
 
-  /** For a torrent whose info dictionary came from its peers (BEP 9). */
+  /**
+   * Sets the piece count, which tightens the size limits. For a magnet link it is known only after the
+   * metadata (BEP 9).
+   */
   knowPieces(count: number): void {
-    this.bitfieldMost = Math.ceil(count / 8)
-    this.messageMost = Math.max(this.bitfieldMost + 1, 2 * BLOCK_MOST_BYTES)
+    this.maxBitfieldBytes = Math.ceil(count / 8)
+    this.maxMessageBytes = Math.max(this.maxBitfieldBytes + 1, 2 * MAX_BLOCK_BYTES)
   }
 
-  /** Nothing more is told, not even what lies whole in the bytes that are being read. */
+  /** Stops decoding immediately, including the rest of the current chunk. */
   stop(): void {
     this.fault ??= 'stopped'
   }
 
-  /**
-   * Takes `bytes` from `from` up to `to`; what it returns is `to`, or where `blockBytes` refused to go on.
-   */
+  /** Decodes the range [from, to). Returns `to`, or the offset at which `blockBytes` applied backpressure. */
   feed(bytes: Uint8Array, from: number, to: number): number {
     let at = from
     while (at < to && this.fault === null) {
       if (this.blockLeft > 0) {
-        const end = this.goOnWithBlock(bytes, at, to)
+        const end = this.continueBlock(bytes, at, to)
         if (end === at) return at
         at = end
-      } else if (this.overLeft > 0) {
-        const over = Math.min(this.overLeft, to - at)
-        this.overLeft -= over
-        at += over
+      } else if (this.skipLeft > 0) {
+        const skipped = Math.min(this.skipLeft, to - at)
+        this.skipLeft -= skipped
+        at += skipped
       } else if (this.heldBytes > 0) at = this.hold(bytes, at, to)
       else {
         const needed = this.needed(bytes, at, to - at)
         if (needed > to - at) at = this.hold(bytes, at, to)
         else if (this.fault === null) {
-          this.take(bytes, at)
+          this.dispatch(bytes, at)
           at += needed
         }
       }
@@ -238,7 +239,7 @@ export class PeerDecoder {
     return to
   }
 
-  private goOnWithBlock(bytes: Uint8Array, at: number, to: number): number {
+  private continueBlock(bytes: Uint8Array, at: number, to: number): number {
     const end = Math.min(to, at + this.blockLeft)
     if (!this.to.blockBytes(bytes, at, end)) return at
     this.blockLeft -= end - at
@@ -246,7 +247,7 @@ export class PeerDecoder {
     return end
   }
 
-  /** Keeps what is there of a message, and takes the message once it is whole. */
+  /** Buffers part of a message and dispatches it once it is complete. */
   private hold(bytes: Uint8Array, from: number, to: number): number {
     let at = from
     for (;;) {
@@ -262,13 +263,13 @@ export class PeerDecoder {
     }
     const whole = this.held
     this.heldBytes = 0
-    // Long ones are rare: their memory is not kept for the next.
-    if (whole.length > 64) this.held = NOTHING
-    this.take(whole, 0)
+    // Large messages are rare, so do not keep their buffer.
+    if (whole.length > 64) this.held = EMPTY
+    this.dispatch(whole, 0)
     return at
   }
 
-  /** By what has arrived, never by what was announced. */
+  /** Grows the buffer by the data received, never by the untrusted length prefix. */
   private grow(bytes: number): void {
     if (bytes <= this.held.length) return
     const larger = new Uint8Array(Math.max(32, bytes, this.held.length * 2))
@@ -276,38 +277,38 @@ export class PeerDecoder {
     this.held = larger
   }
 
-  /** How many bytes the message at `at` needs to be taken, as far as the `there` bytes tell. */
-  private needed(bytes: Uint8Array, at: number, there: number): number {
-    if (there < 4) return 4
+  /** Returns the number of bytes needed to dispatch the message at `at`, judging by the `available` bytes. */
+  private needed(bytes: Uint8Array, at: number, available: number): number {
+    if (available < 4) return 4
     const length = wordAt(bytes, at)
     if (length === 0) return 4
-    if (length > this.messageMost) return this.refuse(`a message of ${length} bytes`)
-    if (there < 5) return 5
+    if (length > this.maxMessageBytes) return this.fail(`a message of ${length} bytes`)
+    if (available < 5) return 5
     const kind = bytes[at + 4]!
     const exact = LENGTHS[kind]!
     if (exact === UNKNOWN) return 5
     if (exact !== VARIES)
-      return length === exact ? 4 + length : this.refuse(`a message ${kind} of ${length} bytes`)
+      return length === exact ? 4 + length : this.fail(`a message ${kind} of ${length} bytes`)
     if (kind === MESSAGE.piece) {
-      if (length > 9 && length <= 9 + BLOCK_MOST_BYTES) return BLOCK_HEAD_BYTES
-      return this.refuse(`a block of ${length - 9} bytes`)
+      if (length > 9 && length <= 9 + MAX_BLOCK_BYTES) return BLOCK_HEAD_BYTES
+      return this.fail(`a block of ${length - 9} bytes`)
     }
-    if (kind === MESSAGE.bitfield && length - 1 > this.bitfieldMost)
-      return this.refuse(`a bitfield of ${length - 1} bytes`)
-    if (kind === MESSAGE.hashes && (length < 49 || length > HASHES_MOST_BYTES))
-      return this.refuse(`hashes of ${length} bytes`)
-    if (kind === MESSAGE.extended && (length < 2 || length - 1 > EXTENDED_MOST_BYTES))
-      return this.refuse(`an extended message of ${length - 1} bytes`)
+    if (kind === MESSAGE.bitfield && length - 1 > this.maxBitfieldBytes)
+      return this.fail(`a bitfield of ${length - 1} bytes`)
+    if (kind === MESSAGE.hashes && (length < 49 || length > MAX_HASHES_BYTES))
+      return this.fail(`hashes of ${length} bytes`)
+    if (kind === MESSAGE.extended && (length < 2 || length - 1 > MAX_EXTENDED_BYTES))
+      return this.fail(`an extended message of ${length - 1} bytes`)
     return 4 + length
   }
 
-  private refuse(reason: string): number {
+  private fail(reason: string): number {
     this.fault ??= reason
     return 0
   }
 
-  /** Tells the message at `at`, of which there is as much as `needed` said. */
-  private take(bytes: Uint8Array, at: number): void {
+  /** Dispatches the message at `at`, of which the `needed` bytes are present. */
+  private dispatch(bytes: Uint8Array, at: number): void {
     const length = wordAt(bytes, at)
     if (length === 0) return
     const kind = bytes[at + 4]!
@@ -315,7 +316,7 @@ export class PeerDecoder {
     if (kind === MESSAGE.piece) {
       this.blockLeft = length - 9
       this.to.blockBegins(wordAt(bytes, at + 5), wordAt(bytes, at + 9), length - 9)
-    } else if (exact === UNKNOWN) this.overLeft = length - 1
+    } else if (exact === UNKNOWN) this.skipLeft = length - 1
     else if (exact === VARIES || exact === 49) this.to.long(kind, bytes.subarray(at + 5, at + 4 + length))
     else if (exact === 3) this.to.short(kind, (bytes[at + 5]! << 8) | bytes[at + 6]!, 0, 0)
     else if (exact === 13)

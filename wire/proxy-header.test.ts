@@ -1,4 +1,4 @@
-// Headers of proxies: what the specifications' own bytes say, and that whatever is written is read again.
+// Tests PROXY v2 and SPP headers with hand-written bytes and round trips.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -9,9 +9,9 @@ import {
   isMapped,
   isMulticast,
   LOCAL,
+  MAX_PROXY_V2_BYTES,
   mappedAddress,
   PROXY,
-  PROXY_V2_MOST_BYTES,
   ProxyHeader,
   SPP,
   SPP_BYTES,
@@ -23,7 +23,7 @@ const hex = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text.repla
 const SIGNATURE = '0d0a0d0a000d0a515549540a'
 const text = (h: ProxyHeader, at: number): string =>
   isMapped(h.addresses, at) ? formatIPv4(h.addresses, at + 12) : formatIPv6(h.addresses, at)
-/** What is read, in a line; the bytes stand in the middle of others. */
+/** Parses a header at a nonzero offset in a larger buffer and summarizes it in one line. */
 const read = (bytes: Uint8Array): string => {
   const around = new Uint8Array(bytes.length + 20).fill(0xaa)
   around.set(bytes, 7)
@@ -35,12 +35,12 @@ const read = (bytes: Uint8Array): string => {
   return `${length} ${kind} ${text(h, 0)} ${h.clientPort} to ${text(h, 16)} ${h.destinationPort}`
 }
 
-test('a header of IPv4 over UDP gives the client and the address that it asked', () => {
+test('parses the client and destination of an IPv4 UDP header', () => {
   const head = `${SIGNATURE} 21 12 000c c0000201 cb007105 1ae1 15b4`
   assert.equal(read(hex(`${head} 00ff`)), '28 proxy 192.0.2.1 6881 to 203.0.113.5 5556')
 })
 
-test('a header of IPv6 gives them as well, and types of TLVs that nobody knows are passed over', () => {
+test('parses an IPv6 header and skips unknown TLVs', () => {
   const addresses = '20010db8000000000000000000000001 20010db8000000000000000000000002'
   const head = `${SIGNATURE} 21 22 0024 ${addresses} 1ae1 15b4`
   assert.equal(read(hex(head)), '52 proxy 2001:db8::1 6881 to 2001:db8::2 5556')
@@ -51,12 +51,12 @@ test('a header of IPv6 gives them as well, and types of TLVs that nobody knows a
   )
 })
 
-test('LOCAL is the proxy itself, whatever addresses it gives', () => {
+test('ignores the addresses of a LOCAL header', () => {
   assert.equal(read(hex(`${SIGNATURE} 20 00 0000`)), '16 local')
   assert.equal(read(hex(`${SIGNATURE} 20 12 000c c0000201 cb007105 1ae1 15b4`)), '28 local')
 })
 
-test('what is no header of a datagram is none: streams, other versions and commands, cut short', () => {
+test('rejects stream headers, other versions and commands, and truncated headers', () => {
   const rest = '000c c0000201 cb007105 1ae1 15b4'
   for (const head of ['21 11', '21 21', '21 31', '21 00', '21 13', '11 12', '22 12', '31 12'])
     assert.equal(read(hex(`${SIGNATURE} ${head} ${rest}`)), 'none', head)
@@ -67,7 +67,7 @@ test('what is no header of a datagram is none: streams, other versions and comma
   assert.equal(read(hex('50524f585920554450342031302e302e302e3120')), 'none')
 })
 
-test('a TLV that does not fit is refused, and so is an arrival of another length', () => {
+test('rejects a truncated TLV and an arrival time of the wrong length', () => {
   const head = `${SIGNATURE} 21 12`
   const addresses = 'c0000201 cb007105 1ae1 15b4'
   assert.equal(read(hex(`${head} 000e ${addresses} 04 00`)), 'none')
@@ -75,8 +75,8 @@ test('a TLV that does not fit is refused, and so is an arrival of another length
   assert.equal(read(hex(`${head} 0013 ${addresses} e5 0004 00000000`)), 'none')
 })
 
-test('a checksum that is there must be right', () => {
-  // RFC 3720 B.4: 32 bytes of zero; and iSCSI's read command.
+test('verifies the CRC32C TLV if present', () => {
+  // Known CRC-32C values: 32 zero bytes (RFC 3720, B.4) and the standard check string.
   assert.equal(crc32c(new Uint8Array(32), 0, 32, 32), 0x8a9136aa)
   assert.equal(crc32c(new TextEncoder().encode('123456789'), 0, 9, 9), 0xe3069283)
   const bytes = hex(`${SIGNATURE} 21 12 0013 c0000201 cb007105 1ae1 15b4 03 0004 00000000`)
@@ -85,7 +85,7 @@ test('a checksum that is there must be right', () => {
   for (let i = 0; i < bytes.length; i++) {
     const broken = bytes.slice()
     broken[i]! ^= 1
-    // Turned into LOCAL, or the checksum into a TLV that nobody knows: then there is none.
+    // Two flips remove the check: one makes the command LOCAL, and one makes the checksum an unknown TLV.
     const without = new Map([
       [12, '35 local'],
       [28, '35 proxy 192.0.2.1 6881 to 203.0.113.5 5556'],
@@ -94,7 +94,7 @@ test('a checksum that is there must be right', () => {
   }
 })
 
-test("Cloudflare's header of 38 bytes gives client and proxy", () => {
+test("parses the client and proxy of Cloudflare's 38-byte SPP header", () => {
   const client = '00000000000000000000ffffc0000201'
   assert.equal(
     read(hex(`56ec ${client} 20010db8000000000000000000000002 1ae1 15b4 00`)),
@@ -103,9 +103,9 @@ test("Cloudflare's header of 38 bytes gives client and proxy", () => {
   assert.equal(read(hex(`56ec ${client} 20010db8000000000000000000000002 1ae1 15`)), 'none')
 })
 
-test('only the destination makes a datagram one to the group', () => {
+test('only a multicast destination marks a datagram as sent to a group', () => {
   const h = new ProxyHeader()
-  const out = new Uint8Array(PROXY_V2_MOST_BYTES)
+  const out = new Uint8Array(MAX_PROXY_V2_BYTES)
   const toGroup = (client: string, destination: string): boolean => {
     const n = writeProxyV2(out, 0, mappedAddress(client)!, 1, mappedAddress(destination)!, 2, null)
     assert.equal(h.read(out, 0, n), n)
@@ -120,7 +120,7 @@ test('only the destination makes a datagram one to the group', () => {
   assert.equal(isMulticast(mappedAddress('224.0.0.1')!, 0), true)
 })
 
-test('what is written is read again, in either form, with the time of arrival', () => {
+test('PROXY v2 and SPP headers round-trip, including the arrival time', () => {
   const address = fc.oneof(
     fc.ipV4().map((a) => mappedAddress(a)!),
     fc.uint8Array({ minLength: 16, maxLength: 16 }),
@@ -132,7 +132,7 @@ test('what is written is read again, in either form, with the time of arrival', 
     fc.property(address, port, address, port, arrived, (client, clientPort, destination, toPort, ms) => {
       const out = new Uint8Array(100)
       const n = writeProxyV2(out, 3, client, clientPort, destination, toPort, ms)
-      assert.ok(n <= PROXY_V2_MOST_BYTES)
+      assert.ok(n <= MAX_PROXY_V2_BYTES)
       assert.equal(h.read(out, 3, n), n)
       assert.deepEqual(h.addresses, Uint8Array.from([...client, ...destination]))
       assert.deepEqual([h.kind, h.clientPort, h.destinationPort], [PROXY, clientPort, toPort])

@@ -1,22 +1,22 @@
-// What a proxy writes in front of a UDP datagram, or of a TCP connection, to say whose it is: the PROXY
-// protocol, version 2 (HAProxy's specification), and for datagrams Cloudflare's Simple Proxy Protocol (SPP).
-// Both ways: the tracker reads what load balancers and the multicast sidecar write, and writes what they
-// read. Nothing is allocated for a datagram. Refuses: version 1 (text, for streams only), UNIX transports; to
-// believe anything about who sent it: the reader's owner does that first.
+// Reads and writes the headers with which a proxy conveys the client's address: PROXY protocol v2 (HAProxy)
+// for TCP and UDP, and Cloudflare's Simple Proxy Protocol (SPP) for UDP. Load balancers and the multicast
+// sidecar send them. Nothing is allocated per datagram. PROXY v1 and UNIX addresses are not supported. The
+// caller must first check that the sender is a trusted proxy.
 //
-// PROXY v2, bytes (all numbers big-endian):
-//   0 signature 12   12 version and command 1   13 family and transport 1   14 length of what follows 2
-//   IPv4: 16 client 4   20 destination 4   24 client's port 2   26 destination's port 2
-//   IPv6: 16 client 16   32 destination 16   48 client's port 2   50 destination's port 2
-//   then TLVs: type 1, length 2, value. Unknown types are passed over.
-// SPP:
-//   0 magic 0x56EC 2   2 client 16   18 proxy 16   34 client's port 2   36 proxy's port 2, IPv4 as mapped
+// Layouts as offset, field and size in bytes (big-endian):
+//   PROXY v2  0 signature 12, 12 version and command 1, 13 family and transport 1, 14 length 2
+//     IPv4    16 client 4, 20 destination 4, 24 client port 2, 26 destination port 2
+//     IPv6    16 client 16, 32 destination 16, 48 client port 2, 50 destination port 2
+//     TLVs    follow as type 1, length 2, value; unknown types are skipped
+//   SPP       0 magic 0x56EC 2, 2 client 16, 18 proxy 16, 34 client port 2, 36 proxy port 2
+//
+// SPP carries IPv4 addresses in IPv4-mapped form.
 
 import { parseIPv4, parseIPv6 } from './ip.ts'
 
-/** Kinds of headers. */
+/** Header kinds. */
 export const PROXY = 1
-/** PROXY v2's LOCAL: the proxy speaks for itself, its own address counts. */
+/** PROXY v2's LOCAL command: the proxy itself is the client. */
 export const LOCAL = 2
 export const SPP = 3
 
@@ -32,38 +32,40 @@ const INET6_BYTES = 36
 
 const TLV_HEAD_BYTES = 3
 const TLV_CRC32C = 0x03
-/** Ours: when the kernel took the datagram from the network, nanoseconds of CLOCK_MONOTONIC, 8 bytes. */
+/** Custom TLV: the time when the kernel received the datagram, as 8 bytes of CLOCK_MONOTONIC nanoseconds. */
 const TLV_ARRIVED = 0xe5
 const ARRIVED_BYTES = 8
 
 const SPP_MAGIC_HIGH = 0x56
 const SPP_MAGIC_LOW = 0xec
 export const SPP_BYTES = 38
-/** Of the longest header that is written here. */
-export const PROXY_V2_MOST_BYTES = V2_HEAD_BYTES + INET6_BYTES + TLV_HEAD_BYTES + ARRIVED_BYTES
+/** Maximum size of a header that `writeProxyV2` produces. */
+export const MAX_PROXY_V2_BYTES = V2_HEAD_BYTES + INET6_BYTES + TLV_HEAD_BYTES + ARRIVED_BYTES
 
-/** One header as it was read last. */
+/** A reusable parser that holds the fields of the last header read. */
 export class ProxyHeader {
   /** PROXY, LOCAL or SPP. */
   kind = 0
-  /** Client's address, then the destination's (SPP: the proxy's), 16 bytes each; IPv4 as mapped. */
+  /**
+   * The client's address, then the destination's (for SPP, the proxy's). Each has 16 bytes, with IPv4 mapped.
+   */
   readonly addresses: Uint8Array = new Uint8Array(32)
-  /** The same as raw words: client 0-3, destination 4-7. */
+  /** The same memory as 32-bit words: 0-3 are the client and 4-7 the destination. */
   readonly words: Int32Array = new Int32Array(this.addresses.buffer)
   clientPort = 0
   destinationPort = 0
   private readonly transport: number
-  /** When the datagram arrived, milliseconds of CLOCK_MONOTONIC; -1: the header does not say. */
+  /** Arrival time of the datagram in CLOCK_MONOTONIC milliseconds, or -1 if the header has none. */
   arrivedMs = -1
 
-  /** Headers of the other transport are none. */
+  /** Headers for the other transport are rejected. */
   constructor(transport: keyof typeof TRANSPORTS = 'datagram') {
     this.transport = TRANSPORTS[transport]
   }
 
   /**
-   * Reads the header at bytes[at], of a datagram of `length` bytes from there. Its own length; 0: there is
-   * none that can be read, and nothing here is to be used.
+   * Parses the header at offset `at`, where `length` bytes are available. Returns the header's length, or 0
+   * if it is invalid, in which case the fields must not be used.
    */
   read(bytes: Uint8Array, at: number, length: number): number {
     this.arrivedMs = -1
@@ -71,11 +73,11 @@ export class ProxyHeader {
       return this.readSpp(bytes, at)
     if (length < V2_HEAD_BYTES) return 0
     for (let i = 0; i < 12; i++) if (bytes[at + i] !== SIGNATURE[i]) return 0
-    const total = V2_HEAD_BYTES + two(bytes, at + 14)
+    const total = V2_HEAD_BYTES + readU16(bytes, at + 14)
     if (total > length) return 0
     const command = bytes[at + 12]!
     if (command === V2_LOCAL) {
-      // The specification asks to pass over whatever else it says.
+      // The specification requires ignoring the rest of a LOCAL header.
       this.kind = LOCAL
       return total
     }
@@ -90,16 +92,16 @@ export class ProxyHeader {
       this.mapped(bytes, at + 16, 0)
       this.mapped(bytes, at + 20, 16)
     } else for (let i = 0; i < 32; i++) this.addresses[i] = bytes[at + 16 + i]!
-    this.clientPort = two(bytes, at + tlvs - 4)
-    this.destinationPort = two(bytes, at + tlvs - 2)
+    this.clientPort = readU16(bytes, at + tlvs - 4)
+    this.destinationPort = readU16(bytes, at + tlvs - 2)
     return this.readTlvs(bytes, at, tlvs, total) ? total : 0
   }
 
   private readSpp(bytes: Uint8Array, at: number): number {
     this.kind = SPP
     for (let i = 0; i < 32; i++) this.addresses[i] = bytes[at + 2 + i]!
-    this.clientPort = two(bytes, at + 34)
-    this.destinationPort = two(bytes, at + 36)
+    this.clientPort = readU16(bytes, at + 34)
+    this.destinationPort = readU16(bytes, at + 36)
     return SPP_BYTES
   }
 
@@ -110,45 +112,48 @@ export class ProxyHeader {
     for (let i = 0; i < 4; i++) addresses[to + 12 + i] = bytes[from + i]!
   }
 
-  /** False: cut short, of a wrong length, or the header is not what its checksum says. */
+  /**
+   * Parses the TLVs. Returns false if one is truncated or has the wrong length, or if the checksum does not
+   * match.
+   */
   private readTlvs(bytes: Uint8Array, at: number, from: number, total: number): boolean {
     let next = from
     while (next < total) {
       if (next + TLV_HEAD_BYTES > total) return false
       const type = bytes[at + next]!
-      const length = two(bytes, at + next + 1)
+      const length = readU16(bytes, at + next + 1)
       const value = next + TLV_HEAD_BYTES
       next = value + length
       if (next > total) return false
       if (type === TLV_ARRIVED) {
         if (length !== ARRIVED_BYTES) return false
-        this.arrivedMs = four(bytes, at + value) * 4294.967296 + four(bytes, at + value + 4) / 1e6
+        this.arrivedMs = readU32(bytes, at + value) * 4294.967296 + readU32(bytes, at + value + 4) / 1e6
       } else if (type === TLV_CRC32C) {
-        if (length !== 4 || four(bytes, at + value) !== crc32c(bytes, at, total, value)) return false
+        if (length !== 4 || readU32(bytes, at + value) !== crc32c(bytes, at, total, value)) return false
       }
     }
     return true
   }
 
-  /** Was it sent to a group: is the destination a multicast address? */
+  /** True if the destination is a multicast address. */
   get toGroup(): boolean {
     return this.kind !== LOCAL && isMulticast(this.addresses, 16)
   }
 }
 
-/** Is the address of 16 bytes at bytes[at] a multicast one (IPv4 as mapped)? */
+/** True if the 16-byte address at offset `at` is multicast. IPv4 must be in mapped form. */
 export function isMulticast(bytes: Uint8Array, at: number): boolean {
   return isMapped(bytes, at) ? bytes[at + 12]! >>> 4 === 0xe : bytes[at] === 0xff
 }
 
-/** Is it an IPv4 address as mapped? */
+/** True if the 16-byte address at offset `at` is IPv4-mapped. */
 export function isMapped(bytes: Uint8Array, at: number): boolean {
   if (bytes[at + 10] !== 0xff || bytes[at + 11] !== 0xff) return false
   for (let i = 0; i < 10; i++) if (bytes[at + i] !== 0) return false
   return true
 }
 
-/** A textual address as 16 bytes, IPv4 as mapped; null if it is none. */
+/** Parses an IP address to 16 bytes, with IPv4 in mapped form. Returns null if it is invalid. */
 export function mappedAddress(text: string): Uint8Array | null {
   const v4 = parseIPv4(text)
   if (v4 === null) return parseIPv6(text)
@@ -159,9 +164,9 @@ export function mappedAddress(text: string): Uint8Array | null {
 }
 
 /**
- * Writes a PROXY v2 header (command PROXY, DGRAM) at out[at]; returns its bytes, PROXY_V2_MOST_BYTES at most.
- * Addresses have 16 bytes; if both are mapped, the header is one of IPv4. `arrivedMs`: when the datagram
- * arrived, milliseconds of CLOCK_MONOTONIC with their fractions; null: not said.
+ * Writes a PROXY v2 datagram header at offset `at` and returns its length. Addresses have 16 bytes, and the
+ * IPv4 form is used if both are mapped. `arrivedMs` is the arrival time in fractional CLOCK_MONOTONIC
+ * milliseconds, or null to omit it.
  */
 export function writeProxyV2(
   out: Uint8Array,
@@ -182,26 +187,29 @@ export function writeProxyV2(
     out[at + 16 + bytes + i] = destination[16 - bytes + i]!
   }
   let next = at + V2_HEAD_BYTES + 2 * bytes
-  putTwo(out, next, clientPort)
-  putTwo(out, next + 2, destinationPort)
+  writeU16(out, next, clientPort)
+  writeU16(out, next + 2, destinationPort)
   next += 4
   if (arrivedMs !== null) {
     out[next] = TLV_ARRIVED
-    putTwo(out, next + 1, ARRIVED_BYTES)
+    writeU16(out, next + 1, ARRIVED_BYTES)
     const ns = Math.round(arrivedMs * 1e6)
     const high = Math.floor(ns / 2 ** 32)
     const low = ns - high * 2 ** 32
-    putTwo(out, next + 3, high >>> 16)
-    putTwo(out, next + 5, high)
-    putTwo(out, next + 7, low >>> 16)
-    putTwo(out, next + 9, low)
+    writeU16(out, next + 3, high >>> 16)
+    writeU16(out, next + 5, high)
+    writeU16(out, next + 7, low >>> 16)
+    writeU16(out, next + 9, low)
     next += TLV_HEAD_BYTES + ARRIVED_BYTES
   }
-  putTwo(out, at + 14, next - at - V2_HEAD_BYTES)
+  writeU16(out, at + 14, next - at - V2_HEAD_BYTES)
   return next - at
 }
 
-/** Writes an SPP header at out[at]; returns its bytes. `client` and `proxy`: 16 bytes at their offsets. */
+/**
+ * Writes an SPP header at offset `at` and returns its length. The addresses are the 16 bytes at `clientAt`
+ * and `proxyAt`.
+ */
 export function writeSpp(
   out: Uint8Array,
   at: number,
@@ -218,28 +226,31 @@ export function writeSpp(
     out[at + 2 + i] = client[clientAt + i]!
     out[at + 18 + i] = proxy[proxyAt + i]!
   }
-  putTwo(out, at + 34, clientPort)
-  putTwo(out, at + 36, proxyPort)
+  writeU16(out, at + 34, clientPort)
+  writeU16(out, at + 36, proxyPort)
   return SPP_BYTES
 }
 
-const two = (bytes: Uint8Array, at: number): number => (bytes[at]! << 8) | bytes[at + 1]!
-const four = (bytes: Uint8Array, at: number): number =>
+const readU16 = (bytes: Uint8Array, at: number): number => (bytes[at]! << 8) | bytes[at + 1]!
+const readU32 = (bytes: Uint8Array, at: number): number =>
   ((bytes[at]! << 24) | (bytes[at + 1]! << 16) | (bytes[at + 2]! << 8) | bytes[at + 3]!) >>> 0
 
-function putTwo(out: Uint8Array, at: number, value: number): void {
+function writeU16(out: Uint8Array, at: number, value: number): void {
   out[at] = (value >>> 8) & 0xff
   out[at + 1] = value & 0xff
 }
 
-/** By byte: CRC-32C (Castagnoli), reflected. */
+/** Lookup table for reflected CRC-32C (Castagnoli). */
 const CRC = Int32Array.from({ length: 256 }, (_, n) => {
   let c = n
   for (let k = 0; k < 8; k++) c = c & 1 ? (c >>> 1) ^ 0x82f63b78 : c >>> 1
   return c
 })
 
-/** Of `total` bytes at bytes[at], the four at offset `hole` taken as zero: as PROXY v2 asks. */
+/**
+ * Returns the CRC-32C of `total` bytes at `at`. The four bytes at offset `hole` count as zero, as PROXY v2
+ * requires.
+ */
 export function crc32c(bytes: Uint8Array, at: number, total: number, hole: number): number {
   let c = -1
   for (let i = 0; i < total; i++) {

@@ -1,20 +1,22 @@
-// Names of torrents as the typed service takes them (docs/reference/tracker-api.md). Refuses: nothing; what
-// cannot be a name becomes one.
+// Sanitizes torrent names for the tracker's gRPC/Connect API (docs/reference/tracker-api.md).
 
-/** Longest name that a tracker takes, bytes of UTF-8. */
-const NAME_MOST_BYTES = 255
+/** Maximum name length in UTF-8 bytes. */
+const MAX_NAME_BYTES = 255
 
 const utf8 = new TextEncoder()
 
-/** A name that is taken: one line without what steers or turns text, cut between characters. */
+/**
+ * Returns a name that the tracker accepts: one line, without control or bidirectional characters, truncated
+ * at a character boundary.
+ */
 export function publishedName(name: string): string {
   const characters = [
     ...name
       .replaceAll(/[\p{Cc}\p{Cs}\u2028-\u202e\u2066-\u2069]+/gu, ' ')
       .trim()
-      // More have more bytes, too.
-      .slice(0, NAME_MOST_BYTES + 1),
+      // Truncate early, since each code unit takes at least one byte.
+      .slice(0, MAX_NAME_BYTES + 1),
   ]
-  while (utf8.encode(characters.join('')).length > NAME_MOST_BYTES) characters.pop()
+  while (utf8.encode(characters.join('')).length > MAX_NAME_BYTES) characters.pop()
   return characters.join('') || '?'
 }

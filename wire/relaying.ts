@@ -1,6 +1,8 @@
-// Header fields by which calls of the control API reach a member through another one, or through an agent.
+// HTTP headers for forwarding control API calls to a member through another member or an agent.
 
-/** Name of the member that shall answer; without it, whoever is asked. */
+/** Name of the member that should handle the call. The default is the member that receives it. */
 export const MEMBER_HEADER = 'skep-member'
-/** Address from which a relayed call came, for the audit: as much worth as the word of whoever relays it. */
+/**
+ * Original client address of a forwarded call, for the audit log. It is only as trustworthy as the forwarder.
+ */
 export const RELAYED_HEADER = 'skep-relayed-for'

@@ -1,14 +1,15 @@
-// How near an address is to whoever dials it: somewhere on the Internet, on a private network, on this link,
-// or this machine. Refuses: to say who may go where.
+// Classifies IP addresses by scope: global, private, link-local, loopback or multicast.
 
 import { parseIPv4, parseIPv6 } from './ip.ts'
 
-/** From the widest to the nearest; `never`: nothing that could be dialled is there. */
+/** `never` covers reserved, documentation and invalid addresses, which must not be dialed. */
 export type Scope = 'global' | 'private' | 'link-local' | 'loopback' | 'multicast' | 'never'
 
 type Range = readonly [prefix: string, bits: number, scope: Scope]
 
-/** The first that fits counts; what is in none is global (RFC 6890 and IANA's registries since). */
+/**
+ * The first match wins, and any other address is global (RFC 6890 and the IANA special-purpose registries).
+ */
 const RANGES_4: readonly Range[] = [
   ['0.0.0.0', 8, 'never'],
   ['10.0.0.0', 8, 'private'],
@@ -26,7 +27,7 @@ const RANGES_4: readonly Range[] = [
   ['240.0.0.0', 4, 'never'],
 ]
 
-/** The same; what is in none of them was never given out, and is `never`. */
+/** The first match wins. Any other address is unallocated and has the scope `never`. */
 const RANGES_6: readonly Range[] = [
   ['::1', 128, 'loopback'],
   ['64:ff9b:1::', 48, 'private'],
@@ -40,8 +41,8 @@ const RANGES_6: readonly Range[] = [
   ['ff00::', 8, 'multicast'],
 ]
 
-/** Addresses of IPv6 that lead to one of IPv4, which lies at that byte: mapped, NAT64, 6to4. */
-const CARRIERS: readonly (readonly [prefix: string, bits: number, at: number])[] = [
+/** IPv6 ranges that embed an IPv4 address at the given byte offset: IPv4-mapped, NAT64 and 6to4. */
+const EMBEDDED_IPV4_RANGES: readonly (readonly [prefix: string, bits: number, at: number])[] = [
   ['::ffff:0:0', 96, 12],
   ['64:ff9b::', 96, 12],
   ['2002::', 16, 2],
@@ -55,7 +56,7 @@ const table = <T extends readonly [string, number, unknown]>(
   rows.map(([prefix, bits, what]) => [bytesOf(prefix)!, bits, what] as const)
 const TABLE_4 = table(RANGES_4)
 const TABLE_6 = table(RANGES_6)
-const CARRIED = table(CARRIERS)
+const EMBEDDED_IPV4_TABLE = table(EMBEDDED_IPV4_RANGES)
 
 export function within(address: Uint8Array, prefix: Uint8Array, bits: number): boolean {
   if (address.length !== prefix.length) return false
@@ -64,7 +65,7 @@ export function within(address: Uint8Array, prefix: Uint8Array, bits: number): b
   return true
 }
 
-/** Of an address without brackets and zone; `never` for what is none. */
+/** Returns the scope of an address without brackets or zone ID, or `never` if it is invalid. */
 export function scopeOf(address: string): Scope {
   const bytes = bytesOf(address)
   return bytes === null ? 'never' : scopeOfBytes(bytes)
@@ -72,7 +73,7 @@ export function scopeOf(address: string): Scope {
 
 export function scopeOfBytes(bytes: Uint8Array): Scope {
   if (bytes.length === 4) return TABLE_4.find(([p, bits]) => within(bytes, p, bits))?.[2] ?? 'global'
-  const carrier = CARRIED.find(([p, bits]) => within(bytes, p, bits))
+  const carrier = EMBEDDED_IPV4_TABLE.find(([p, bits]) => within(bytes, p, bits))
   if (carrier !== undefined) return scopeOfBytes(bytes.subarray(carrier[2], carrier[2] + 4))
   return TABLE_6.find(([p, bits]) => within(bytes, p, bits))?.[2] ?? 'never'
 }

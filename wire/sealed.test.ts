@@ -1,20 +1,20 @@
-// Sealed texts over a way that is slow, or that somebody tampers with.
+// Tests the encrypted record layer over a slow or tampering transport.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ciphersOf } from './noise.ts'
-import { BROKEN, Sealed, WINDOW_BYTES } from './sealed.ts'
+import { CLOSE_ABNORMAL, EncryptedChannel, WINDOW_BYTES } from './sealed.ts'
 
-/** Two ends; records wait in `up` and `down` until somebody carries them. */
+/** Creates both ends. Records queue in `up` and `down` until `carry` delivers them. */
 function pair(mostBytes = 1 << 20) {
   const [up, down]: [Uint8Array[], Uint8Array[]] = [[], []]
   const said: string[] = []
   const ended: [number, string][] = []
-  const end = (first: boolean, way: Uint8Array[]): Sealed =>
-    new Sealed({
+  const end = (first: boolean, queue: Uint8Array[]): EncryptedChannel =>
+    new EncryptedChannel({
       ciphers: ciphersOf(new Uint8Array(32).fill(7), new Uint8Array(32), first),
       mostBytes,
-      send: (record) => way.push(record),
+      send: (record) => queue.push(record),
       heard: (text) => said.push(text),
       closed: (code, reason) => ended.push([code, reason]),
     })
@@ -28,7 +28,7 @@ function pair(mostBytes = 1 << 20) {
   return { page, agent, up, down, said, ended, carry }
 }
 
-test('a long text arrives whole, and no more is under way than the window', () => {
+test('delivers a long message intact while limiting the bytes in flight to the window', () => {
   const { page, up, said, carry } = pair()
   const text = 'añ😀'.repeat(50_000)
   page.send(text)
@@ -40,7 +40,7 @@ test('a long text arrives whole, and no more is under way than the window', () =
   assert.ok(page.unread < WINDOW_BYTES / 2)
 })
 
-test('a record that is left out, said twice or changed ends it', () => {
+test('closes the channel when a record is dropped, replayed, modified or reordered', () => {
   const tamper: ((up: Uint8Array[]) => void)[] = [
     (up) => up.shift(),
     (up) => up.unshift(up[0]!),
@@ -55,12 +55,12 @@ test('a record that is left out, said twice or changed ends it', () => {
     page.send('two')
     change(up)
     carry()
-    assert.deepEqual(ended, [[BROKEN, '']])
+    assert.deepEqual(ended, [[CLOSE_ABNORMAL, '']])
     assert.ok(said.length <= 1, 'nothing after the fault')
   }
 })
 
-test('who ends it says why; a text that is too long ends it', () => {
+test('delivers the close code and reason, and closes on an oversized message', () => {
   const first = pair()
   first.agent.close(4401, 'revoked')
   first.carry()

@@ -1,65 +1,66 @@
-// Texts between a page and an agent over a way that neither trusts: sealed in records, and no more of them
-// under way than the other side has taken, so that nobody in between needs to hold much. A record that is
-// missing, changed or said twice ends it. Runs in browsers, too. Refuses: sockets; texts that are too long.
+// An encrypted message channel between the web UI and an agent over an untrusted relay. Messages are split
+// into records, with window-based flow control so that the relay buffers little. A dropped, modified or
+// replayed record closes the channel. This module also runs in browsers.
 //
-// A record, before it is sealed: a byte that says what it is, then
-//   0, 1  a part of a text in UTF-8; 1 ends the text
-//   2     u32: bytes of parts taken since the beginning, modulo 2^32
-//   3     u16 and a text: whoever says it says no more, and why, as a WebSocket's close frame has it
+// A plaintext record is a type byte followed by its body:
+//   0  a fragment of a UTF-8 message
+//   1  the last fragment of a message
+//   2  acknowledgment: u32 total of fragment bytes received, modulo 2^32
+//   3  close: u16 code and reason text, as in a WebSocket close frame
 
 import type { Ciphers } from './noise.ts'
 
 const PART = 0
 const LAST = 1
-const TAKEN = 2
-const OVER = 3
-/** Of a text in one record, bytes. */
+const ACK = 2
+const CLOSE_RECORD = 3
+/** Maximum fragment size in bytes. */
 const PART_BYTES = 16 * 1024
-/** Parts that may be under way, bytes. */
+/** Flow control window: the unacknowledged bytes at which sending pauses. */
 export const WINDOW_BYTES = 64 * 1024
-/** So often the other side is told what was taken, bytes. */
-const TELL_BYTES = WINDOW_BYTES / 4
+/** An acknowledgment is sent after this many bytes. */
+const ACK_INTERVAL_BYTES = WINDOW_BYTES / 4
 const TWO_32 = 2 ** 32
-/** RFC 6455, 7.4.1: the connection broke, and nobody said why. */
-export const BROKEN = 1006
+/** Close code for an abnormal closure (RFC 6455, section 7.4.1). */
+export const CLOSE_ABNORMAL = 1006
 
-export type SealedEnds = {
+export type EncryptedChannelOptions = {
   readonly ciphers: Ciphers
-  /** Longest text that is taken, bytes. */
+  /** Maximum size of an incoming message, in bytes. */
   readonly mostBytes: number
-  /** For the other side, in this order. */
+  /** Sends a record. The transport must preserve order. */
   readonly send: (record: Uint8Array) => void
   readonly heard: (text: string) => void
   /**
-   * Once; afterwards nothing is sent or heard. `code` is BROKEN where the records are none of the other
-   * side's.
+   * Called once when the channel closes. `code` is 1006 if a record failed authentication or the transport
+   * was lost.
    */
   readonly closed: (code: number, reason: string) => void
 }
 
-export class Sealed {
-  private readonly o: SealedEnds
+export class EncryptedChannel {
+  private readonly o: EncryptedChannelOptions
   private readonly waiting: Uint8Array[] = []
   private waitingBytes = 0
   private sent = 0
-  private taken = 0
+  private acked = 0
   private parts: Uint8Array[] = []
   private partBytes = 0
   private received = 0
-  private told = 0
-  private over = false
+  private lastAckSent = 0
+  private isClosed = false
 
-  constructor(ends: SealedEnds) {
+  constructor(ends: EncryptedChannelOptions) {
     this.o = ends
   }
 
-  /** Bytes that the other side has not taken. */
+  /** Number of bytes that are queued or unacknowledged. */
   get unread(): number {
-    return this.waitingBytes + this.sent - this.taken
+    return this.waitingBytes + this.sent - this.acked
   }
 
   send(text: string): void {
-    if (this.over) return
+    if (this.isClosed) return
     const bytes = new TextEncoder().encode(text)
     for (let at = 0; at === 0 || at < bytes.length; at += PART_BYTES) {
       const part = bytes.subarray(at, at + PART_BYTES)
@@ -70,44 +71,44 @@ export class Sealed {
   }
 
   private flow(): void {
-    while (this.waiting.length > 0 && this.sent - this.taken < WINDOW_BYTES) {
+    while (this.waiting.length > 0 && this.sent - this.acked < WINDOW_BYTES) {
       const next = this.waiting.shift()!
       this.waitingBytes -= next.length - 1
       this.sent += next.length - 1
-      this.say(next)
+      this.sendRecord(next)
     }
   }
 
-  private say(plain: Uint8Array): void {
+  private sendRecord(plain: Uint8Array): void {
     this.o.send(this.o.ciphers.out.seal(plain))
   }
 
-  /** Says why; what waits is not said any more. */
+  /** Sends a close record and discards queued messages. */
   close(code: number, reason: string): void {
-    if (this.over) return
+    if (this.isClosed) return
     const text = new TextEncoder().encode(reason)
     const body = new Uint8Array(2 + text.length)
     new DataView(body.buffer).setUint16(0, code)
     body.set(text, 2)
-    this.say(record(OVER, body))
+    this.sendRecord(record(CLOSE_RECORD, body))
     this.end(code, reason)
   }
 
-  /** The way is gone. */
+  /** Closes the channel because the transport is gone. */
   broken(): void {
-    this.end(BROKEN, '')
+    this.end(CLOSE_ABNORMAL, '')
   }
 
   private end(code: number, reason: string): void {
-    if (this.over) return
-    this.over = true
+    if (this.isClosed) return
+    this.isClosed = true
     this.waiting.length = 0
     this.parts = []
     this.o.closed(code, reason)
   }
 
   hear(sealed: Uint8Array): void {
-    if (this.over) return
+    if (this.isClosed) return
     const plain = this.o.ciphers.in.open(sealed)
     if (plain === null || plain.length === 0) {
       this.broken()
@@ -116,15 +117,15 @@ export class Sealed {
     const body = plain.subarray(1)
     const numbers = new DataView(plain.buffer, plain.byteOffset + 1, body.length)
     if (plain[0] === PART || plain[0] === LAST) this.part(body, plain[0] === LAST)
-    else if (plain[0] === TAKEN && body.length === 4) {
-      const more = (numbers.getUint32(0) - (this.taken % TWO_32) + TWO_32) % TWO_32
-      if (more > this.sent - this.taken) {
+    else if (plain[0] === ACK && body.length === 4) {
+      const more = (numbers.getUint32(0) - (this.acked % TWO_32) + TWO_32) % TWO_32
+      if (more > this.sent - this.acked) {
         this.broken()
         return
       }
-      this.taken += more
+      this.acked += more
       this.flow()
-    } else if (plain[0] === OVER && body.length >= 2)
+    } else if (plain[0] === CLOSE_RECORD && body.length >= 2)
       this.end(numbers.getUint16(0), new TextDecoder().decode(body.subarray(2)))
     else this.broken()
   }
@@ -137,11 +138,11 @@ export class Sealed {
       return
     }
     this.received += part.length
-    if (this.received - this.told >= TELL_BYTES) {
-      this.told = this.received
+    if (this.received - this.lastAckSent >= ACK_INTERVAL_BYTES) {
+      this.lastAckSent = this.received
       const body = new Uint8Array(4)
       new DataView(body.buffer).setUint32(0, this.received % TWO_32)
-      this.say(record(TAKEN, body))
+      this.sendRecord(record(ACK, body))
     }
     if (!isLast) return
     const decoder = new TextDecoder()

@@ -1,16 +1,18 @@
-// What a torrent gives back: how much, whether others depend on it, and from when on it may go slowly. Asked
-// by the agent, its commands and the page alike. Refuses: to slow down who is the only one that has all of
-// it.
+// Share ratio and slow seeding rules, shared by the agent, the CLI and the web UI. A swarm's only seeder is
+// never slowed down.
 
 import type { Settings, TorrentRow } from './control.ts'
 
-type Given = Pick<TorrentRow, 'uploadedBytes' | 'downloadedBytes' | 'sizeBytes' | 'progress'>
+type RatioFields = Pick<TorrentRow, 'uploadedBytes' | 'downloadedBytes' | 'sizeBytes' | 'progress'>
 
-/** What was published here was never downloaded: its size counts. */
-export const ratioOf = ({ uploadedBytes, downloadedBytes, sizeBytes, progress }: Given): number =>
+/**
+ * Returns the share ratio. For data that was never downloaded, such as a published torrent, the size on disk
+ * is the divisor.
+ */
+export const ratioOf = ({ uploadedBytes, downloadedBytes, sizeBytes, progress }: RatioFields): number =>
   uploadedBytes / Math.max(downloadedBytes, sizeBytes * progress, 1)
 
-/** As a tracker counts: if this one stops, nobody can finish. */
+/** True if, according to the tracker, this is the only seeder of a swarm with leechers. */
 export const isOnlySeed = ({
   state,
   seeders,
@@ -18,6 +20,6 @@ export const isOnlySeed = ({
 }: Pick<TorrentRow, 'state' | 'seeders' | 'leechers'>): boolean =>
   state === 'seeding' && seeders !== null && seeders <= 1 && (leechers ?? 0) > 0
 
-/** Bytes a second that a torrent gives at most for having given enough; null: it has not. */
+/** Returns the upload limit in bytes per second that slow seeding imposes, or null if it does not apply. */
 export const slowLimit = (rule: Settings['slowSeeding'], row: TorrentRow): number | null =>
   rule !== null && row.state === 'seeding' && ratioOf(row) >= rule.ratio && !isOnlySeed(row) ? rule.up : null

@@ -1,4 +1,4 @@
-// What an agent signs, to the byte: whoever writes another agent compares with these.
+// Byte-exact tests of request signing, which also serve as a reference for other implementations.
 
 import assert from 'node:assert/strict'
 import { createHmac } from 'node:crypto'
@@ -18,7 +18,7 @@ const KEY = { name: 'ci.builds', number: 0x1_0002, secret: new Uint8Array(32).fi
 const mac = (data: string | Uint8Array) =>
   createHmac('sha256', KEY.secret).update(data).digest().subarray(0, 16).toString('base64url')
 
-test('a key is one line, whatever its name has in it', () => {
+test('a client key round-trips through its one-line format, even with dots in its name', () => {
   const line = clientKeyLine(KEY)
   assert.match(line, /^ci\.builds\.65538\.[\w-]{43}$/)
   assert.deepEqual(readClientKey(`${line}\n`), KEY)
@@ -26,19 +26,19 @@ test('a key is one line, whatever its name has in it', () => {
     assert.equal(readClientKey(broken), null, broken)
 })
 
-test('a UDP announce is signed whole, and its URL keeps what it has', () => {
+test("signs a whole UDP announce and preserves the URL's query", () => {
   const announce = new Uint8Array(98).fill(3)
   assert.equal(signedUrlData(KEY, announce, '/announce', hmac), `/announce?k=65538.${mac(announce)}`)
   assert.equal(signedUrlData(KEY, announce, '/a?b=c', hmac), `/a?b=c&k=65538.${mac(announce)}`)
 })
 
-test('an HTTP request is signed up to its signature', () => {
+test("signs an HTTP request's path and query up to the `mac` parameter", () => {
   const signing = { hmac, atSeconds: 1_700_000_000, nonce: 'abcdefghijklmnop' }
   const signed = '/announce?port=1&k=65538&at=1700000000&nonce=abcdefghijklmnop'
   assert.equal(signedTarget(KEY, '/announce?port=1', signing), `${signed}&mac=${mac(signed)}`)
 })
 
-test('a call is signed with its path, time, nonce and body', () => {
+test("signs an API call's path, time, nonce and body", () => {
   const body = Uint8Array.of(0, 255, 10)
   const path = '/skep.tracker.v1.Tracker/Publish'
   const headers = signedHeaders(KEY, path, body, { hmac, atSeconds: 9, nonce: 'n'.repeat(16) })

@@ -1,49 +1,48 @@
-// How an agent that has a client key signs what it asks of a tracker (docs/operations/private-tracker.md),
-// and what the tracker looks at again. HMAC-SHA-256 is an argument: node:crypto's. Refuses: to read key
-// files; to know who may do what.
+// Request signing with a client key (docs/operations/private-tracker.md), shared by the agent and the
+// tracker. The caller supplies HMAC-SHA-256.
 //
-// Over UDP the signature is in the URL data (BEP 41) and covers the announce itself: its connection_id is
-// bound to the asker's address and to the time, so it is good nowhere else. Over HTTP each request has a time
-// and a nonce of its own.
+// Over UDP the signature is in the URL data (BEP 41) and covers the announce. That includes the connection
+// ID, which is bound to the client's address and the time and thus prevents replay elsewhere. Over HTTP each
+// request has its own timestamp and nonce.
 
-/** The whole code: 32 bytes. */
+/** HMAC-SHA-256, returning all 32 bytes. */
 export type Hmac = (key: Uint8Array, data: Uint8Array) => Uint8Array
 
-/** Bytes of a signature: the first of the code. */
+/** A signature is the HMAC truncated to this many bytes. */
 export const SIGNATURE_BYTES = 16
-/** And its characters in base64url. */
+/** Length of a signature in base64url. */
 export const SIGNATURE_LENGTH = 22
 export const NONCE_LENGTH = 16
-/** How far the clocks of signer and tracker may differ, seconds. */
+/** Maximum clock skew between signer and tracker, in seconds. */
 export const SIGNED_WINDOW_SECONDS = 120
 
 export type ClientKey = {
   readonly name: string
-  /** Of its record at the tracker. */
+  /** ID of the key's record at the tracker. */
   readonly number: number
   readonly secret: Uint8Array
 }
 
-/** When and with what a request is signed. */
+/** Per-request signing parameters. */
 export type Signing = {
   readonly hmac: Hmac
-  /** Unix time. */
+  /** Unix time in seconds. */
   readonly atSeconds: number
-  /** NONCE_LENGTH characters of base64url, drawn for this request. */
+  /** `NONCE_LENGTH` random base64url characters, new for each request. */
   readonly nonce: string
 }
 
-/** Headers of a signed call. */
+/** Headers of a signed API call. */
 export const KEY_HEADER = 'skep-key'
 export const TIME_HEADER = 'skep-time'
 export const NONCE_HEADER = 'skep-nonce'
 export const SIGNATURE_HEADER = 'skep-signature'
 
-/** As `skep ctl keys add` prints it: `NAME.NUMBER.SECRET`, the secret in base64url. */
+/** Formats a key as `skep ctl keys add` prints it: `NAME.NUMBER.SECRET`, with the secret in base64url. */
 export const clientKeyLine = ({ name, number, secret }: ClientKey): string =>
   `${name}.${number >>> 0}.${toBase64Url(secret)}`
 
-/** The key in the text of a key file; null: it is none. */
+/** Parses the contents of a key file. Returns null if they are invalid. */
 export function readClientKey(text: string): ClientKey | null {
   const [, name, number, secret] = /^(.+)\.([1-9]\d{0,9})\.([A-Za-z0-9_-]{43})$/.exec(text.trim()) ?? []
   if (name === undefined || Number(number) > 0xffffffff) return null
@@ -51,22 +50,25 @@ export function readClientKey(text: string): ClientKey | null {
 }
 
 /**
- * URL data of a signed UDP announce. `announce`: its bytes up to the options, as they will be sent.
- * `target`: path and query of the tracker's URL.
+ * Returns the URL data of a signed UDP announce. `announce` is the packet without its options, and `target`
+ * is the path and query of the tracker URL.
  */
 export function signedUrlData(key: ClientKey, announce: Uint8Array, target: string, hmac: Hmac): string {
   const mark = target.includes('?') ? '&' : '?'
   return `${target}${mark}k=${key.number}.${signature(key.secret, announce, hmac)}`
 }
 
-/** Path and query of an HTTP request, with its signature at the end. */
+/** Returns an HTTP request's path and query with the signature appended. */
 export function signedTarget(key: ClientKey, target: string, { hmac, atSeconds, nonce }: Signing): string {
   const mark = target.includes('?') ? '&' : '?'
   const signed = `${target}${mark}k=${key.number}&at=${atSeconds}&nonce=${nonce}`
   return `${signed}&mac=${signature(key.secret, latin1(signed), hmac)}`
 }
 
-/** Headers of a typed call. `path`: `/skep.tracker.v1.Tracker/Announce`; `body`: as it is sent. */
+/**
+ * Returns the signature headers of a gRPC/Connect API call. `path` is like
+ * `/skep.tracker.v1.Tracker/Announce`, and `body` is the exact bytes sent.
+ */
 export function signedHeaders(
   key: ClientKey,
   path: string,
@@ -81,7 +83,10 @@ export function signedHeaders(
   }
 }
 
-/** What the signature of a call covers: `POST PATH`, time and nonce, a line each, then the body. */
+/**
+ * Returns the signed data of an API call: one line each for `POST PATH`, the time and the nonce, followed by
+ * the body.
+ */
 export function callData(path: string, atSeconds: number, nonce: string, body: Uint8Array): Uint8Array {
   const head = latin1(`POST ${path}\n${atSeconds}\n${nonce}\n`)
   const data = new Uint8Array(head.length + body.length)
@@ -93,7 +98,7 @@ export function callData(path: string, atSeconds: number, nonce: string, body: U
 const signature = (secret: Uint8Array, data: Uint8Array, hmac: Hmac): string =>
   toBase64Url(hmac(secret, data).subarray(0, SIGNATURE_BYTES))
 
-/** A character a byte. */
+/** Encodes text as Latin-1. */
 const latin1 = (text: string): Uint8Array => Uint8Array.from(text, (character) => character.charCodeAt(0))
 
 const toBase64Url = (bytes: Uint8Array): string =>

@@ -1,10 +1,10 @@
-// What hosts say of their trackers by DNS, with the examples of BEP 34, and where that leads.
+// Tests BEP 34 DNS records, using the BEP's examples, and the announce URLs that they lead to.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { heed, readTrackerRecord, trackerRecord } from './tracker-records.ts'
+import { applyTrackerRecord, readTrackerRecord, trackerRecord } from './tracker-records.ts'
 
-test('records as BEP 34 has them', () => {
+test('parses and formats BEP 34 records', () => {
   const udp = { protocol: 'UDP', port: 1337 }
   const tcp = { protocol: 'TCP', port: 80 }
   for (const [record, runs] of [
@@ -20,9 +20,9 @@ test('records as BEP 34 has them', () => {
     assert.equal(trackerRecord(readTrackerRecord([record])!), record)
 })
 
-test('where an announce goes that way', () => {
-  const says = (record: string) => readTrackerRecord([record])
-  const both = says('BITTORRENT UDP:1337 TCP:80')
+test("rewrites an announce URL according to the host's record", () => {
+  const parse = (record: string) => readTrackerRecord([record])
+  const both = parse('BITTORRENT UDP:1337 TCP:80')
   for (const [url, runs, urls] of [
     ['http://t.example/announce?x', null, ['http://t.example/announce?x']],
     ['http://t.example/announce?x', both, ['http://t.example/announce?x']],
@@ -30,8 +30,8 @@ test('where an announce goes that way', () => {
     ['http://t.example:6969/a?x', both, ['udp://t.example:1337/a?x', 'http://t.example:80/a?x']],
     ['udp://t.example:6969', both, ['udp://t.example:1337/announce', 'http://t.example:80/announce']],
     ['https://t.example/t/TICKET/announce', both, ['https://t.example:80/t/TICKET/announce']],
-    ['https://t.example/announce', says('BITTORRENT UDP:1337'), []],
-    ['http://t.example/announce', says('BITTORRENT DENY ALL'), []],
+    ['https://t.example/announce', parse('BITTORRENT UDP:1337'), []],
+    ['http://t.example/announce', parse('BITTORRENT DENY ALL'), []],
   ] as const)
-    assert.deepEqual(heed(url, runs), urls, url)
+    assert.deepEqual(applyTrackerRecord(url, runs), urls, url)
 })

@@ -1,50 +1,49 @@
-// What a host says of its trackers by DNS (BEP 34): a TXT record `BITTORRENT UDP:6969 TCP:80`, the preferred
-// one first. Whoever has such a record runs no tracker anywhere else, and with nothing more in it than
-// `BITTORRENT DENY ALL` none at all: so a website that stands in torrents by mistake gets rid of their
-// clients. Refuses: to lead from https:// to a protocol that others on the way can read.
+// DNS tracker preferences (BEP 34). A TXT record such as `BITTORRENT UDP:6969 TCP:80` lists all of a host's
+// trackers in order of preference. `BITTORRENT DENY ALL` declares that it has none, which stops announces to
+// a site that torrents list by mistake. An HTTPS URL is never downgraded.
 
-export type Runs = { readonly protocol: 'UDP' | 'TCP'; readonly port: number }
+export type TrackerPort = { readonly protocol: 'UDP' | 'TCP'; readonly port: number }
 
 const WORD = /^(UDP|TCP):([1-9]\d{0,4})$/
-const PORT_MOST = 65_535
-/** Of one host; the rest is left out. */
-const RUNS_MOST = 16
+const MAX_PORT = 65_535
+/** Maximum number of entries per host. Further ones are ignored. */
+const MAX_ENTRIES = 16
 
-/** `records`: all TXT records of a host. Null: it says nothing of trackers. */
-export function readTrackerRecord(records: readonly string[]): readonly Runs[] | null {
+/** Parses a host's TXT records. Returns null if none of them is a BEP 34 record. */
+export function readTrackerRecord(records: readonly string[]): readonly TrackerPort[] | null {
   const words = records.map((record) => record.split(' ')).find(([first]) => first === 'BITTORRENT')
   if (words === undefined) return null
   return words
     .map((word) => WORD.exec(word))
-    .filter((found) => found !== null && Number(found[2]) <= PORT_MOST)
-    .slice(0, RUNS_MOST)
-    .map((found) => ({ protocol: found![1] as Runs['protocol'], port: Number(found![2]) }))
+    .filter((found) => found !== null && Number(found[2]) <= MAX_PORT)
+    .slice(0, MAX_ENTRIES)
+    .map((found) => ({ protocol: found![1] as TrackerPort['protocol'], port: Number(found![2]) }))
 }
 
-export const trackerRecord = (runs: readonly Runs[]): string =>
+export const trackerRecord = (ports: readonly TrackerPort[]): string =>
   [
     'BITTORRENT',
-    ...(runs.length === 0 ? ['DENY ALL'] : runs.map((one) => `${one.protocol}:${one.port}`)),
+    ...(ports.length === 0 ? ['DENY ALL'] : ports.map((one) => `${one.protocol}:${one.port}`)),
   ].join(' ')
 
 /**
- * Where to announce instead of `url`, an announce URL of that host, best first: only there if its tracker
- * runs there, and nowhere if none runs that could be meant.
+ * Returns the URLs to use for `url` under its host's record, in order of preference. That is `url` itself if
+ * there is no record or the record lists it, and an empty list if no tracker is suitable.
  */
-export function heed(url: string, runs: readonly Runs[] | null): readonly string[] {
+export function applyTrackerRecord(url: string, ports: readonly TrackerPort[] | null): readonly string[] {
   const parsed = URL.parse(url)
-  if (runs === null || parsed === null || parsed.hostname === '') return [url]
+  if (ports === null || parsed === null || parsed.hostname === '') return [url]
   const { protocol, username, password, hostname, pathname, search } = parsed
   const port = Number(parsed.port) || (protocol === 'https:' ? 443 : 80)
   const own = protocol === 'udp:' ? 'UDP' : 'TCP'
-  if (runs.some((one) => one.protocol === own && one.port === port)) return [url]
+  if (ports.some((one) => one.protocol === own && one.port === port)) return [url]
   const user = username === '' ? '' : `${username}:${password}@`
   const path = (/^\/?$/.test(pathname) ? '/announce' : pathname) + search
-  return runs
+  return ports
     .filter((one) => protocol !== 'https:' || one.protocol === 'TCP')
     .map((one) => {
-      const by = one.protocol === 'UDP' ? 'udp:' : protocol === 'https:' ? protocol : 'http:'
-      return `${by}//${user}${hostname}:${one.port}${path}`
+      const scheme = one.protocol === 'UDP' ? 'udp:' : protocol === 'https:' ? protocol : 'http:'
+      return `${scheme}//${user}${hostname}:${one.port}${path}`
     })
     .filter((to) => URL.canParse(to))
 }

@@ -1,4 +1,4 @@
-// BEP 15 and BEP 41 survive the way through bytes, and nothing that arrives makes the decoders throw.
+// Tests BEP 15 and BEP 41 encoding, and that the decoders never throw.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -6,14 +6,14 @@ import fc from 'fast-check'
 import { decodePeers, encodePeers } from './compact.ts'
 import { formatIPv6, parseIPv4, parseIPv6 } from './ip.ts'
 import {
-  type Answer,
-  decodeAnswer,
   decodeOptions,
   decodeRequest,
-  encodeAnswer,
+  decodeUdpResponse,
   encodeRequest,
+  encodeUdpResponse,
   encodeUrlData,
   type Request,
+  type UdpResponse,
 } from './udp-tracker.ts'
 
 const record = <T>(model: { [K in keyof T]: fc.Arbitrary<T[K]> }): fc.Arbitrary<T> =>
@@ -47,7 +47,7 @@ const request: fc.Arbitrary<Request> = fc.oneof(
   }),
 )
 const peers4 = fc.array(record({ address: fc.ipV4(), port: fc.integer({ min: 0, max: 65535 }) }))
-const answer: fc.Arbitrary<Answer> = fc.oneof(
+const response: fc.Arbitrary<UdpResponse> = fc.oneof(
   record({ kind: fc.constant('connect' as const), transactionId: u32, connectionId: u64 }),
   record({
     kind: fc.constant('announce' as const),
@@ -69,8 +69,8 @@ test('requests round-trip', () => {
   fc.assert(fc.property(request, (r) => assert.deepEqual(decodeRequest(encodeRequest(r)), r)))
 })
 
-test('answers round-trip', () => {
-  fc.assert(fc.property(answer, (a) => assert.deepEqual(decodeAnswer(encodeAnswer(a, 4), 4), a)))
+test('responses round-trip', () => {
+  fc.assert(fc.property(response, (a) => assert.deepEqual(decodeUdpResponse(encodeUdpResponse(a, 4), 4), a)))
 })
 
 test('compact peers of both families round-trip, in network order', () => {
@@ -85,7 +85,7 @@ test('compact peers of both families round-trip, in network order', () => {
   assert.throws(() => encodePeers([{ address: '::1', port: 1 }], 4), RangeError)
 })
 
-test('addresses as text: every notation in, the canonical one out', () => {
+test('parses all IPv6 notations, formats the canonical one and rejects invalid addresses', () => {
   for (const [text, canonical] of [
     ['::', '::'],
     ['::1', '::1'],
@@ -112,7 +112,7 @@ test('addresses as text: every notation in, the canonical one out', () => {
     assert.equal(parseIPv4(bad), null, bad)
 })
 
-test('the bytes of a real connect and announce lie where BEP 15 puts them', () => {
+test('connect and announce requests have the byte layout of BEP 15', () => {
   const connect = encodeRequest({ kind: 'connect', transactionId: 0x01020304 })
   assert.equal(Buffer.from(connect).toString('hex'), '00000417271019800000000001020304')
   const announce = encodeRequest({
@@ -139,7 +139,7 @@ test('the bytes of a real connect and announce lie where BEP 15 puts them', () =
   )
 })
 
-test('options: URL data over several, padding and unknown ones between, an end; a cut one is refused', () => {
+test('joins URL data across options, skips padding and unknown options, and rejects a truncated one', () => {
   const text = (s: string) => [...new TextEncoder().encode(s)]
   const bytes = Uint8Array.from([2, 3, ...text('/an'), 1, 1, 77, 2, 9, 9, 2, 2, ...text('?a'), 0, 2, 200])
   const options = decodeOptions(bytes)
@@ -153,7 +153,7 @@ test('options: URL data over several, padding and unknown ones between, an end; 
   assert.deepEqual(decodeOptions(encodeUrlData(long)), { kind: 'options', urlData: long })
 })
 
-test('short, foreign and cut datagrams are refused with the reason', () => {
+test('rejects short datagrams, a wrong magic and an unknown action with the reason', () => {
   const connect = encodeRequest({ kind: 'connect', transactionId: 1 })
   assert.deepEqual(decodeRequest(connect.subarray(0, 15)), { kind: 'refused', reason: 'too short' })
   assert.deepEqual(decodeRequest(new Uint8Array(16)), { kind: 'refused', reason: 'bad magic' })
@@ -170,15 +170,15 @@ test('random bytes never make a decoder throw', () => {
   fc.assert(
     fc.property(bytes, action, (datagram, a) => {
       decodeRequest(datagram)
-      decodeAnswer(datagram, 4)
-      decodeAnswer(datagram, 6)
+      decodeUdpResponse(datagram, 4)
+      decodeUdpResponse(datagram, 6)
       if (datagram.length > 11) {
         datagram.fill(0, 8, 11)
         datagram[11] = a
         decodeRequest(datagram)
         datagram.fill(0, 0, 3)
         datagram[3] = a
-        decodeAnswer(datagram, 6)
+        decodeUdpResponse(datagram, 6)
       }
     }),
     { numRuns: 2000 },

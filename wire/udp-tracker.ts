@@ -1,18 +1,19 @@
-// BEP 15, the UDP tracker protocol, and BEP 41, its options: where each field lies, and a plain encoder and
-// decoder for clients and tests. The tracker's own hot path (tracker/udp/packet.ts) uses the offsets only.
-// Refuses: sockets, retransmission, anything that depends on the time; never throws on bytes from outside.
+// The UDP tracker protocol (BEP 15) and its options (BEP 41): constants, and a simple codec for clients and
+// tests. The tracker's fast path (tracker/udp/packet.ts) has its own parser. Decoding never throws.
 //
-// Requests, bytes (all numbers big-endian):
-//   connect   0 magic 8   8 action 4   12 transaction_id 4                                    = 16
-//   announce  0 connection_id 8   8 action 4   12 transaction_id 4   16 info_hash 20   36 peer_id 20
-//             56 downloaded 8   64 left 8   72 uploaded 8   80 event 4   84 IP address 4   88 key 4
-//             92 num_want 4   96 port 2                                                       = 98, options follow
-//   scrape    0 connection_id 8   8 action 4   12 transaction_id 4   16 info_hash 20 each
-// Answers:
-//   connect   0 action 4   4 transaction_id 4   8 connection_id 8                             = 16
-//   announce  0 action 4   4 transaction_id 4   8 interval 4   12 leechers 4   16 seeders 4   20 peers, 6 or 18 each
-//   scrape    0 action 4   4 transaction_id 4   8 (seeders 4, completed 4, leechers 4) each
-//   error     0 action 4   4 transaction_id 4   8 message
+// Requests, as offset, field and size in bytes (big-endian):
+//   connect   0 magic 8, 8 action 4, 12 transaction_id 4 (16 bytes)
+//   announce  0 connection_id 8, 8 action 4, 12 transaction_id 4, 16 info_hash 20, 36 peer_id 20,
+//             56 downloaded 8, 64 left 8, 72 uploaded 8, 80 event 4, 84 IP address 4, 88 key 4,
+//             92 num_want 4, 96 port 2 (98 bytes, followed by options)
+//   scrape    0 connection_id 8, 8 action 4, 12 transaction_id 4, 16 info_hash 20 each
+//
+// Responses:
+//   connect   0 action 4, 4 transaction_id 4, 8 connection_id 8 (16 bytes)
+//   announce  0 action 4, 4 transaction_id 4, 8 interval 4, 12 leechers 4, 16 seeders 4,
+//             20 peers, 6 or 18 each
+//   scrape    0 action 4, 4 transaction_id 4, 8 (seeders 4, completed 4, leechers 4) each
+//   error     0 action 4, 4 transaction_id 4, 8 message
 
 import { decodePeers, encodePeers, type Peer, wholePeers } from './compact.ts'
 
@@ -26,25 +27,25 @@ export const EVENT_COMPLETED = 1
 export const EVENT_STARTED = 2
 export const EVENT_STOPPED = 3
 
-/** protocol_id of a connect request: 0x41727101980. */
+/** The protocol_id of a connect request. */
 export const MAGIC = 0x41727101980n
 
 export const CONNECT_BYTES = 16
 export const ANNOUNCE_BYTES = 98
-/** Bytes of a scrape request before its info_hashes. */
+/** Size of a scrape request before its infohashes. */
 const SCRAPE_HEAD_BYTES = 16
-/** Most info_hashes of a scrape (BEP 15). */
-export const SCRAPE_MOST = 74
-const ANNOUNCE_ANSWER_BYTES = 20
-const SCRAPE_ANSWER_BYTES = 8
-/** Bytes of an answer for each info_hash scraped. */
+/** Maximum number of infohashes per scrape (BEP 15). */
+export const MAX_SCRAPE_HASHES = 74
+const ANNOUNCE_RESPONSE_BYTES = 20
+const SCRAPE_RESPONSE_BYTES = 8
+/** Size of each entry in a scrape response. */
 const SCRAPE_ENTRY_BYTES = 12
 
 /** BEP 41 option types. */
 const OPTION_END = 0
 const OPTION_NOP = 1
 const OPTION_URL_DATA = 2
-const OPTION_BYTES_MOST = 255
+const MAX_OPTION_BYTES = 255
 
 export type ConnectRequest = { readonly kind: 'connect'; readonly transactionId: number }
 export type AnnounceRequest = {
@@ -56,15 +57,15 @@ export type AnnounceRequest = {
   readonly downloaded: bigint
   readonly left: bigint
   readonly uploaded: bigint
-  /** `EVENT_NONE` and so on; others are kept as they came. */
+  /** One of the `EVENT_` constants. Unknown values are preserved. */
   readonly event: number
-  /** IPv4 address the client claims, 0 for none. */
+  /** The IPv4 address that the client claims, or 0 for none. */
   readonly ip: number
   readonly key: number
-  /** -1: as many as the tracker likes. */
+  /** -1 selects the tracker's default. */
   readonly numWant: number
   readonly port: number
-  /** BEP 41: path and query of the tracker's URL; empty if none came. */
+  /** Path and query of the tracker URL (BEP 41), or empty if absent. */
   readonly urlData: Uint8Array
 }
 export type ScrapeRequest = {
@@ -75,12 +76,12 @@ export type ScrapeRequest = {
 }
 export type Request = ConnectRequest | AnnounceRequest | ScrapeRequest
 
-export type ConnectAnswer = {
+export type UdpConnectResponse = {
   readonly kind: 'connect'
   readonly transactionId: number
   readonly connectionId: bigint
 }
-export type AnnounceAnswer = {
+export type UdpAnnounceResponse = {
   readonly kind: 'announce'
   readonly transactionId: number
   readonly intervalSeconds: number
@@ -89,26 +90,30 @@ export type AnnounceAnswer = {
   readonly peers: readonly Peer[]
 }
 export type Counts = { readonly seeders: number; readonly completed: number; readonly leechers: number }
-export type ScrapeAnswer = {
+export type UdpScrapeResponse = {
   readonly kind: 'scrape'
   readonly transactionId: number
   readonly counts: readonly Counts[]
 }
-export type ErrorAnswer = { readonly kind: 'error'; readonly transactionId: number; readonly message: string }
-export type Answer = ConnectAnswer | AnnounceAnswer | ScrapeAnswer | ErrorAnswer
+export type UdpErrorResponse = {
+  readonly kind: 'error'
+  readonly transactionId: number
+  readonly message: string
+}
+export type UdpResponse = UdpConnectResponse | UdpAnnounceResponse | UdpScrapeResponse | UdpErrorResponse
 
-/** Why bytes are no request or no answer. */
-export type Refusal = {
+/** A decoding failure and its reason. */
+export type UdpDecodeFailure = {
   readonly kind: 'refused'
   readonly reason: 'too short' | 'bad magic' | 'bad action' | 'truncated option' | 'bad length'
 }
-const refused = (reason: Refusal['reason']): Refusal => ({ kind: 'refused', reason })
+const failure = (reason: UdpDecodeFailure['reason']): UdpDecodeFailure => ({ kind: 'refused', reason })
 
 const viewOf = (bytes: Uint8Array): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
 
 /**
- * The bytes of a request. RangeError for an info_hash or peer_id that has not 20 bytes, or too many
- * info_hashes.
+ * Encodes a request. Throws a RangeError if an infohash or peer ID does not have 20 bytes, or if there are
+ * too many infohashes.
  */
 export function encodeRequest(request: Request): Uint8Array {
   switch (request.kind) {
@@ -121,7 +126,7 @@ export function encodeRequest(request: Request): Uint8Array {
     case 'announce':
       return encodeAnnounce(request)
     case 'scrape': {
-      if (request.infoHashes.length > SCRAPE_MOST)
+      if (request.infoHashes.length > MAX_SCRAPE_HASHES)
         throw new RangeError('more info_hashes than a scrape holds')
       const bytes = new Uint8Array(SCRAPE_HEAD_BYTES + 20 * request.infoHashes.length)
       const view = viewOf(bytes)
@@ -162,14 +167,14 @@ function putHash(bytes: Uint8Array, at: number, hash: Uint8Array): void {
   bytes.set(hash, at)
 }
 
-/** BEP 41: URL data in as many options as it takes, then an end; nothing for empty data. */
+/** Encodes URL data as BEP 41 options followed by an end marker. Empty data yields no bytes. */
 export function encodeUrlData(data: Uint8Array): Uint8Array {
   if (data.length === 0) return new Uint8Array(0)
-  const parts = Math.ceil(data.length / OPTION_BYTES_MOST)
+  const parts = Math.ceil(data.length / MAX_OPTION_BYTES)
   const bytes = new Uint8Array(data.length + 2 * parts + 1)
   let at = 0
-  for (let from = 0; from < data.length; from += OPTION_BYTES_MOST) {
-    const part = data.subarray(from, from + OPTION_BYTES_MOST)
+  for (let from = 0; from < data.length; from += MAX_OPTION_BYTES) {
+    const part = data.subarray(from, from + MAX_OPTION_BYTES)
     bytes[at] = OPTION_URL_DATA
     bytes[at + 1] = part.length
     bytes.set(part, at + 2)
@@ -179,10 +184,10 @@ export function encodeUrlData(data: Uint8Array): Uint8Array {
   return bytes
 }
 
-/** BEP 41: the URL data in the options; unknown options are skipped, one that ends early is refused. */
+/** Returns the URL data in BEP 41 options. Skips unknown options and rejects a truncated one. */
 export function decodeOptions(
   bytes: Uint8Array,
-): { readonly kind: 'options'; readonly urlData: Uint8Array } | Refusal {
+): { readonly kind: 'options'; readonly urlData: Uint8Array } | UdpDecodeFailure {
   const parts: Uint8Array[] = []
   let total = 0
   let at = 0
@@ -191,7 +196,7 @@ export function decodeOptions(
     if (type === OPTION_END) break
     if (type === OPTION_NOP) continue
     const length = bytes[at++]
-    if (length === undefined || at + length > bytes.length) return refused('truncated option')
+    if (length === undefined || at + length > bytes.length) return failure('truncated option')
     if (type === OPTION_URL_DATA) {
       parts.push(bytes.subarray(at, at + length))
       total += length
@@ -207,17 +212,17 @@ export function decodeOptions(
   return { kind: 'options', urlData }
 }
 
-/** A request as the tracker sees it; bytes after a scrape's last whole info_hash are ignored. */
-export function decodeRequest(bytes: Uint8Array): Request | Refusal {
-  if (bytes.length < CONNECT_BYTES) return refused('too short')
+/** Decodes a request. Bytes after a scrape's last whole infohash are ignored. */
+export function decodeRequest(bytes: Uint8Array): Request | UdpDecodeFailure {
+  if (bytes.length < CONNECT_BYTES) return failure('too short')
   const view = viewOf(bytes)
   const connectionId = view.getBigUint64(0)
   const transactionId = view.getUint32(12)
   switch (view.getUint32(8)) {
     case CONNECT:
-      return connectionId === MAGIC ? { kind: 'connect', transactionId } : refused('bad magic')
+      return connectionId === MAGIC ? { kind: 'connect', transactionId } : failure('bad magic')
     case ANNOUNCE: {
-      if (bytes.length < ANNOUNCE_BYTES) return refused('too short')
+      if (bytes.length < ANNOUNCE_BYTES) return failure('too short')
       const options = decodeOptions(bytes.subarray(ANNOUNCE_BYTES))
       if (options.kind === 'refused') return options
       return {
@@ -238,43 +243,43 @@ export function decodeRequest(bytes: Uint8Array): Request | Refusal {
       }
     }
     case SCRAPE: {
-      const n = Math.min(SCRAPE_MOST, Math.floor((bytes.length - SCRAPE_HEAD_BYTES) / 20))
+      const n = Math.min(MAX_SCRAPE_HASHES, Math.floor((bytes.length - SCRAPE_HEAD_BYTES) / 20))
       const infoHashes: Uint8Array[] = []
       for (let i = 0; i < n; i++) infoHashes.push(bytes.slice(16 + 20 * i, 36 + 20 * i))
-      return n === 0 ? refused('too short') : { kind: 'scrape', connectionId, transactionId, infoHashes }
+      return n === 0 ? failure('too short') : { kind: 'scrape', connectionId, transactionId, infoHashes }
     }
     default:
-      return refused('bad action')
+      return failure('bad action')
   }
 }
 
-/** The bytes of an answer; peers are of the family of the packet that carries it. */
-export function encodeAnswer(answer: Answer, family: 4 | 6): Uint8Array {
-  switch (answer.kind) {
+/** Encodes a response. `family` is the address family of the packet, and thus of its peers. */
+export function encodeUdpResponse(response: UdpResponse, family: 4 | 6): Uint8Array {
+  switch (response.kind) {
     case 'connect': {
       const bytes = new Uint8Array(CONNECT_BYTES)
-      viewOf(bytes).setUint32(4, answer.transactionId)
-      viewOf(bytes).setBigUint64(8, answer.connectionId)
+      viewOf(bytes).setUint32(4, response.transactionId)
+      viewOf(bytes).setBigUint64(8, response.connectionId)
       return bytes
     }
     case 'announce': {
-      const peers = encodePeers(answer.peers, family)
-      const bytes = new Uint8Array(ANNOUNCE_ANSWER_BYTES + peers.length)
+      const peers = encodePeers(response.peers, family)
+      const bytes = new Uint8Array(ANNOUNCE_RESPONSE_BYTES + peers.length)
       const view = viewOf(bytes)
       view.setUint32(0, ANNOUNCE)
-      view.setUint32(4, answer.transactionId)
-      view.setUint32(8, answer.intervalSeconds)
-      view.setUint32(12, answer.leechers)
-      view.setUint32(16, answer.seeders)
-      bytes.set(peers, ANNOUNCE_ANSWER_BYTES)
+      view.setUint32(4, response.transactionId)
+      view.setUint32(8, response.intervalSeconds)
+      view.setUint32(12, response.leechers)
+      view.setUint32(16, response.seeders)
+      bytes.set(peers, ANNOUNCE_RESPONSE_BYTES)
       return bytes
     }
     case 'scrape': {
-      const bytes = new Uint8Array(SCRAPE_ANSWER_BYTES + SCRAPE_ENTRY_BYTES * answer.counts.length)
+      const bytes = new Uint8Array(SCRAPE_RESPONSE_BYTES + SCRAPE_ENTRY_BYTES * response.counts.length)
       const view = viewOf(bytes)
       view.setUint32(0, SCRAPE)
-      view.setUint32(4, answer.transactionId)
-      answer.counts.forEach((counts, i) => {
+      view.setUint32(4, response.transactionId)
+      response.counts.forEach((counts, i) => {
         view.setUint32(8 + 12 * i, counts.seeders)
         view.setUint32(12 + 12 * i, counts.completed)
         view.setUint32(16 + 12 * i, counts.leechers)
@@ -282,10 +287,10 @@ export function encodeAnswer(answer: Answer, family: 4 | 6): Uint8Array {
       return bytes
     }
     case 'error': {
-      const message = new TextEncoder().encode(answer.message)
+      const message = new TextEncoder().encode(response.message)
       const bytes = new Uint8Array(8 + message.length)
       viewOf(bytes).setUint32(0, ERROR)
-      viewOf(bytes).setUint32(4, answer.transactionId)
+      viewOf(bytes).setUint32(4, response.transactionId)
       bytes.set(message, 8)
       return bytes
     }
@@ -293,22 +298,26 @@ export function encodeAnswer(answer: Answer, family: 4 | 6): Uint8Array {
 }
 
 /**
- * An answer as a client sees it that asked over a socket of `family`. `lenient` ignores a truncated peer at
- * the end, as Transmission and aria2 do.
+ * Decodes a response received over `family`. `lenient` ignores a truncated peer at the end, as Transmission
+ * and aria2 do.
  */
-export function decodeAnswer(bytes: Uint8Array, family: 4 | 6, lenient = false): Answer | Refusal {
-  if (bytes.length < 8) return refused('too short')
+export function decodeUdpResponse(
+  bytes: Uint8Array,
+  family: 4 | 6,
+  lenient = false,
+): UdpResponse | UdpDecodeFailure {
+  if (bytes.length < 8) return failure('too short')
   const view = viewOf(bytes)
   const transactionId = view.getUint32(4)
   switch (view.getUint32(0)) {
     case CONNECT:
-      if (bytes.length < CONNECT_BYTES) return refused('too short')
+      if (bytes.length < CONNECT_BYTES) return failure('too short')
       return { kind: 'connect', transactionId, connectionId: view.getBigUint64(8) }
     case ANNOUNCE: {
-      if (bytes.length < ANNOUNCE_ANSWER_BYTES) return refused('too short')
-      const list = bytes.subarray(ANNOUNCE_ANSWER_BYTES)
+      if (bytes.length < ANNOUNCE_RESPONSE_BYTES) return failure('too short')
+      const list = bytes.subarray(ANNOUNCE_RESPONSE_BYTES)
       const peers = decodePeers(lenient ? wholePeers(list, family) : list, family)
-      if (peers === null) return refused('bad length')
+      if (peers === null) return failure('bad length')
       return {
         kind: 'announce',
         transactionId,
@@ -319,7 +328,7 @@ export function decodeAnswer(bytes: Uint8Array, family: 4 | 6, lenient = false):
       }
     }
     case SCRAPE: {
-      if ((bytes.length - SCRAPE_ANSWER_BYTES) % SCRAPE_ENTRY_BYTES !== 0) return refused('bad length')
+      if ((bytes.length - SCRAPE_RESPONSE_BYTES) % SCRAPE_ENTRY_BYTES !== 0) return failure('bad length')
       const counts: Counts[] = []
       for (let at = 8; at < bytes.length; at += SCRAPE_ENTRY_BYTES)
         counts.push({
@@ -332,6 +341,6 @@ export function decodeAnswer(bytes: Uint8Array, family: 4 | 6, lenient = false):
     case ERROR:
       return { kind: 'error', transactionId, message: new TextDecoder().decode(bytes.subarray(8)) }
     default:
-      return refused('bad action')
+      return failure('bad action')
   }
 }

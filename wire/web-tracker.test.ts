@@ -1,12 +1,12 @@
-// Messages as `bittorrent-tracker` 11 writes them, and what must not get through.
+// Tests WebTorrent tracker messages as `bittorrent-tracker` 11 sends them, and invalid ones.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
   announceReply,
   failureReply,
-  OFFERS_MOST,
-  passedOn,
+  forwardedSignal,
+  MAX_OFFERS,
   readWebRequest,
   scrapeReply,
 } from './web-tracker.ts'
@@ -17,7 +17,7 @@ const offer = (n: number) => ({ offer: { type: 'offer', sdp: `v=${n}` }, offer_i
 const announce = { action: 'announce', info_hash: HASH, peer_id: PEER }
 const read = (message: unknown) => readWebRequest(JSON.stringify(message))
 
-test('an announce with offers; what is not known of it is left out', () => {
+test('parses an announce with offers and ignores unknown fields', () => {
   const amounts = { uploaded: 0, downloaded: 5, left: 7, numwant: 2, trackerid: 'x' }
   assert.deepEqual(
     read({ ...announce, ...amounts, event: 'started', offers: [offer(1), offer(2), offer(3)] }),
@@ -32,22 +32,22 @@ test('an announce with offers; what is not known of it is left out', () => {
   )
 })
 
-test('who has nothing left seeds; who does not know yet (a magnet link) leeches', () => {
+test('treats left=0 as a seeder and an unknown `left` as a leecher', () => {
   const seeds = (left: unknown): unknown => (read({ ...announce, left }) as { seeder?: boolean }).seeder
   assert.deepEqual([0, '0', null, undefined, '', 1, 'x'].map(seeds), [
     ...[true, true, false, false, false, false, false],
   ])
 })
 
-test('at most ten offers, and none that is no offer of WebRTC', () => {
+test('accepts at most ten offers and drops invalid ones', () => {
   const bad = [null, {}, { ...offer(1), offer_id: 5 }, { ...offer(1), offer: { type: 'answer', sdp: 'x' } }]
   const many = Array.from({ length: 30 }, (_, i) => offer(i))
   const offersOf = (offers: unknown): number =>
     (read({ ...announce, offers }) as unknown as { offers: [] }).offers.length
-  assert.deepEqual([offersOf(bad), offersOf(many), offersOf('x')], [0, OFFERS_MOST, 0])
+  assert.deepEqual([offersOf(bad), offersOf(many), offersOf('x')], [0, MAX_OFFERS, 0])
 })
 
-test('an answer names whose offer it answers', () => {
+test('parses a WebRTC answer and requires its recipient', () => {
   const answer = {
     ...announce,
     answer: { type: 'answer', sdp: 'v=0' },
@@ -57,12 +57,12 @@ test('an answer names whose offer it answers', () => {
   assert.deepEqual(read(answer), {
     ...{ kind: 'answer', infoHash: HASH, peerId: PEER, to: 'p'.repeat(20), offer: { id: 'o', sdp: 'v=0' } },
   })
-  const { to_peer_id, ...nobody } = answer
-  assert.equal(read(nobody).kind, 'fault')
+  const { to_peer_id, ...withoutRecipient } = answer
+  assert.equal(read(withoutRecipient).kind, 'fault')
   assert.equal(read({ ...answer, answer: 'x' }).kind, 'fault')
 })
 
-test('a scrape of one torrent and of several', () => {
+test('parses a scrape of one or several torrents', () => {
   const other = 'b'.repeat(20)
   assert.deepEqual(read({ action: 'scrape', info_hash: HASH }), { kind: 'scrape', infoHashes: [HASH] })
   assert.deepEqual(read({ action: 'scrape', info_hash: [HASH, other] }), {
@@ -72,8 +72,8 @@ test('a scrape of one torrent and of several', () => {
     assert.equal(read({ action: 'scrape', info_hash }).kind, 'fault')
 })
 
-test('what is broken is named, and says whose answer it is', () => {
-  const faults = [
+test('reports an invalid message with its action and infohash where known', () => {
+  const invalid = [
     ['{', '', ''],
     ['5', '', ''],
     ['{"action":"connect"}', '', ''],
@@ -81,25 +81,25 @@ test('what is broken is named, and says whose answer it is', () => {
     [JSON.stringify({ ...announce, info_hash: '€'.repeat(20) }), 'announce', ''],
     [JSON.stringify({ ...announce, peer_id: 7 }), 'announce', HASH],
   ] as const
-  for (const [text, action, infoHash] of faults) {
+  for (const [text, action, infoHash] of invalid) {
     const fault = readWebRequest(text)
     assert(fault.kind === 'fault' && fault.sentence !== '')
     assert.deepEqual([fault.action, fault.infoHash], [action, infoHash], text)
   }
 })
 
-test('replies are what clients look for', () => {
+test('responses have the fields that clients expect', () => {
   const counts = { seeders: 2, leechers: 3, completed: 4 }
-  const said = { complete: 2, incomplete: 3, downloaded: 4 }
+  const countFields = { complete: 2, incomplete: 3, downloaded: 4 }
   assert.deepEqual(JSON.parse(announceReply(HASH, counts, 120)), {
-    ...{ action: 'announce', info_hash: HASH, interval: 120, ...said },
+    ...{ action: 'announce', info_hash: HASH, interval: 120, ...countFields },
   })
   assert.deepEqual(JSON.parse(scrapeReply(new Map([[HASH, counts]]), 120)), {
-    ...{ action: 'scrape', files: { [HASH]: said }, flags: { min_request_interval: 120 } },
+    ...{ action: 'scrape', files: { [HASH]: countFields }, flags: { min_request_interval: 120 } },
   })
   assert.deepEqual(JSON.parse(failureReply('no', 'announce', HASH)), {
     ...{ action: 'announce', info_hash: HASH, 'failure reason': 'no' },
   })
-  const passed = JSON.parse(passedOn('offer', HASH, PEER, { id: 'o', sdp: 'v=0' }))
+  const passed = JSON.parse(forwardedSignal('offer', HASH, PEER, { id: 'o', sdp: 'v=0' }))
   assert.deepEqual(passed, { ...announce, offer_id: 'o', offer: { type: 'offer', sdp: 'v=0' } })
 })

@@ -1,32 +1,32 @@
-// WebTorrent's tracker messages: JSON text by WebSocket, in which hashes and IDs are strings with a character
-// (U+0000 to U+00FF) a byte. There is no specification; this is what `bittorrent-tracker` sends and takes. An
-// announce may bring WebRTC offers, which the tracker hands to other browsers; their answers come back as
-// announces, too. Refuses: by a sentence, whatever cannot be passed on or answered.
+// The WebTorrent tracker protocol: JSON over WebSocket, with hashes and IDs as Latin-1 strings of one
+// character per byte. It has no specification, so this follows `bittorrent-tracker`. An announce may carry
+// WebRTC offers, which the tracker forwards to other browsers. Their WebRTC answers also arrive as announces.
+// Invalid messages yield an error description.
 
-/** Longest message, bytes: ten offers of a browser with many addresses. */
-export const MESSAGE_MOST_BYTES = 64 * 1024
-/** Offers taken from one announce; clients send 5 to 10. */
-export const OFFERS_MOST = 10
-/** Torrents that one scrape may name. */
-export const SCRAPE_MOST = 256
-/** Longest description of a session (RFC 8866) in an offer or an answer, characters. */
-const SDP_MOST = 32 * 1024
-/** An offer's ID is the client's own; 20 characters from all that are known. */
-const OFFER_ID_MOST = 64
+/** Maximum message size in bytes. It fits ten offers from a browser with many addresses. */
+export const MAX_WEB_MESSAGE_BYTES = 64 * 1024
+/** Maximum number of offers accepted per announce. Clients send 5 to 10. */
+export const MAX_OFFERS = 10
+/** Maximum number of torrents per scrape. */
+const MAX_WEB_SCRAPE_HASHES = 256
+/** Maximum length of the SDP (RFC 8866) in an offer or answer, in characters. */
+const MAX_SDP_LENGTH = 32 * 1024
+/** Maximum length of a client-chosen offer ID. All known clients use 20 characters. */
+const MAX_OFFER_ID_LENGTH = 64
 
 export type WebEvent = 'started' | 'stopped' | 'completed' | 'none'
 export type Offer = { readonly id: string; readonly sdp: string }
 
-/** `infoHash`, `peerId` and `to`: 20 characters, one a byte. */
+/** A client's request. `infoHash`, `peerId` and `to` are 20-character Latin-1 strings. */
 export type WebRequest =
   | {
       readonly kind: 'announce'
       readonly infoHash: string
       readonly peerId: string
       readonly event: WebEvent
-      /** Nothing is left to load. */
+      /** True if `left` is 0. */
       readonly seeder: boolean
-      /** As the client counts them; 0: not said. */
+      /** Byte counts as the client reports them, or 0 if absent. */
       readonly downloadedBytes: number
       readonly uploadedBytes: number
       readonly offers: readonly Offer[]
@@ -35,14 +35,17 @@ export type WebRequest =
       readonly kind: 'answer'
       readonly infoHash: string
       readonly peerId: string
-      /** Whose offer it answers. */
+      /** Peer ID of the offer's sender. */
       readonly to: string
       readonly offer: Offer
     }
   | { readonly kind: 'scrape'; readonly infoHashes: readonly string[] }
 
-/** What is wrong with a message, and what the client needs to know whose answer this is. */
-export type WebFault = {
+/**
+ * An invalid message. `sentence` is the error text. `action` and `infoHash` let the client match the failure
+ * to its request.
+ */
+export type WebRequestError = {
   readonly kind: 'fault'
   readonly sentence: string
   readonly action: string
@@ -51,33 +54,33 @@ export type WebFault = {
 
 type Fields = Readonly<Record<string, unknown>>
 
-export function readWebRequest(text: string): WebRequest | WebFault {
+export function readWebRequest(text: string): WebRequest | WebRequestError {
   let message: unknown
   try {
     message = JSON.parse(text)
   } catch {
-    return fault('this is no JSON')
+    return requestError('this is no JSON')
   }
-  if (typeof message !== 'object' || message === null) return fault('this is no message of a client')
+  if (typeof message !== 'object' || message === null) return requestError('this is no message of a client')
   const fields = message as Fields
   if (fields.action === 'scrape') return scrapeOf(fields)
-  if (fields.action !== 'announce') return fault('action is neither announce nor scrape')
+  if (fields.action !== 'announce') return requestError('action is neither announce nor scrape')
   const { info_hash: infoHash, peer_id: peerId } = fields
-  if (!isHash(infoHash)) return fault('info_hash must have 20 bytes', 'announce')
-  if (!isHash(peerId)) return fault('peer_id must have 20 bytes', 'announce', infoHash)
+  if (!isHash(infoHash)) return requestError('info_hash must have 20 bytes', 'announce')
+  if (!isHash(peerId)) return requestError('peer_id must have 20 bytes', 'announce', infoHash)
   return fields.answer === undefined || fields.answer === null
     ? announceOf(fields, infoHash, peerId)
     : answerOf(fields, infoHash, peerId)
 }
 
-const fault = (sentence: string, action = '', infoHash = ''): WebFault => ({
+const requestError = (sentence: string, action = '', infoHash = ''): WebRequestError => ({
   kind: 'fault',
   sentence,
   action,
   infoHash,
 })
 
-/** Twenty characters that are a byte each. */
+/** True for a 20-character Latin-1 string. */
 const isHash = (value: unknown): value is string =>
   typeof value === 'string' && value.length === 20 && /^[\0-\xff]*$/.test(value)
 
@@ -85,44 +88,46 @@ function announceOf(fields: Fields, infoHash: string, peerId: string): WebReques
   const { event, left, offers, numwant, downloaded, uploaded } = fields
   const known = event === 'started' || event === 'stopped' || event === 'completed'
   const given = Array.isArray(offers) ? offers : []
-  const most = Math.min(OFFERS_MOST, typeof numwant === 'number' && numwant >= 0 ? numwant : OFFERS_MOST)
+  const maxOffers = Math.min(MAX_OFFERS, typeof numwant === 'number' && numwant >= 0 ? numwant : MAX_OFFERS)
   return {
     ...{ kind: 'announce', infoHash, peerId },
     event: known ? event : 'none',
-    // What a client does not know yet (a magnet link) comes as null.
+    // A client that does not know the size yet (magnet link) sends null.
     seeder: (typeof left === 'number' || typeof left === 'string') && left !== '' && Number(left) === 0,
     downloadedBytes: bytesOf(downloaded),
     uploadedBytes: bytesOf(uploaded),
-    offers: given.slice(0, most).flatMap((each: unknown) => {
+    offers: given.slice(0, maxOffers).flatMap((each: unknown) => {
       const { offer, offer_id } = (each ?? {}) as Fields
       return offerOf(offer, 'offer', offer_id) ?? []
     }),
   }
 }
 
-const bytesOf = (said: unknown): number =>
-  typeof said === 'number' && Number.isSafeInteger(said) && said > 0 ? said : 0
+const bytesOf = (raw: unknown): number =>
+  typeof raw === 'number' && Number.isSafeInteger(raw) && raw > 0 ? raw : 0
 
-/** Only what a browser needs is kept of it. */
+/** Validates a session description and keeps only its ID and SDP. Returns null if it is invalid. */
 function offerOf(description: unknown, type: string, id: unknown): Offer | null {
-  const said = (description ?? {}) as Fields
-  if (said.type !== type || typeof said.sdp !== 'string' || said.sdp.length > SDP_MOST) return null
-  return typeof id === 'string' && id !== '' && id.length <= OFFER_ID_MOST ? { id, sdp: said.sdp } : null
+  const raw = (description ?? {}) as Fields
+  if (raw.type !== type || typeof raw.sdp !== 'string' || raw.sdp.length > MAX_SDP_LENGTH) return null
+  return typeof id === 'string' && id !== '' && id.length <= MAX_OFFER_ID_LENGTH ? { id, sdp: raw.sdp } : null
 }
 
-function answerOf(fields: Fields, infoHash: string, peerId: string): WebRequest | WebFault {
+function answerOf(fields: Fields, infoHash: string, peerId: string): WebRequest | WebRequestError {
   const { to_peer_id: to } = fields
   const offer = offerOf(fields.answer, 'answer', fields.offer_id)
-  if (!isHash(to)) return fault('to_peer_id must have 20 bytes', 'announce', infoHash)
-  if (offer === null) return fault('the answer is none of WebRTC, or has no offer_id', 'announce', infoHash)
+  if (!isHash(to)) return requestError('to_peer_id must have 20 bytes', 'announce', infoHash)
+  if (offer === null)
+    return requestError('the answer is none of WebRTC, or has no offer_id', 'announce', infoHash)
   return { kind: 'answer', infoHash, peerId, to, offer }
 }
 
-function scrapeOf({ info_hash: named }: Fields): WebRequest | WebFault {
+function scrapeOf({ info_hash: named }: Fields): WebRequest | WebRequestError {
   const infoHashes: unknown[] = Array.isArray(named) ? named : [named]
   if (infoHashes.length === 0 || !infoHashes.every(isHash))
-    return fault('info_hash must be one of 20 bytes, or a list of such', 'scrape')
-  if (infoHashes.length > SCRAPE_MOST) return fault(`a scrape may name ${SCRAPE_MOST} torrents`, 'scrape')
+    return requestError('info_hash must be one of 20 bytes, or a list of such', 'scrape')
+  if (infoHashes.length > MAX_WEB_SCRAPE_HASHES)
+    return requestError(`a scrape may name ${MAX_WEB_SCRAPE_HASHES} torrents`, 'scrape')
   return { kind: 'scrape', infoHashes: infoHashes as string[] }
 }
 
@@ -150,7 +155,7 @@ export const scrapeReply = (files: ReadonlyMap<string, WebCounts>, interval: num
     flags: { min_request_interval: interval },
   })
 
-/** Clients show the reason, and go on as if nothing had been said. */
+/** Encodes a failure. Clients display the reason and otherwise ignore the message. */
 export const failureReply = (reason: string, action: string, infoHash: string): string =>
   JSON.stringify({
     ...(action === '' ? {} : { action }),
@@ -158,8 +163,8 @@ export const failureReply = (reason: string, action: string, infoHash: string): 
     ...(infoHash === '' ? {} : { info_hash: infoHash }),
   })
 
-/** An offer or an answer of `peerId`, for another browser. */
-export const passedOn = (
+/** Encodes a WebRTC offer or answer from `peerId` for forwarding to another browser. */
+export const forwardedSignal = (
   type: 'offer' | 'answer',
   infoHash: string,
   peerId: string,

@@ -1,14 +1,14 @@
-// Numbers as people read them, in every program's sentences. Refuses: other languages than English.
+// Formats numbers for English messages.
 
-/** `1 entry`, `2,000 entries`: the number with its noun. */
+/** Formats a count with its noun: `1 entry`, `2,000 entries`. */
 export const counted = (n: number | bigint, one: string, many = `${one}s`): string =>
   `${n.toLocaleString('en')} ${Number(n) === 1 ? one : many}`
 
-/** About how much: whole from a hundred on, below with one digit behind the point. */
+/** Rounds to an integer from 100 upward, and to one decimal below that. */
 export const rounded = (n: number): string =>
   n.toLocaleString('en', { maximumFractionDigits: Math.abs(n) >= 100 ? 0 : 1 })
 
-/** About how much, as a person says it. */
+/** Formats a size in binary units with one decimal, such as `1.5 MiB`. */
 export function size(bytes: number | bigint): string {
   const n = Number(bytes)
   for (const [unit, one] of [

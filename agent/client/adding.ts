@@ -1,28 +1,29 @@
-// skep agent add, publish, export: torrents in and out. Refuses: to read a .torrent file; the agent does.
+// The `skep agent add`, `publish` and `export` commands. The CLI passes .torrent files to the agent without
+// parsing them.
 
 import { createReadStream } from 'node:fs'
 import { readFile, stat, writeFile } from 'node:fs/promises'
 import { resolve } from 'node:path'
 import type { Readable } from 'node:stream'
 import { UsageError } from '@skep/cli/command.ts'
-import { fileFault } from '@skep/cli/complain.ts'
+import { describeFileError } from '@skep/cli/complain.ts'
 import { FAILURE, IO, OK, USAGE } from '@skep/cli/exit-codes.ts'
 import { usersUmask } from '@skep/cli/guard.ts'
-import { harmless } from '@skep/cli/screen.ts'
+import { sanitizeForTerminal } from '@skep/cli/screen.ts'
 import { parseBytes } from '@skep/cli/values.ts'
 import type { Added, CommandInput, Exported, Published } from '@skep/wire/control.ts'
 import { readInfoHash } from '@skep/wire/info-hash.ts'
 import { isLink, linkLabel, splitLinks } from '@skep/wire/links.ts'
 import { counted } from '@skep/wire/words.ts'
-import { type Asked, type Call, pathFor, printJson } from './call.ts'
+import { type Call, type CallContext, pathFor, printJson } from './call.ts'
 import { AgentError } from './link.ts'
 import { namedTorrent } from './naming.ts'
 import { waitFor } from './watching.ts'
 
-/** Nobody wonders before that how far it is, milliseconds. */
-const QUICK_MS = 1500
-/** As the agent takes them (METAINFO_LIMITS). */
-const TORRENT_FILE_MOST_BYTES = 32 * 1024 * 1024
+/** Delay before hashing progress is first printed, in milliseconds. */
+const PROGRESS_DELAY_MS = 1500
+/** Matches the agent's limit in `METAINFO_LIMITS`. */
+const MAX_TORRENT_FILE_BYTES = 32 * 1024 * 1024
 
 const WITH_PASSKEYS = [
   '--with-passkeys',
@@ -89,10 +90,10 @@ type Input = { readonly label: string; readonly source: Source | AgentError }
 const invalid = (label: string, reason: string): Input => ({ label, source: new AgentError(reason, USAGE) })
 
 /** The inputs that one argument stands for. Files are read one at a time, when they are needed. */
-async function* inputsOf(word: string): AsyncIterable<Input> {
-  if (word === '-') yield* readInputs('standard input', process.stdin, true)
-  else if (/[\r\n]/.test(word) || isLink(word.trim().split(/\s/)[0]!)) yield* listedInputs('argument', word)
-  else yield* inputsOfEntry(word)
+async function* inputsOf(arg: string): AsyncIterable<Input> {
+  if (arg === '-') yield* readInputs('standard input', process.stdin, true)
+  else if (/[\r\n]/.test(arg) || isLink(arg.trim().split(/\s/)[0]!)) yield* listedInputs('argument', arg)
+  else yield* inputsOfEntry(arg)
 }
 
 async function* listedInputs(label: string, text: string): AsyncIterable<Input> {
@@ -106,7 +107,7 @@ async function* inputsOfEntry(entry: string): AsyncIterable<Input> {
     yield linkInput(entry)
     return
   }
-  const missing = await stat(entry).then(() => null, fileFault)
+  const missing = await stat(entry).then(() => null, describeFileError)
   if (missing === null) yield* readInputs(entry, createReadStream(entry), false)
   else if (readInfoHash(entry) !== null) yield linkInput(entry)
   else yield invalid(entry, `${missing}, and it is not a magnet link, info-hash or URL`)
@@ -122,7 +123,7 @@ function linkInput(link: string): Input {
 
 /** Reads a .torrent file, a .magnet file, or standard input, which holds a .torrent file or a list. */
 async function* readInputs(label: string, stream: Readable, isStdin: boolean): AsyncIterable<Input> {
-  const bytes = await readBounded(stream).catch(fileFault)
+  const bytes = await readBounded(stream).catch(describeFileError)
   if (typeof bytes === 'string') yield invalid(label, bytes)
   else if (isStdin && !/^d\d+:/.test(bytes.toString('latin1', 0, 16)))
     yield* listedInputs(label, String(bytes))
@@ -138,9 +139,9 @@ async function readBounded(stream: Readable): Promise<Buffer> {
   let length = 0
   for await (const chunk of stream as AsyncIterable<Buffer>) {
     length += chunk.length
-    if (length > TORRENT_FILE_MOST_BYTES)
+    if (length > MAX_TORRENT_FILE_BYTES)
       throw new Error(
-        `too large for a .torrent file (more than ${TORRENT_FILE_MOST_BYTES / 2 ** 20} MiB); to create a torrent from it, use skep agent publish`,
+        `too large for a .torrent file (more than ${MAX_TORRENT_FILE_BYTES / 2 ** 20} MiB); to create a torrent from it, use skep agent publish`,
       )
     chunks.push(chunk)
   }
@@ -148,37 +149,37 @@ async function readBounded(stream: Readable): Promise<Buffer> {
 }
 
 /** Adds every input, also after a failure. The exit code is that of the first failure. */
-async function add(asked: Asked, ...words: string[]): Promise<number> {
-  const { json, print, note, options, signal } = asked
+async function add(context: CallContext, ...args: string[]): Promise<number> {
+  const { json, print, note, options, signal } = context
   const added = new Set<string>()
   let code = OK
-  for (const word of words)
-    for await (const { label, source } of inputsOf(word)) {
+  for (const arg of args)
+    for await (const { label, source } of inputsOf(arg)) {
       if (signal.aborted) return FAILURE
-      const result = source instanceof AgentError ? source : await addSource(asked, source)
+      const result = source instanceof AgentError ? source : await addSource(context, source)
       if (result instanceof AgentError) {
         if (code === OK) code = result.exitCode
-        note(`${harmless(label)}: ${harmless(result.message)}`)
+        note(`${sanitizeForTerminal(label)}: ${sanitizeForTerminal(result.message)}`)
         if (json) print(JSON.stringify({ source: label, error: result.message }))
         continue
       }
       const { infoHash, name, known, metadataAdded } = result
       const remark = metadataAdded ? ' (metadata added to its magnet link)' : known ? ' (already added)' : ''
       added.add(infoHash)
-      print(json ? JSON.stringify(result) : `${infoHash}  ${harmless(name)}${remark}`.trimEnd())
+      print(json ? JSON.stringify(result) : `${infoHash}  ${sanitizeForTerminal(name)}${remark}`.trimEnd())
     }
-  const waited = options.wait === true && added.size > 0 ? await waitFor(asked, [...added]) : OK
+  const waited = options.wait === true && added.size > 0 ? await waitFor(context, [...added]) : OK
   return code === OK ? waited : code
 }
 
-async function addSource(asked: Asked, source: Source): Promise<Added | AgentError> {
-  const { folder, tracker, label, paused, choose, sequential, overwrite } = asked.options
-  return await asked.link
+async function addSource(context: CallContext, source: Source): Promise<Added | AgentError> {
+  const { folder, tracker, label, paused, choose, sequential, overwrite } = context.options
+  return await context.link
     .ask({
       command: 'add',
       source,
       start: paused === true ? 'paused' : choose === true ? 'metadata' : 'now',
-      ...(folder === undefined ? {} : { folder: pathFor(asked, String(folder)) }),
+      ...(folder === undefined ? {} : { folder: pathFor(context, String(folder)) }),
       ...(tracker === undefined ? {} : { trackers: tracker as string[] }),
       ...(label === undefined ? {} : { labels: label as string[] }),
       sequential: sequential === true,
@@ -187,20 +188,20 @@ async function addSource(asked: Asked, source: Source): Promise<Added | AgentErr
     .catch((error: AgentError) => error)
 }
 
-async function publish(asked: Asked, path = ''): Promise<number> {
-  const { link, json, print, note, options } = asked
+async function publish(context: CallContext, path = ''): Promise<number> {
+  const { link, json, print, note, options } = context
   const { name, tracker, version, comment, pieceLength } = options
   const pieceLengthBytes = pieceLength === undefined ? undefined : parseBytes(String(pieceLength))
   if (pieceLengthBytes === null)
     throw new UsageError(`--piece-length ${pieceLength}: expected a size such as 1MiB`)
   if (version !== undefined && !isVersion(version))
     throw new UsageError(`--version ${version}: expected v1, v2 or hybrid`)
-  let said = 0
-  const began = performance.now()
+  let lastReported = 0
+  const startedAt = performance.now()
   const published = await link.ask(
     {
       command: 'publish',
-      path: pathFor(asked, path),
+      path: pathFor(context, path),
       private: options.private === true,
       ...(name === undefined ? {} : { name: String(name) }),
       ...(tracker === undefined ? {} : { trackers: tracker as string[] }),
@@ -210,38 +211,38 @@ async function publish(asked: Asked, path = ''): Promise<number> {
       tickets: options.withPasskeys === true,
     },
     (share) => {
-      // Every tenth is enough for a log, and on a terminal.
-      if (json || share < said + 0.1 || performance.now() - began < QUICK_MS) return
-      said = share
+      // Report progress in steps of 10%, which suits both logs and terminals.
+      if (json || share < lastReported + 0.1 || performance.now() - startedAt < PROGRESS_DELAY_MS) return
+      lastReported = share
       note(`hashed ${Math.floor(share * 100)} %`)
     },
   )
-  reportLeftOut(asked, published)
-  if (json) printJson(asked, published)
+  reportLeftOut(context, published)
+  if (json) printJson(context, published)
   else print(`${published.infoHash}\n${published.magnet}\n${published.torrent}`)
   return OK
 }
 
-function reportLeftOut({ note }: Asked, { ticketsLeftOut, fieldsLeftOut }: Published | Exported): void {
+function reportLeftOut({ note }: CallContext, { ticketsLeftOut, fieldsLeftOut }: Published | Exported): void {
   const parts = [
     ...(ticketsLeftOut > 0 ? [counted(ticketsLeftOut, 'tracker URL')] : []),
-    ...fieldsLeftOut.map((field) => (field === 'url-list' ? 'web seeds' : `"${harmless(field)}"`)),
+    ...fieldsLeftOut.map((field) => (field === 'url-list' ? 'web seeds' : `"${sanitizeForTerminal(field)}"`)),
   ]
   if (parts.length === 0) return
   note(`left out or shortened because they can contain your passkey: ${parts.join(', ')}`)
   note('add --with-passkeys to include them, or let the recipient use their own URL with add --tracker')
 }
 
-const isVersion = (word: unknown): word is 'v1' | 'v2' | 'hybrid' =>
-  word === 'v1' || word === 'v2' || word === 'hybrid'
+const isVersion = (arg: unknown): arg is 'v1' | 'v2' | 'hybrid' =>
+  arg === 'v1' || arg === 'v2' || arg === 'hybrid'
 
-async function exportTorrent(asked: Asked, word = '', file?: string): Promise<number> {
-  const { link, json, print, options } = asked
-  const { infoHash } = namedTorrent(word, (await link.ask({ command: 'list' })).torrents)
+async function exportTorrent(context: CallContext, arg = '', file?: string): Promise<number> {
+  const { link, json, print, options } = context
+  const { infoHash } = namedTorrent(arg, (await link.ask({ command: 'list' })).torrents)
   const tickets = options.withPasskeys === true
   const exported = await link.ask({ command: 'export', torrent: infoHash, tickets })
   const { name, torrent, magnet } = exported
-  reportLeftOut(asked, exported)
+  reportLeftOut(context, exported)
   const bytes = Buffer.from(torrent, 'base64')
   if (file === '-') {
     process.stdout.write(bytes)
@@ -257,9 +258,9 @@ async function exportTorrent(asked: Asked, word = '', file?: string): Promise<nu
       EEXIST: 'a different file has this name; name another file, or overwrite it with --force',
       ENOENT: 'no such directory',
     }[code ?? '']
-    throw new AgentError(`${path}: ${why ?? fileFault(error)}`, IO)
+    throw new AgentError(`${path}: ${why ?? describeFileError(error)}`, IO)
   }
-  if (json) printJson(asked, { ...exported, infoHash, torrent: resolve(path) })
+  if (json) printJson(context, { ...exported, infoHash, torrent: resolve(path) })
   else print(`${path}\n${magnet}`)
   return OK
 }
@@ -272,9 +273,9 @@ async function writeExport(path: string, bytes: Buffer, force: boolean): Promise
   await writeFile(path, bytes, { flag: force || isStream ? 'w' : 'wx' })
 }
 
-/** A name of strangers as that of one file here. */
+/** Converts an untrusted torrent name into a safe file name. */
 const fileName = (name: string): string =>
-  harmless(name)
+  sanitizeForTerminal(name)
     .replaceAll(/[/\\:*?"<>|\ufffd]/g, '_')
     .replace(/^\.+/, '_')
     .slice(0, 80) || 'torrent'

@@ -1,33 +1,37 @@
-// One command of the command line, as data: what it is called and takes, and what it is done with.
-// Refuses: to know any command; each file of this folder exports its own.
+// Types and helpers for declaring `skep agent` subcommands. The other files in this directory define the
+// commands.
 
 import { resolve } from 'node:path'
 import type { Link } from './link.ts'
 
-export type Asked = {
+export type CallContext = {
   readonly link: Link
   readonly json: boolean
   readonly options: Readonly<Record<string, unknown>>
-  /** To standard output; the line's end is added. */
+  /** Writes a line to standard output. */
   readonly print: (text: string) => void
-  /** For people, to standard error. */
+  /** Writes a human-readable line to standard error. */
   readonly note: (text: string) => void
-  /** Aborts when the user has seen enough. */
+  /** Aborted when the user interrupts the command. */
   readonly signal: AbortSignal
 }
 
 export type Call = {
   readonly name: string
   readonly summary: string
-  /** As commander spells arguments and options. */
+  /** Positional arguments. These and `options` use commander's syntax. */
   readonly words?: readonly (readonly [syntax: string, text: string])[]
   readonly options?: readonly (readonly [flags: string, text: string])[]
   readonly help?: string
-  /** The exit code. Rejects: UsageError, AgentError. */
-  run(asked: Asked, ...words: string[]): Promise<number>
+  /** Runs the command and returns its exit code. Rejects with a `UsageError` or an `AgentError`. */
+  run(context: CallContext, ...args: string[]): Promise<number>
 }
 
-/** A path means nothing to another machine but what it says; to this one, where the user stands. */
-export const pathFor = ({ link }: Asked, path: string): string => (link.local ? resolve(path) : path)
+/**
+ * Resolves `path` against the working directory if the agent is local. For a remote agent, returns it
+ * unchanged.
+ */
+export const pathFor = ({ link }: CallContext, path: string): string => (link.local ? resolve(path) : path)
 
-export const printJson = ({ print }: Asked, value: unknown): void => print(JSON.stringify(value, null, 2))
+export const printJson = ({ print }: CallContext, value: unknown): void =>
+  print(JSON.stringify(value, null, 2))

@@ -1,10 +1,10 @@
-// skep agent pause, resume, remove, label, verify, move, prioritize, connect: what becomes of torrents that
-// are there. Refuses: words that mean nothing to a torrent, before anything is changed.
+// The `skep agent` commands that modify existing torrents: `pause`, `resume`, `remove`, `label`, `verify`,
+// `move`, `rename`, `prioritize` and `connect`. Arguments are resolved before any change is made.
 
 import { UsageError } from '@skep/cli/command.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
 import { suggestion } from '@skep/cli/nearest.ts'
-import { harmless } from '@skep/cli/screen.ts'
+import { sanitizeForTerminal } from '@skep/cli/screen.ts'
 import type {
   FilePriority,
   KeptFile,
@@ -14,7 +14,7 @@ import type {
   TorrentRow,
 } from '@skep/wire/control.ts'
 import { counted } from '@skep/wire/words.ts'
-import { type Asked, type Call, pathFor, printJson } from './call.ts'
+import { type Call, type CallContext, pathFor, printJson } from './call.ts'
 import { namedFiles, namedTorrent, namedTorrents } from './naming.ts'
 import { waitFor } from './watching.ts'
 
@@ -94,29 +94,29 @@ const DONE: { readonly [change in Change]: string } = {
 }
 
 function each(command: Change) {
-  return async (asked: Asked, ...words: string[]): Promise<number> => {
-    const { link, json, print, options } = asked
-    const named = namedTorrents(words, (await link.ask({ command: 'list' })).torrents)
+  return async (context: CallContext, ...args: string[]): Promise<number> => {
+    const { link, json, print, options } = context
+    const named = namedTorrents(args, (await link.ask({ command: 'list' })).torrents)
     const torrents = named.map(({ infoHash }) => infoHash)
-    // `all` of none is no mistake.
+    // `all` is valid even if there are no torrents.
     if (torrents.length > 0)
       await link.ask(
         command === 'verify' && options.overwrite === true
           ? { command, torrents, overwrite: true }
           : { command, torrents },
       )
-    if (options.wait === true && torrents.length > 0) return await waitFor(asked, torrents)
-    if (json) printJson(asked, torrents)
-    else print(`${DONE[command]}: ${whichOnes(named)}`)
+    if (options.wait === true && torrents.length > 0) return await waitFor(context, torrents)
+    if (json) printJson(context, torrents)
+    else print(`${DONE[command]}: ${describeTorrents(named)}`)
     return OK
   }
 }
 
-async function remove(asked: Asked, ...words: string[]): Promise<number> {
-  const { link, json, print, options } = asked
+async function remove(context: CallContext, ...args: string[]): Promise<number> {
+  const { link, json, print, options } = context
   const [data, adopted] = [options.data === true, options.adopted === true]
   if (adopted && !data) throw new UsageError('--adopted deletes files, so it also needs --data')
-  const named = namedTorrents(words, (await link.ask({ command: 'list' })).torrents)
+  const named = namedTorrents(args, (await link.ask({ command: 'list' })).torrents)
   const torrents = named.map(({ infoHash }) => infoHash)
   // Agents up to 0.4.0 return null.
   const result: Removed | null =
@@ -124,13 +124,13 @@ async function remove(asked: Asked, ...words: string[]): Promise<number> {
       ? null
       : await link.ask({ command: 'remove', torrents, data, ...(adopted && { adopted }) })
   const deleted = data && result !== null ? `; deleted ${counted(result.deleted, 'file')}` : ''
-  if (json) printJson(asked, data ? { torrents, ...result } : torrents)
-  else print(`removed: ${whichOnes(named)}${deleted}`)
-  printKept(asked, result)
+  if (json) printJson(context, data ? { torrents, ...result } : torrents)
+  else print(`removed: ${describeTorrents(named)}${deleted}`)
+  printKept(context, result)
   return OK
 }
 
-const KEPT_BECAUSE: Readonly<Record<KeptFile['reason'], string>> = {
+const KEPT_REASONS: Readonly<Record<KeptFile['reason'], string>> = {
   adopted: 'the agent did not create it',
   modified: 'another program has changed it',
   shared: 'another torrent uses it',
@@ -141,62 +141,63 @@ const KEPT_BECAUSE: Readonly<Record<KeptFile['reason'], string>> = {
   duplicate: 'the target already had the same file',
 }
 
-function printKept({ json, print }: Asked, result: KeptFiles | null): void {
+function printKept({ json, print }: CallContext, result: KeptFiles | null): void {
   if (json || result === null) return
   const { kept, keptCount } = result
-  for (const { path, reason } of kept) print(`kept: ${harmless(path)} (${KEPT_BECAUSE[reason]})`)
+  for (const { path, reason } of kept) print(`kept: ${sanitizeForTerminal(path)} (${KEPT_REASONS[reason]})`)
   if (keptCount > kept.length) print(`kept: ${counted(keptCount - kept.length, 'more file')}`)
 }
 
-const whichOnes = (torrents: readonly TorrentRow[]): string =>
-  torrents.length === 1 ? harmless(torrents[0]!.name) : counted(torrents.length, 'torrent')
+const describeTorrents = (torrents: readonly TorrentRow[]): string =>
+  torrents.length === 1 ? sanitizeForTerminal(torrents[0]!.name) : counted(torrents.length, 'torrent')
 
-async function label(asked: Asked, ...words: string[]): Promise<number> {
-  const { link, json, print, options } = asked
+async function label(context: CallContext, ...args: string[]): Promise<number> {
+  const { link, json, print, options } = context
   const [add = [], remove = []] = [options.add, options.remove] as (string[] | undefined)[]
   const of = async (): Promise<readonly TorrentRow[]> =>
-    namedTorrents(words, (await link.ask({ command: 'list' })).torrents)
+    namedTorrents(args, (await link.ask({ command: 'list' })).torrents)
   const torrents = (await of()).map(({ infoHash }) => infoHash)
   if (torrents.length > 0 && add.length + remove.length > 0)
     await link.ask({ command: 'label', torrents, add, remove })
   const now = await of()
   if (json)
     printJson(
-      asked,
+      context,
       now.map(({ infoHash, labels }) => ({ infoHash, labels })),
     )
   else
     for (const { name, labels } of now)
-      print(`${harmless(name)}: ${harmless(labels.join(', ')) || 'no label'}`)
+      print(`${sanitizeForTerminal(name)}: ${sanitizeForTerminal(labels.join(', ')) || 'no label'}`)
   return OK
 }
 
-async function move(asked: Asked, word = '', folder = ''): Promise<number> {
-  const torrent = namedTorrent(word, (await asked.link.ask({ command: 'list' })).torrents)
-  const result = await asked.link.ask({
+async function move(context: CallContext, arg = '', folder = ''): Promise<number> {
+  const torrent = namedTorrent(arg, (await context.link.ask({ command: 'list' })).torrents)
+  const result = await context.link.ask({
     command: 'move',
     torrent: torrent.infoHash,
-    folder: pathFor(asked, folder),
+    folder: pathFor(context, folder),
   })
-  // As the agent has it: one that is not absolute is below its --download-dir, on another machine.
-  const { torrents } = await asked.link.ask({ command: 'list' })
+  // Print the path as the agent resolved it. A remote agent resolves relative paths against its
+  // `--download-dir`.
+  const { torrents } = await context.link.ask({ command: 'list' })
   const there = torrents.find(({ infoHash }) => infoHash === torrent.infoHash)?.folder ?? folder
-  if (asked.json) printJson(asked, { infoHash: torrent.infoHash, folder: there, ...result })
-  else asked.print(`moved: ${harmless(torrent.name)} to ${harmless(there)}`)
-  printKept(asked, result)
+  if (context.json) printJson(context, { infoHash: torrent.infoHash, folder: there, ...result })
+  else context.print(`moved: ${sanitizeForTerminal(torrent.name)} to ${sanitizeForTerminal(there)}`)
+  printKept(context, result)
   return OK
 }
 
-async function rename(asked: Asked, word = '', which = '', name = ''): Promise<number> {
-  const { link, json, print } = asked
-  const torrent = namedTorrent(word, (await link.ask({ command: 'list' })).torrents).infoHash
+async function rename(context: CallContext, arg = '', which = '', name = ''): Promise<number> {
+  const { link, json, print } = context
+  const torrent = namedTorrent(arg, (await link.ask({ command: 'list' })).torrents).infoHash
   const { files = [] } = await link.ask({ command: 'show', torrent, parts: ['files'] })
   const [found, another] = namedFiles(which, files)
-  if (another !== undefined) throw new UsageError(`${harmless(which)} matches more than one file`)
+  if (another !== undefined) throw new UsageError(`${sanitizeForTerminal(which)} matches more than one file`)
   const result = await link.ask({ command: 'rename', torrent, file: found!.file, name })
-  if (json) printJson(asked, { infoHash: torrent, file: found!.file, name, ...result })
-  else print(`renamed: ${harmless(found!.path)} to ${harmless(name)}`)
-  printKept(asked, result)
+  if (json) printJson(context, { infoHash: torrent, file: found!.file, name, ...result })
+  else print(`renamed: ${sanitizeForTerminal(found!.path)} to ${sanitizeForTerminal(name)}`)
+  printKept(context, result)
   return OK
 }
 
@@ -204,24 +205,24 @@ const FILE_PRIORITIES: readonly FilePriority[] = ['skip', 'low', 'normal', 'high
 const PEER_PRIORITIES: readonly PeerPriority[] = ['pin', 'boost', 'normal', 'ban']
 const PEER = /^(\[[0-9a-f:.]+\]|\d+\.\d+\.\d+\.\d+):\d{1,5}$/i
 
-async function prioritize(asked: Asked, word = '', ...wishes: string[]): Promise<number> {
-  const { link, json, print, options } = asked
+async function prioritize(context: CallContext, arg = '', ...assignments: string[]): Promise<number> {
+  const { link, json, print, options } = context
   const { sequential } = options
   if (sequential !== undefined && sequential !== 'on' && sequential !== 'off')
     throw new UsageError(`--sequential ${sequential}: expected on or off`)
-  if (sequential === undefined && wishes.length === 0)
+  if (sequential === undefined && assignments.length === 0)
     throw new UsageError('prioritize needs FILE=high, PEER=pin or --sequential on')
-  const torrent = namedTorrent(word, (await link.ask({ command: 'list' })).torrents).infoHash
-  const read = wishes.map(wishOf)
+  const torrent = namedTorrent(arg, (await link.ask({ command: 'list' })).torrents).infoHash
+  const read = assignments.map(parseAssignment)
   const ofFiles = read.filter(({ what }) => !PEER.test(what))
   const { files: rows = [] } =
     ofFiles.length === 0 ? {} : await link.ask({ command: 'show', torrent, parts: ['files'] })
   const files = ofFiles.flatMap(({ what, wish }) =>
-    namedFiles(what, rows).map(({ file }) => ({ file, priority: chosen(wish, FILE_PRIORITIES) })),
+    namedFiles(what, rows).map(({ file }) => ({ file, priority: parsePriority(wish, FILE_PRIORITIES) })),
   )
   const peers = read
     .filter(({ what }) => PEER.test(what))
-    .map(({ what, wish }) => ({ peer: what, priority: chosen(wish, PEER_PRIORITIES) }))
+    .map(({ what, wish }) => ({ peer: what, priority: parsePriority(wish, PEER_PRIORITIES) }))
   await link.ask({
     command: 'prioritize',
     torrent,
@@ -229,19 +230,19 @@ async function prioritize(asked: Asked, word = '', ...wishes: string[]): Promise
     ...(peers.length === 0 ? {} : { peers }),
     ...(sequential === undefined ? {} : { sequential: sequential === 'on' }),
   })
-  if (json) printJson(asked, { infoHash: torrent, files, peers })
+  if (json) printJson(context, { infoHash: torrent, files, peers })
   else print(`priority set for ${counted(files.length, 'file')} and ${counted(peers.length, 'peer')}`)
   return OK
 }
 
-/** `what=wish`; paths may hold the sign, too. */
-function wishOf(word: string): { readonly what: string; readonly wish: string } {
-  const at = word.lastIndexOf('=')
-  if (at < 1) throw new UsageError(`${harmless(word)}: expected FILE=high or PEER=pin`)
-  return { what: word.slice(0, at), wish: word.slice(at + 1) }
+/** Parses `target=priority`. Splits at the last `=` because paths can contain that character. */
+function parseAssignment(arg: string): { readonly what: string; readonly wish: string } {
+  const at = arg.lastIndexOf('=')
+  if (at < 1) throw new UsageError(`${sanitizeForTerminal(arg)}: expected FILE=high or PEER=pin`)
+  return { what: arg.slice(0, at), wish: arg.slice(at + 1) }
 }
 
-function chosen<P extends string>(wish: string, priorities: readonly P[]): P {
+function parsePriority<P extends string>(wish: string, priorities: readonly P[]): P {
   const found = priorities.find((one) => one === wish)
   if (found !== undefined) return found
   throw new UsageError(
@@ -249,10 +250,10 @@ function chosen<P extends string>(wish: string, priorities: readonly P[]): P {
   )
 }
 
-async function connect(asked: Asked, word = '', ...peers: string[]): Promise<number> {
-  const torrent = namedTorrent(word, (await asked.link.ask({ command: 'list' })).torrents)
-  await asked.link.ask({ command: 'add-peers', torrent: torrent.infoHash, peers })
-  if (asked.json) printJson(asked, { infoHash: torrent.infoHash, peers })
-  else asked.print(`added ${counted(peers.length, 'peer')} to ${harmless(torrent.name)}`)
+async function connect(context: CallContext, arg = '', ...peers: string[]): Promise<number> {
+  const torrent = namedTorrent(arg, (await context.link.ask({ command: 'list' })).torrents)
+  await context.link.ask({ command: 'add-peers', torrent: torrent.infoHash, peers })
+  if (context.json) printJson(context, { infoHash: torrent.infoHash, peers })
+  else context.print(`added ${counted(peers.length, 'peer')} to ${sanitizeForTerminal(torrent.name)}`)
   return OK
 }

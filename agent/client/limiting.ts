@@ -1,17 +1,17 @@
-// skep agent limit: rates of the whole agent, of torrents and of peers, and the alternative ones with their
-// hours. Refuses: to be misread; a rate is written with its unit.
+// The `skep agent limit` command. It shows and sets global, per-torrent and per-peer rate limits, and the
+// alternative limits with their schedule.
 
 import { UsageError } from '@skep/cli/command.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
-import { harmless } from '@skep/cli/screen.ts'
+import { sanitizeForTerminal } from '@skep/cli/screen.ts'
 import { parseBytes } from '@skep/cli/values.ts'
 import type { Settings, TorrentRow } from '@skep/wire/control.ts'
-import { type Asked, type Call, printJson } from './call.ts'
+import { type Call, type CallContext, printJson } from './call.ts'
 import { namedTorrents } from './naming.ts'
 import { DAYS, limitsText, ratesText } from './rows.ts'
 
-/** What keeps a swarm alive, and is hardly felt. */
-const SLOW = '50KiB'
+/** Default upload rate for slow seeding: enough to keep a swarm alive with little load on the link. */
+const DEFAULT_SLOW_RATE = '50KiB'
 
 export const LIMITING_CALLS: readonly Call[] = [
   {
@@ -27,13 +27,16 @@ export const LIMITING_CALLS: readonly Call[] = [
       ['--alternative-up <rate>', 'Alternative upload limit.'],
       ['--schedule <hours>', 'Hours of the alternative limits: 08:00-18:00, 08:00-18:00/mon-fri, or off.'],
       ['--slow-after <ratio>', 'Share ratio from which --slow-up applies, or none.'],
-      ['--slow-up <rate>', `Upload limit per torrent after that ratio. Default: ${SLOW}.`],
+      ['--slow-up <rate>', `Upload limit per torrent after that ratio. Default: ${DEFAULT_SLOW_RATE}.`],
     ],
     run: limit,
   },
 ]
 
-/** Null: no limit; undefined: not said. */
+/**
+ * Parses a rate option into bytes per second. Returns null for `none` (unlimited), and undefined if the
+ * option was not given.
+ */
 function rateOf(flag: string, text: unknown): number | null | undefined {
   if (text === undefined) return undefined
   if (text === 'none') return null
@@ -44,21 +47,21 @@ function rateOf(flag: string, text: unknown): number | null | undefined {
   )
 }
 
-async function limit(asked: Asked, ...words: string[]): Promise<number> {
-  const { link, options } = asked
+async function limit(context: CallContext, ...args: string[]): Promise<number> {
+  const { link, options } = context
   const { peer, alternative: on, schedule } = options
   const down = rateOf('down', options.down)
   const up = rateOf('up', options.up)
   const rates = { ...(down === undefined ? {} : { down }), ...(up === undefined ? {} : { up }) }
-  if (words.length > 0) {
+  if (args.length > 0) {
     if (Object.keys(options).some((name) => /^(alternative|schedule|slow)/.test(name)))
       throw new UsageError(
         '--schedule, --alternative and --slow-after apply to the whole agent; omit the torrent',
       )
-    const named = namedTorrents(words, (await link.ask({ command: 'list' })).torrents)
+    const named = namedTorrents(args, (await link.ask({ command: 'list' })).torrents)
     if (down === undefined && up === undefined) {
       if (peer !== undefined) throw new UsageError('--peer needs --down or --up')
-      showLimits(asked, named)
+      showLimits(context, named)
       return OK
     }
     const torrents = named.map(({ infoHash }) => infoHash)
@@ -69,12 +72,12 @@ async function limit(asked: Asked, ...words: string[]): Promise<number> {
         ...rates,
         ...(peer === undefined ? {} : { peer: String(peer) }),
       })
-    if (asked.json) printJson(asked, { torrents, ...rates })
-    else asked.print(`limited: ${named.map(({ name }) => harmless(name)).join(', ')}`)
+    if (context.json) printJson(context, { torrents, ...rates })
+    else context.print(`limited: ${named.map(({ name }) => sanitizeForTerminal(name)).join(', ')}`)
     return OK
   }
   if (peer !== undefined) throw new UsageError('--peer needs a torrent')
-  // What is not understood is refused before anything is changed.
+  // Validate all options before changing anything.
   let settings = await link.ask({ command: 'settings' })
   const alternative = alternativeOf(settings, {
     down: rateOf('alternative-down', options.alternativeDown),
@@ -90,20 +93,20 @@ async function limit(asked: Asked, ...words: string[]): Promise<number> {
       ...(alternative === null ? {} : { alternative }),
       ...(slowSeeding === undefined ? {} : { slowSeeding }),
     })
-  if (asked.json) printJson(asked, settings)
-  else asked.print(limitsText(settings, (await link.ask({ command: 'list' })).agent))
+  if (context.json) printJson(context, settings)
+  else context.print(limitsText(settings, (await link.ask({ command: 'list' })).agent))
   return OK
 }
 
-function showLimits(asked: Asked, torrents: readonly TorrentRow[]): void {
+function showLimits(context: CallContext, torrents: readonly TorrentRow[]): void {
   const limits = torrents.map(({ infoHash, name, downLimit, upLimit }) => {
     return { infoHash, name, downLimit, upLimit }
   })
-  if (asked.json) printJson(asked, limits)
-  else for (const one of limits) asked.print(`${harmless(one.name)}: ${ratesText(one)}`)
+  if (context.json) printJson(context, limits)
+  else for (const one of limits) context.print(`${sanitizeForTerminal(one.name)}: ${ratesText(one)}`)
 }
 
-/** Undefined: nothing was said of it. */
+/** Returns the new slow seeding setting: null to disable it, or undefined if neither option was given. */
 function slowOf(
   { slowSeeding }: Settings,
   after: unknown,
@@ -115,20 +118,20 @@ function slowOf(
   if (ratio === undefined) throw new UsageError('--slow-up needs --slow-after')
   if (!(ratio >= 0.1 && ratio <= 1000))
     throw new UsageError(`--slow-after ${after}: expected a ratio such as 2, or none`)
-  return { ratio, up: up ?? slowSeeding?.up ?? parseBytes(SLOW)! }
+  return { ratio, up: up ?? slowSeeding?.up ?? parseBytes(DEFAULT_SLOW_RATE)! }
 }
 
-type Wish = {
+type AlternativeOptions = {
   readonly down: number | null | undefined
   readonly up: number | null | undefined
   readonly on: unknown
   readonly schedule: unknown
 }
 
-/** What stands with what was said; null: nothing was. */
+/** Merges the options into the current alternative limits. Returns null if none of the options was given. */
 function alternativeOf(
   { alternative }: Settings,
-  { down, up, on, schedule }: Wish,
+  { down, up, on, schedule }: AlternativeOptions,
 ): Settings['alternative'] | null {
   if (on !== undefined && on !== 'on' && on !== 'off')
     throw new UsageError(`--alternative ${on}: expected on or off`)
@@ -143,12 +146,15 @@ function alternativeOf(
     on === 'on' ? '--alternative on' : schedule !== undefined && schedule !== 'off' ? '--schedule' : null
   if (flag !== null && changed.down === null && changed.up === null)
     throw new UsageError(
-      `${flag}: no alternative limit is set; add --alternative-up RATE or --alternative-down RATE, such as ${SLOW}`,
+      `${flag}: no alternative limit is set; add --alternative-up RATE or --alternative-down RATE, such as ${DEFAULT_SLOW_RATE}`,
     )
   return changed
 }
 
-/** `22:00-06:00/mon-fri`, `08:00-18:00/sat,sun`; without days: every day. Throws UsageError. */
+/**
+ * Parses a schedule such as `22:00-06:00/mon-fri` or `08:00-18:00/sat,sun`. Without days, it applies every
+ * day. Returns null for `off`. Throws a `UsageError` for invalid input.
+ */
 export function scheduleOf(text: string): Settings['alternative']['schedule'] {
   if (text === 'off') return null
   const [, from = '', to = '', days = 'sun-sat'] =
@@ -167,7 +173,7 @@ function minuteOf(text: string): number | null {
   return hours < 24 && minutes < 60 ? hours * 60 + minutes : null
 }
 
-/** Of `mon` or `fri-mon`. */
+/** Parses a day or range such as `mon` or `fri-mon` into day numbers. Returns null if it is invalid. */
 function daysOf(text: string): number[] | null {
   const [from = '', to = from] = text.split('-')
   const first = DAYS.indexOf(from)

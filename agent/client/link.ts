@@ -1,15 +1,15 @@
-// A command line's connection to a running agent: commands with their answers, and what the agent tells of
-// itself. Refuses: to connect again by itself; who watches decides that.
+// The CLI's WebSocket connection to a running agent. It matches responses to commands and passes on state
+// updates. Reconnecting is left to the caller.
 
 import { FAILURE, NO_PERMISSION, TEMPORARY, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
 import type { CommandInput, ErrorCode, FromAgent, Results } from '@skep/wire/control.ts'
 import { CLOSE, CONTROL_PATH, PROTOCOL, tokenProtocol } from '@skep/wire/control-socket.ts'
 
-/** Until the agent greets. */
-const PATIENCE_MS = 10_000
+/** Time to wait for the agent's `welcome` message. */
+const CONNECT_TIMEOUT_MS = 10_000
 const SECURE = /^https:\/\//
 
-/** What keeps a command from being done: a sentence for a person, and how the process ends. */
+/** A command failure, with a message for the user and the process exit code. */
 export class AgentError extends Error {
   readonly exitCode: number
 
@@ -28,12 +28,12 @@ const EXIT_CODE: { readonly [code in ErrorCode]: number } = {
   internal: FAILURE,
 }
 
-/** `Omit` for each member of a union by itself. */
+/** `Omit`, distributed over the members of a union. */
 type Without<T, K extends string> = T extends unknown ? Omit<T, K> : never
-export type Ask = Without<CommandInput, 'id' | 'key'>
-type Answer<A> = A extends { command: infer C extends keyof Results } ? Results[C] : null
+export type AgentRequest = Without<CommandInput, 'id' | 'key'>
+type ResultOf<A> = A extends { command: infer C extends keyof Results } ? Results[C] : null
 
-type Waiting = {
+type PendingRequest = {
   readonly answer: (result: never) => void
   readonly fail: (error: AgentError) => void
   readonly progress: (share: number) => void
@@ -41,16 +41,16 @@ type Waiting = {
 
 export class Link {
   private readonly socket: WebSocket
-  private readonly waiting = new Map<number, Waiting>()
+  private readonly waiting = new Map<number, PendingRequest>()
   private lastId = 0
   private ended: AgentError | null = null
-  /** HOST:PORT. */
+  /** The agent's address, as HOST:PORT. */
   readonly place: string
-  /** Of its addresses for browsers and players. */
+  /** Origin of the agent's HTTP URLs for browsers and media players. */
   readonly origin: string
-  /** States, patches and details, as they come. */
+  /** Called for each message that is not a reply or progress report, such as states, patches and details. */
   heard: (message: FromAgent) => void = () => {}
-  /** Once, when the agent or the network ends the connection. */
+  /** Called once when the agent or the network closes the connection. */
   lost: (error: AgentError) => void = () => {}
 
   private constructor(place: string, secure: boolean, socket: WebSocket) {
@@ -59,42 +59,51 @@ export class Link {
     this.socket = socket
   }
 
-  /** The agent runs on this machine: paths mean the same to both. */
+  /** True if the agent is on a loopback address, so that it shares the CLI's file system paths. */
   get local(): boolean {
     return /^(localhost|127\.[0-9.]+|\[::1\]):/.test(this.place)
   }
 
-  /** `said`: HOST:PORT; with `https://` before it by TLS. Rejects: AgentError. */
-  static async open(said: string, token: string): Promise<Link> {
-    const place = said.replace(SECURE, '')
-    const secure = place !== said
+  /** Connects to `HOST:PORT`, or with TLS to `https://HOST:PORT`. Rejects with an `AgentError`. */
+  static async open(address: string, token: string): Promise<Link> {
+    const place = address.replace(SECURE, '')
+    const secure = place !== address
     const url = `${secure ? 'wss' : 'ws'}://${place}${CONTROL_PATH}`
     const socket = new WebSocket(url, [PROTOCOL, tokenProtocol(token)])
     const link = new Link(place, secure, socket)
-    const late = setTimeout(
-      () => link.end(new AgentError(`${place} did not respond within ${PATIENCE_MS / 1000} s`, UNAVAILABLE)),
-      PATIENCE_MS,
+    const timeout = setTimeout(
+      () =>
+        link.end(
+          new AgentError(`${place} did not respond within ${CONNECT_TIMEOUT_MS / 1000} s`, UNAVAILABLE),
+        ),
+      CONNECT_TIMEOUT_MS,
     )
     try {
       await new Promise<void>((resolve, reject) => {
         link.lost = reject
         link.heard = (message) => message.kind === 'welcome' && resolve()
-        socket.onmessage = ({ data }) => link.take(JSON.parse(data as string))
-        socket.onerror = () => link.end(noAgent(place, secure))
-        socket.onclose = ({ code }) => link.end(endedBy(code, place))
+        socket.onmessage = ({ data }) => link.handleMessage(JSON.parse(data as string))
+        socket.onerror = () => link.end(unreachableError(place, secure))
+        socket.onclose = ({ code }) => link.end(closeError(code, place))
       })
     } finally {
-      clearTimeout(late)
+      clearTimeout(timeout)
     }
     link.lost = () => {}
     link.heard = () => {}
-    // From now on it was there, and is lost.
+    // From here on, `onclose` reports a failure as a lost connection rather than an unreachable agent.
     socket.onerror = null
     return link
   }
 
-  /** Rejects: AgentError. `progress`: 0 to 1, of commands that take their time. */
-  ask<const A extends Ask>(ask: A, progress: (share: number) => void = () => {}): Promise<Answer<A>> {
+  /**
+   * Sends a command and returns its result. For long-running commands, `progress` is called with a fraction
+   * from 0 to 1. Rejects with an `AgentError`.
+   */
+  ask<const A extends AgentRequest>(
+    ask: A,
+    progress: (share: number) => void = () => {},
+  ): Promise<ResultOf<A>> {
     return new Promise((answer, fail) => {
       if (this.ended !== null) return fail(this.ended)
       const id = ++this.lastId
@@ -108,7 +117,7 @@ export class Link {
     this.socket.close()
   }
 
-  private take(message: FromAgent): void {
+  private handleMessage(message: FromAgent): void {
     if (message.kind === 'progress') this.waiting.get(message.id)?.progress(message.progress)
     else if (message.kind !== 'reply') this.heard(message)
     else {
@@ -130,8 +139,8 @@ export class Link {
   }
 }
 
-/** Why a handshake of TLS failed is not told to who opens a WebSocket. */
-const noAgent = (place: string, secure: boolean): AgentError =>
+/** The WebSocket API does not expose why a TLS handshake failed, so the message lists both likely causes. */
+const unreachableError = (place: string, secure: boolean): AgentError =>
   new AgentError(
     secure
       ? `cannot connect to an agent at https://${place}; if its certificate is from a private CA, pass --ca`
@@ -139,7 +148,7 @@ const noAgent = (place: string, secure: boolean): AgentError =>
     UNAVAILABLE,
   )
 
-const endedBy = (code: number, place: string): AgentError => {
+const closeError = (code: number, place: string): AgentError => {
   if (code === CLOSE.unauthorized)
     return new AgentError(
       `the agent at ${place} rejected the token; check --data-dir or --token-file`,

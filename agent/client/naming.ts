@@ -1,36 +1,39 @@
-// Torrents as people name them on a command line: an info-hash in any form, its first digits, a magnet link,
-// the exact name, or `all`. Refuses: to guess between two.
+// Resolves command-line arguments to torrents and files. A torrent can be given as an info-hash in any
+// encoding, an info-hash prefix, a magnet link, its exact name, or `all`. Ambiguous arguments are errors.
 
 import { UsageError } from '@skep/cli/command.ts'
 import { FAILURE } from '@skep/cli/exit-codes.ts'
-import { harmless } from '@skep/cli/screen.ts'
+import { sanitizeForTerminal } from '@skep/cli/screen.ts'
 import type { FileRow, TorrentRow } from '@skep/wire/control.ts'
 import { readInfoHash } from '@skep/wire/info-hash.ts'
 import { AgentError } from './link.ts'
 
-/** Digits of an info-hash that are taken for one. */
-const FEWEST_DIGITS = 4
+/** Minimum number of hex digits in an info-hash prefix. */
+const MIN_PREFIX_DIGITS = 4
 
 type Named = Pick<TorrentRow, 'infoHash' | 'name'>
 
-/** In the order of `words`, each once. Throws AgentError where one is not there, or means several. */
+/**
+ * Returns the matching torrents in argument order, without duplicates. Throws an `AgentError` if an argument
+ * matches no torrent or is ambiguous.
+ */
 export function namedTorrents<T extends Named>(
-  words: readonly string[],
+  args: readonly string[],
   torrents: readonly T[],
 ): readonly T[] {
-  const found = words.flatMap((word) => (word === 'all' ? torrents : [namedTorrent(word, torrents)]))
+  const found = args.flatMap((arg) => (arg === 'all' ? torrents : [namedTorrent(arg, torrents)]))
   return [...new Set(found)]
 }
 
-export function namedTorrent<T extends Named>(word: string, torrents: readonly T[]): T {
-  const digits = readInfoHash(word) ?? (/^[0-9a-f]+$/i.test(word) ? word.toLowerCase() : null)
+export function namedTorrent<T extends Named>(arg: string, torrents: readonly T[]): T {
+  const digits = readInfoHash(arg) ?? (/^[0-9a-f]+$/i.test(arg) ? arg.toLowerCase() : null)
   const byHash =
-    digits === null || digits.length < FEWEST_DIGITS
+    digits === null || digits.length < MIN_PREFIX_DIGITS
       ? []
       : torrents.filter(({ infoHash }) => infoHash.startsWith(digits))
-  const found = byHash.length > 0 ? byHash : torrents.filter(({ name }) => name === word)
+  const found = byHash.length > 0 ? byHash : torrents.filter(({ name }) => name === arg)
   if (found.length === 1) return found[0]!
-  const what = harmless(word.length > 60 ? `${word.slice(0, 60)}…` : word)
+  const what = sanitizeForTerminal(arg.length > 60 ? `${arg.slice(0, 60)}…` : arg)
   throw new AgentError(
     found.length === 0
       ? `no torrent matches ${what}; see skep agent list`
@@ -43,22 +46,22 @@ export function namedTorrent<T extends Named>(word: string, torrents: readonly T
 }
 
 /**
- * Files of a torrent: one by its number as `skep agent show` prints it, by its path or the end of that, all
- * of a folder, or `all`.
+ * Returns the files that an argument selects. It can be an index as printed by `skep agent show`, a path, a
+ * path suffix, a directory, or `all`.
  */
-export function namedFiles(word: string, files: readonly FileRow[]): readonly FileRow[] {
+export function namedFiles(arg: string, files: readonly FileRow[]): readonly FileRow[] {
   if (files.length === 0)
     throw new AgentError('the file list is not available until the metadata is downloaded', FAILURE)
-  if (word === 'all') return files
-  const found = files.filter(({ file, path }) => path === word || String(file) === word)
-  const exact = found.find(({ path }) => path === word) ?? found[0]
+  if (arg === 'all') return files
+  const found = files.filter(({ file, path }) => path === arg || String(file) === arg)
+  const exact = found.find(({ path }) => path === arg) ?? found[0]
   if (exact !== undefined) return [exact]
-  const inside = files.filter(({ path }) => path.startsWith(`${word.replace(/\/$/, '')}/`))
+  const inside = files.filter(({ path }) => path.startsWith(`${arg.replace(/\/$/, '')}/`))
   if (inside.length > 0) return inside
-  const ending = files.filter(({ path }) => path.endsWith(`/${word}`))
+  const ending = files.filter(({ path }) => path.endsWith(`/${arg}`))
   if (ending.length === 1) return ending
-  const what = harmless(word)
+  const what = sanitizeForTerminal(arg)
   if (ending.length === 0) throw new UsageError(`no file matches ${what}; see skep agent show`)
-  const some = ending.slice(0, 5).map(({ path }) => harmless(path))
+  const some = ending.slice(0, 5).map(({ path }) => sanitizeForTerminal(path))
   throw new UsageError(`${what} is ambiguous: it matches ${ending.length} files: ${some.join(', ')}`)
 }

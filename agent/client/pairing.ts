@@ -1,16 +1,16 @@
-// skep agent pair, devices: how a phone comes to the agent, and loses it again. Refuses: a QR code that leads
-// a phone to itself, where the agent can be reached from its own machine only.
+// The `skep agent pair` and `devices` commands, which grant and revoke access for phones and browsers. No QR
+// code is shown if the agent is reachable only from its own machine.
 
 import { UsageError } from '@skep/cli/command.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
 import { suggestion } from '@skep/cli/nearest.ts'
 import { skepCommand } from '@skep/cli/paste.ts'
-import { harmless } from '@skep/cli/screen.ts'
+import { sanitizeForTerminal } from '@skep/cli/screen.ts'
 import { showMilliseconds } from '@skep/cli/values.ts'
 import type { DeviceRow, PairingOffer } from '@skep/wire/control.ts'
 import { AGENTS_PATH } from '@skep/wire/control-socket.ts'
-import { pairingAddress, relayedAddress, spokenCode } from '@skep/wire/pairing.ts'
-import { type Asked, type Call, printJson } from './call.ts'
+import { formatPairingCode, pairingAddress, relayedAddress } from '@skep/wire/pairing.ts'
+import { type Call, type CallContext, printJson } from './call.ts'
 import { qrLines } from './qr.ts'
 
 const MINUTE_MS = 60_000
@@ -33,15 +33,16 @@ export const PAIRING_CALLS: readonly Call[] = [
   },
 ]
 
-async function pair(asked: Asked): Promise<number> {
-  const { link, json, options, print } = asked
+async function pair(context: CallContext): Promise<number> {
+  const { link, json, options, print } = context
   const url = options.url === undefined ? null : originOf(String(options.url))
   const offered = await link.ask({ command: 'pair' })
   const offer = url === null ? offered : { ...offered, origins: [url], local: false }
   const address = pairingAddress(offer.origins[0]!, offer.code)
   const shown = { drawn: process.stdout.isTTY, hostFlag: '--control-host', again: 'run this command again' }
-  const far = offer.relay === null ? null : relayedAddress(offer.relay.origin, offer.code, offer.relay.key)
-  if (json) printJson(asked, { ...offer, address, relayed: far })
+  const relayUrl =
+    offer.relay === null ? null : relayedAddress(offer.relay.origin, offer.code, offer.relay.key)
+  if (json) printJson(context, { ...offer, address, relayed: relayUrl })
   else print(invitation(offer, shown))
   return OK
 }
@@ -52,23 +53,23 @@ function originOf(text: string): string {
   throw new UsageError(`--url ${text}: expected https://HOST or https://HOST:PORT, without a path`)
 }
 
-export type Shown = {
-  /** With a QR code: for terminals. */
+export type InvitationOptions = {
+  /** Whether to draw a QR code. Set for terminals. */
   readonly drawn: boolean
-  /** How the program that runs the agent is told where to listen. */
+  /** Name of the flag that sets the listen address in the program that runs the agent. */
   readonly hostFlag: string
-  /** What brings another code. */
+  /** Instruction that tells the user how to get a new code. */
   readonly again: string
 }
 
-/** How a device gets to the page, for people. */
-export function invitation({ code, origins, local, relay }: PairingOffer, shown: Shown): string {
+/** Returns the text that tells the user how to open the web UI and pair a device. */
+export function invitation({ code, origins, local, relay }: PairingOffer, shown: InvitationOptions): string {
   const [origin = ''] = origins
   const address = pairingAddress(origin, code)
-  const far = relay === null ? null : relayedAddress(relay.origin, code, relay.key)
+  const relayUrl = relay === null ? null : relayedAddress(relay.origin, code, relay.key)
   const drawn =
-    shown.drawn && (far !== null || !local)
-      ? ['', ...qrLines(far ?? address).map((line) => `    ${line}`), '']
+    shown.drawn && (relayUrl !== null || !local)
+      ? ['', ...qrLines(relayUrl ?? address).map((line) => `    ${line}`), '']
       : []
   const more = local
     ? `To connect from other devices, set ${shown.hostFlag} 0.0.0.0 and a TLS certificate`
@@ -77,23 +78,23 @@ export function invitation({ code, origins, local, relay }: PairingOffer, shown:
       : 'Without TLS, others on this network can read the traffic'
   return [
     `  Web UI       ${address}`,
-    `               Or open ${origin} and enter ${spokenCode(code)}. The code works once, for two minutes. For a new one: ${shown.again}`,
-    ...(far === null
+    `               Or open ${origin} and enter ${formatPairingCode(code)}. The code works once, for two minutes. For a new one: ${shown.again}`,
+    ...(relayUrl === null
       ? []
       : [
-          `  Via relay    ${far}`,
+          `  Via relay    ${relayUrl}`,
           `               Or open ${relay!.origin}${AGENTS_PATH} and enter the code there.`,
         ]),
-    ...(more === null || far !== null ? [] : [`               ${more} (docs/agent/remote-access.md).`]),
+    ...(more === null || relayUrl !== null ? [] : [`               ${more} (docs/agent/remote-access.md).`]),
     ...drawn,
   ].join('\n')
 }
 
-async function devices(asked: Asked, word?: string, name?: string): Promise<number> {
-  const { link, json, print } = asked
+async function devices(context: CallContext, word?: string, name?: string): Promise<number> {
+  const { link, json, print } = context
   const { devices: known } = await link.ask({ command: 'devices' })
   if (word === undefined) {
-    if (json) printJson(asked, known)
+    if (json) printJson(context, known)
     else
       print(
         known.length === 0 ? `no paired devices; pair one with ${skepCommand()} agent pair` : table(known),
@@ -103,26 +104,26 @@ async function devices(asked: Asked, word?: string, name?: string): Promise<numb
   if (word !== 'revoke' || name === undefined)
     throw new UsageError('expected skep agent devices, or skep agent devices revoke NAME')
   const names = known.map((device) => device.name)
-  // People write names as they remember them.
+  // Fall back to a case-insensitive match.
   const device = names.find((each) => each === name) ?? one(names, name)
   const { revoked } = await link.ask({ command: 'revoke', device })
-  if (json) printJson(asked, revoked)
-  else print(`revoked: ${revoked.map(harmless).join(', ')}`)
+  if (json) printJson(context, revoked)
+  else print(`revoked: ${revoked.map(sanitizeForTerminal).join(', ')}`)
   return OK
 }
 
-function one(names: readonly string[], said: string): string {
-  const like = names.filter((each) => each.toLowerCase() === said.toLowerCase())
+function one(names: readonly string[], input: string): string {
+  const like = names.filter((each) => each.toLowerCase() === input.toLowerCase())
   if (like.length === 1) return like[0]!
-  throw new UsageError(`unknown device ${harmless(said)}${suggestion(said, [...names])}`)
+  throw new UsageError(`unknown device ${sanitizeForTerminal(input)}${suggestion(input, [...names])}`)
 }
 
 function table(devices: readonly DeviceRow[]): string {
   const rows = devices.map(({ name, connected, seenAt, pairedAt, pairedBy }) => [
-    harmless(name),
+    sanitizeForTerminal(name),
     connected ? 'now' : ago(seenAt),
     ago(pairedAt),
-    pairedBy === null ? 'here' : harmless(pairedBy),
+    pairedBy === null ? 'here' : sanitizeForTerminal(pairedBy),
   ])
   const all = [['name', 'seen', 'paired', 'by'], ...rows]
   const widths = [0, 1, 2, 3].map((i) => Math.max(...all.map((row) => row[i]!.length)) + 2)

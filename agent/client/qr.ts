@@ -1,12 +1,12 @@
-// A QR code on a terminal: two rows of it in each line, black on white whatever the terminal's own colours
-// are, as not every phone reads an inverted one. The command line's one door to uqr.
+// Renders a QR code for terminals, with two rows of modules per line. It is always black on white, because
+// some phones cannot read inverted codes. This is the CLI's only use of uqr.
 
 import { encode } from 'uqr'
 
-/** Black on white among the 256 colours, which no theme changes. */
-const PAPER = '\x1b[38;5;16;48;5;231m'
-const PLAIN = '\x1b[0m'
-/** Of the quiet zone, in modules: four by the standard, two are read as well. */
+/** Black on white from the 256-color palette, which terminal themes do not change. */
+const BLACK_ON_WHITE = '\x1b[38;5;16;48;5;231m'
+const RESET = '\x1b[0m'
+/** Width of the quiet zone, in modules. The standard requires four, but scanners also accept two. */
 const BORDER = 2
 
 export function qrLines(text: string): string[] {
@@ -14,7 +14,7 @@ export function qrLines(text: string): string[] {
   const lines: string[] = []
   for (let y = 0; y < size; y += 2) {
     const cells = data[y]!.map((top, x) => half(top, data[y + 1]?.[x] ?? false))
-    lines.push(`${PAPER}${cells.join('')}${PLAIN}`)
+    lines.push(`${BLACK_ON_WHITE}${cells.join('')}${RESET}`)
   }
   return lines
 }

@@ -1,7 +1,7 @@
-// Torrents, files and peers as lines for people: aligned, cut to the terminal's width, names made harmless.
-// Refuses: to know where the lines go.
+// Formats torrents, files and peers for the terminal. Lines are aligned and truncated to the terminal width,
+// and untrusted names are sanitized.
 
-import { fitted, harmless } from '@skep/cli/screen.ts'
+import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/screen.ts'
 import { showMilliseconds } from '@skep/cli/values.ts'
 import type {
   AgentRow,
@@ -16,16 +16,16 @@ import type {
 import { isOnlySeed } from '@skep/wire/seeding.ts'
 import { counted, size } from '@skep/wire/words.ts'
 
-/** Below so many columns an info-hash is shown by its first digits, which every command takes, too. */
+/** Narrower terminals show only a prefix of the info-hash. All commands accept such a prefix. */
 const WIDE_COLUMNS = 120
-/** Below so many, names would be cut to nothing: size and info-hash give way to them. */
+/** Narrower terminals omit the size and info-hash columns to leave space for names. */
 const MIDDLE_COLUMNS = 104
 const SHORT_HASH_DIGITS = 8
 
 type Column = {
   readonly title: string
   readonly width: number
-  /** Left out where a terminal is narrow. */
+  /** Omitted on narrow terminals. */
   readonly more?: true
   readonly text: (torrent: TorrentRow) => string
 }
@@ -33,7 +33,7 @@ type Column = {
 export const rate = (bytesPerSecond: number): string =>
   bytesPerSecond < 1 ? '-' : `${size(Math.round(bytesPerSecond))}/s`
 
-/** Never 100 % before all is there. */
+/** Formats a fraction as a percentage. Rounds down, so that 100% always means complete. */
 export const percent = (share: number): string => `${(Math.floor(share * 1000) / 10).toFixed(1)} %`
 
 const columnsOf = (digits: number): readonly Column[] => [
@@ -53,19 +53,24 @@ const columnsOf = (digits: number): readonly Column[] => [
   },
 ]
 
-/** Two units at most: `3h20m`, `45s`. */
+/** Formats a duration with at most two units, such as `3h20m` or `45s`. */
 function time(seconds: number): string {
   const s = Math.ceil(seconds)
   return showMilliseconds(1000 * (s < 3600 ? s : s < 86_400 ? s - (s % 60) : s - (s % 3600)))
 }
 
-/** `columns`: of the terminal; Infinity: it is none, and nothing is cut. */
+/**
+ * Returns the lines of the torrent table. `columns` is the terminal width, or Infinity to disable truncation.
+ */
 export function torrentTable(torrents: readonly TorrentRow[], columns: number): readonly string[] {
   const shown = columnsOf(columns < WIDE_COLUMNS ? SHORT_HASH_DIGITS : 40).filter(
     ({ more }) => more !== true || columns >= MIDDLE_COLUMNS,
   )
   const line = (cells: readonly string[], name: string): string =>
-    fitted(`${cells.map((cell, i) => cell.padStart(shown[i]!.width)).join('')}  ${name}`.slice(1), columns)
+    truncateToColumns(
+      `${cells.map((cell, i) => cell.padStart(shown[i]!.width)).join('')}  ${name}`.slice(1),
+      columns,
+    )
   return [
     line(
       shown.map(({ title }) => title),
@@ -74,36 +79,36 @@ export function torrentTable(torrents: readonly TorrentRow[], columns: number): 
     ...torrents.map((torrent) =>
       line(
         shown.map(({ text }) => text(torrent)),
-        harmless(torrent.problem === null ? torrent.name : `${torrent.name}: ${torrent.problem}`),
+        sanitizeForTerminal(torrent.problem === null ? torrent.name : `${torrent.name}: ${torrent.problem}`),
       ),
     ),
   ]
 }
 
-/** The agent in a line: what it does altogether. */
+/** Returns a one-line summary of the agent's totals. */
 export function agentLine({ agent, torrents }: Listed): string {
   const { name, downBytesPerSecond, upBytesPerSecond, freeBytes, alternative, downLimit, upLimit } = agent
   const limit = (of: number | null): string => (of === null ? '' : ` (limit ${rate(of)})`)
   return [
-    `${harmless(name) || 'agent'}: ${counted(torrents.length, 'torrent')}`,
+    `${sanitizeForTerminal(name) || 'agent'}: ${counted(torrents.length, 'torrent')}`,
     `down ${rate(downBytesPerSecond)}${limit(downLimit)}, up ${rate(upBytesPerSecond)}${limit(upLimit)}`,
     ...(alternative ? ['alternative limits'] : []),
     ...(freeBytes === null ? [] : [`${size(freeBytes)} free`]),
   ].join('; ')
 }
 
-/** One line while something is fetched: for `--wait` where there is no terminal to draw on, too. */
+/** Returns a one-line progress report. `--wait` also uses it when the output is not a terminal. */
 export function progressLine(torrent: TorrentRow): string {
   const { name, state, progress, sizeBytes, downBytesPerSecond, secondsLeft, peers, problem } = torrent
   return [
-    `${harmless(name)}: ${state} ${percent(progress)}${sizeBytes === 0 ? '' : ` of ${size(sizeBytes)}`}`,
+    `${sanitizeForTerminal(name)}: ${state} ${percent(progress)}${sizeBytes === 0 ? '' : ` of ${size(sizeBytes)}`}`,
     `${rate(downBytesPerSecond)} from ${counted(peers, 'peer')}`,
     ...(secondsLeft === null ? [] : [`${time(secondsLeft)} left`]),
-    ...(problem === null ? [] : [harmless(problem)]),
+    ...(problem === null ? [] : [sanitizeForTerminal(problem)]),
   ].join(', ')
 }
 
-/** Everything about one torrent. */
+/** Returns the detailed, multi-line description of a torrent. */
 export function torrentText(
   torrent: TorrentRow,
   { files, peers, trackers, pieces, log, webSeeds }: Details,
@@ -116,12 +121,12 @@ export function torrentText(
   return [
     progressLine(torrent),
     `  info-hash ${infoHash}${torrent.private ? ', private' : ''}`,
-    `  in ${harmless(folder)}`,
+    `  in ${sanitizeForTerminal(folder)}`,
     `  downloaded ${size(downloadedBytes)}, uploaded ${size(uploadedBytes)}; ${swarm}`,
     ...(isOnlySeed(torrent) ? ['  only seed: other peers need this agent to finish'] : []),
     ...(torrent.downLimit === null && torrent.upLimit === null ? [] : [`  limits ${ratesText(torrent)}`]),
     ...(torrent.slowed ? ['  share ratio reached, upload is limited (skep agent limit --slow-after)'] : []),
-    ...(torrent.labels.length === 0 ? [] : [`  labels ${harmless(torrent.labels.join(', '))}`]),
+    ...(torrent.labels.length === 0 ? [] : [`  labels ${sanitizeForTerminal(torrent.labels.join(', '))}`]),
     ...(pieces === undefined
       ? []
       : [
@@ -129,15 +134,15 @@ export function torrentText(
         ]),
     ...(trackers ?? []).map(
       ({ url, tier, state, problem, answeredBy }) =>
-        `  tracker ${tier + 1}  ${harmless(url)}  ${problem === null ? state : `${state}: ${harmless(problem)}`}` +
+        `  tracker ${tier + 1}  ${sanitizeForTerminal(url)}  ${problem === null ? state : `${state}: ${sanitizeForTerminal(problem)}`}` +
         `${answeredBy === null ? '' : `, response from ${answeredBy}`}`,
     ),
     ...(webSeeds ?? []).flatMap(webSeedLines),
     ...(files ?? []).map(
       ({ file, path, sizeBytes, progress, priority, savedAs }) =>
         `  file ${String(file).padEnd(4)} ${percent(progress).padStart(7)} ${size(sizeBytes).padStart(10)}  ` +
-        `${priority === 'normal' ? '' : `(${priority}) `}${harmless(path)}` +
-        (savedAs === undefined ? '' : `, saved as ${harmless(savedAs)}`),
+        `${priority === 'normal' ? '' : `(${priority}) `}${sanitizeForTerminal(path)}` +
+        (savedAs === undefined ? '' : `, saved as ${sanitizeForTerminal(savedAs)}`),
     ),
     ...(peers ?? []).map(peerLine),
     ...(log ?? []).map(logLine),
@@ -152,18 +157,20 @@ export const ratesText = (limits: Pick<TorrentRow, 'downLimit' | 'upLimit'>): st
 function webSeedLines({ url, problem, failedFiles, failedFilesCount }: WebSeedRow): string[] {
   const more = failedFilesCount - failedFiles.length
   return [
-    `  web seed  ${harmless(url)}${problem === null ? '' : `  failing: ${harmless(problem)}`}`,
-    ...failedFiles.map((file) => `    failed  ${harmless(file.path)}: ${harmless(file.problem)}`),
+    `  web seed  ${sanitizeForTerminal(url)}${problem === null ? '' : `  failing: ${sanitizeForTerminal(problem)}`}`,
+    ...failedFiles.map(
+      (file) => `    failed  ${sanitizeForTerminal(file.path)}: ${sanitizeForTerminal(file.problem)}`,
+    ),
     ...(more > 0 ? [`    and ${counted(more, 'more file')}`] : []),
   ]
 }
 
 const peerLine = ({ peer, name, client, progress, priority, ...its }: PeerRow): string =>
   `  peer ${peer.padEnd(22)} ${percent(progress).padStart(7)}  down ${rate(its.downBytesPerSecond)}, ` +
-  `up ${rate(its.upBytesPerSecond)}  ${harmless(name === null ? client : `${name} (${client})`)}` +
+  `up ${rate(its.upBytesPerSecond)}  ${sanitizeForTerminal(name === null ? client : `${name} (${client})`)}` +
   `${priority === 'normal' ? '' : `, ${priority}`}`
 
-const HAPPENED: Readonly<Record<LogRow['what'], string>> = {
+const EVENT_LABELS: Readonly<Record<LogRow['what'], string>> = {
   started: 'started',
   paused: 'paused',
   learnt: 'metadata received',
@@ -181,13 +188,13 @@ const HAPPENED: Readonly<Record<LogRow['what'], string>> = {
 }
 
 const logLine = ({ at, what, about }: LogRow): string =>
-  `  ${new Date(at).toISOString().slice(0, 19)}Z  ${HAPPENED[what]} ${harmless(about)}`.trimEnd()
+  `  ${new Date(at).toISOString().slice(0, 19)}Z  ${EVENT_LABELS[what]} ${sanitizeForTerminal(about)}`.trimEnd()
 
-/** As `Settings` number them. */
+/** Day names, indexed by the day numbers of `Settings`. */
 export const DAYS = ['sun', 'mon', 'tue', 'wed', 'thu', 'fri', 'sat']
 type Schedule = NonNullable<Settings['alternative']['schedule']>
 
-export function limitsText({ down, up, alternative, slowSeeding }: Settings, inForce: AgentRow): string {
+export function limitsText({ down, up, alternative, slowSeeding }: Settings, active: AgentRow): string {
   const { schedule, on } = alternative
   const hours = schedule === null ? 'off' : `at ${hoursText(schedule)}`
   return [
@@ -196,11 +203,11 @@ export function limitsText({ down, up, alternative, slowSeeding }: Settings, inF
     ...(slowSeeding === null
       ? []
       : [`seeding      up ${limitText(slowSeeding.up)} per torrent after ratio ${slowSeeding.ratio}`]),
-    `active       ${ratesText(inForce)}`,
+    `active       ${ratesText(active)}`,
   ].join('\n')
 }
 
-/** As `--schedule` takes it. */
+/** Formats a schedule in the syntax of `--schedule`. */
 export function hoursText({ fromMinute, toMinute, days }: Schedule): string {
   const hours = `${clock(fromMinute)}-${clock(toMinute)}`
   return days.length === DAYS.length ? hours : `${hours}/${days.map((day) => DAYS[day]).join(',')}`

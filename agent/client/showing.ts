@@ -1,9 +1,8 @@
-// skep agent list, show, media: what there is, once or live.
-// Refuses: to change anything.
+// The read-only commands `skep agent list`, `show` and `media`.
 
 import { OK, USAGE } from '@skep/cli/exit-codes.ts'
 import type { Listed } from '@skep/wire/control.ts'
-import { type Asked, type Call, printJson } from './call.ts'
+import { type Call, type CallContext, printJson } from './call.ts'
 import { AgentError } from './link.ts'
 import { namedFiles, namedTorrent } from './naming.ts'
 import { agentLine, progressLine, torrentTable, torrentText } from './rows.ts'
@@ -36,64 +35,64 @@ export const SHOWING_CALLS: readonly Call[] = [
   },
 ]
 
-async function list(asked: Asked): Promise<number> {
-  const { link, json, print, options, signal } = asked
+async function list(context: CallContext): Promise<number> {
+  const { link, json, print, options, signal } = context
   const label = options.label as string | undefined
-  const chosen = ({ agent, torrents }: Listed): Listed => ({
+  const filterByLabel = ({ agent, torrents }: Listed): Listed => ({
     agent,
     torrents: label === undefined ? torrents : torrents.filter(({ labels }) => labels.includes(label)),
   })
   const columns = process.stdout.isTTY ? process.stdout.columns : Number.POSITIVE_INFINITY
   if (options.watch !== true) {
-    const listed = chosen(await link.ask({ command: 'list' }))
-    if (json) printJson(asked, listed.torrents)
+    const listed = filterByLabel(await link.ask({ command: 'list' }))
+    if (json) printJson(context, listed.torrents)
     else for (const line of [...torrentTable(listed.torrents, columns), agentLine(listed)]) print(line)
   } else if (json || !process.stdout.isTTY) {
-    // What changed of the agent alone, such as the room on its disk, is no news here.
+    // Print only lines that changed, so that agent-level updates such as free disk space produce no output.
     let last = new Set<string>()
     await watch(link, signal, (listed) => {
-      const { torrents } = chosen(listed)
+      const { torrents } = filterByLabel(listed)
       const lines = new Set(json ? [JSON.stringify(torrents)] : torrents.map(progressLine))
       for (const line of lines) if (!last.has(line)) print(line)
       last = lines
       return false
     })
   } else
-    await drawUntil(asked, (listed, width) => {
-      const { torrents } = chosen(listed)
+    await drawUntil(context, (listed, width) => {
+      const { torrents } = filterByLabel(listed)
       return [agentLine(listed), ...torrentTable(torrents, width)]
     })
   return OK
 }
 
-async function show(asked: Asked, word = ''): Promise<number> {
-  const { torrents } = await asked.link.ask({ command: 'list' })
-  const torrent = namedTorrent(word, torrents)
+async function show(context: CallContext, arg = ''): Promise<number> {
+  const { torrents } = await context.link.ask({ command: 'list' })
+  const torrent = namedTorrent(arg, torrents)
   const show = { command: 'show', torrent: torrent.infoHash } as const
   const parts = ['files', 'peers', 'pieces', 'trackers'] as const
-  const details = await asked.link.ask({ ...show, parts: [...parts, 'log'] }).catch((error) => {
-    // Agents up to 0.4.0 keep none.
+  const details = await context.link.ask({ ...show, parts: [...parts, 'log'] }).catch((error) => {
+    // Agents up to 0.4.0 have no event log and reject the `log` part.
     if (error instanceof AgentError && error.exitCode === USAGE)
-      return asked.link.ask({ ...show, parts: [...parts] })
+      return context.link.ask({ ...show, parts: [...parts] })
     throw error
   })
-  // A torrent's own number of peers gives way to the list of them.
-  if (asked.json) printJson(asked, { ...torrent, ...details })
-  else asked.print(torrentText(torrent, details))
+  // The peer list in `details` replaces the peer count in `torrent`.
+  if (context.json) printJson(context, { ...torrent, ...details })
+  else context.print(torrentText(torrent, details))
   return OK
 }
 
-async function media(asked: Asked, word = '', fileWord?: string): Promise<number> {
-  const { link } = asked
-  const torrent = namedTorrent(word, (await link.ask({ command: 'list' })).torrents).infoHash
+async function media(context: CallContext, arg = '', fileArg?: string): Promise<number> {
+  const { link } = context
+  const torrent = namedTorrent(arg, (await link.ask({ command: 'list' })).torrents).infoHash
   const { files = [] } = await link.ask({ command: 'show', torrent, parts: ['files'] })
   const [file] =
-    fileWord === undefined
+    fileArg === undefined
       ? [...namedFiles('all', files)].sort((a, b) => b.sizeBytes - a.sizeBytes)
-      : namedFiles(fileWord, files)
+      : namedFiles(fileArg, files)
   const found = await link.ask({ command: 'media', torrent, file: file?.file ?? 0 })
   const url = link.origin + found.path
-  if (asked.json) printJson(asked, { ...found, url })
-  else asked.print(url)
+  if (context.json) printJson(context, { ...found, url })
+  else context.print(url)
   return OK
 }

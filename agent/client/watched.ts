@@ -1,13 +1,15 @@
-// The agent's state as a watcher holds it: the whole once, then patch after patch.
-// Refuses: to go on after a gap; only the whole state mends that.
+// A subscriber's copy of the agent's state, built from one full snapshot and a numbered sequence of patches.
 
 import type { FromAgent, Listed, Patch, State, TorrentRow } from '@skep/wire/control.ts'
 
-export class Watched {
+export class WatchedState {
   private state: State | null = null
   private readonly torrents = new Map<string, TorrentRow>()
 
-  /** False: a patch is missing, the whole state must be asked for again. */
+  /**
+   * Applies a message. Returns false if a patch was missed; the caller must then request the full state
+   * again.
+   */
   take(message: FromAgent): boolean {
     if (message.kind === 'state') {
       this.state = message
@@ -27,7 +29,7 @@ export class Watched {
     return true
   }
 
-  /** Null until the first state is there. */
+  /** The current state, or null until the first snapshot arrives. */
   get listed(): Listed | null {
     return this.state === null ? null : { agent: this.state.agent, torrents: [...this.torrents.values()] }
   }

@@ -1,4 +1,4 @@
-// What people write after `skep agent`: torrents, files, hours; and what they read.
+// Tests argument parsing (torrents, files, schedules) and output formatting of `skep agent`.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -6,7 +6,7 @@ import type { FileRow, TorrentRow } from '@skep/wire/control.ts'
 import { scheduleOf } from './limiting.ts'
 import { namedFiles, namedTorrent, namedTorrents } from './naming.ts'
 import { hoursText, percent, torrentTable } from './rows.ts'
-import { Watched } from './watched.ts'
+import { WatchedState } from './watched.ts'
 
 const torrent = (infoHash: string, name: string, more: Partial<TorrentRow> = {}): TorrentRow => ({
   ...{ infoHash: infoHash.padEnd(40, '0'), name, state: 'downloading', problem: null, progress: 0.5 },
@@ -20,7 +20,7 @@ const file = (number: number, path: string): FileRow => ({
   ...{ file: number, path, sizeBytes: 1, progress: 0, priority: 'normal' },
 })
 
-test('a torrent is named by digits, magnet link or name; never one of two', () => {
+test('resolves a torrent by info-hash prefix, magnet link or name, and rejects ambiguous input', () => {
   const [a, b, c] = [torrent('abcd1', 'one'), torrent('abcd2', 'two'), torrent('ffff', 'abcd')]
   const all = [a, b, c]
   assert.equal(namedTorrent('ABCD1', all), a)
@@ -32,7 +32,7 @@ test('a torrent is named by digits, magnet link or name; never one of two', () =
   assert.deepEqual(namedTorrents(['all'], []), [])
 })
 
-test('a file is named by the end of its path where no other ends so', () => {
+test('resolves a file by a path suffix if the suffix is unique', () => {
   const files = [file(0, 'one/song.mp3'), file(1, 'two/song.mp3'), file(2, 'two/art/song.jpg')]
   assert.deepEqual(namedFiles('song.jpg', files), [files[2]])
   assert.deepEqual(namedFiles('one/song.mp3', files), [files[0]])
@@ -43,7 +43,7 @@ test('a file is named by the end of its path where no other ends so', () => {
   assert.throws(() => namedFiles('ong.jpg', files), /no file matches ong.jpg/)
 })
 
-test('a file is named by number, path or folder; a path wins over a number', () => {
+test('resolves files by index, path or directory, and prefers a path to an index', () => {
   const files = [file(0, 'a/1'), file(1, 'a/2'), file(2, '0'), file(3, 'ab')]
   const named = (word: string): number[] => namedFiles(word, files).map((one) => one.file)
   assert.deepEqual(named('1'), [1])
@@ -55,7 +55,7 @@ test('a file is named by number, path or folder; a path wins over a number', () 
   assert.throws(() => namedFiles('0', []), /not available until the metadata/)
 })
 
-test('hours with and without days, over midnight and over the week', () => {
+test('parses schedules with and without days, including ranges that span midnight or the end of the week', () => {
   assert.deepEqual(scheduleOf('22:00-06:30/fri-mon'), {
     ...{ fromMinute: 1320, toMinute: 390, days: [5, 6, 0, 1] },
   })
@@ -67,7 +67,7 @@ test('hours with and without days, over midnight and over the week', () => {
     assert.throws(() => scheduleOf(wrong), /--schedule/, wrong)
 })
 
-test('nothing is said to be complete before it is, and strangers’ names steer no terminal', () => {
+test('rounds progress down, escapes control characters in names, and fits rows to the terminal', () => {
   assert.equal(percent(0.99999), '99.9 %')
   assert.equal(percent(1), '100.0 %')
   const [, line = ''] = torrentTable([torrent('ab', 'x\x1b[2Jy', { problem: 'disk is full' })], 999)
@@ -75,12 +75,12 @@ test('nothing is said to be complete before it is, and strangers’ names steer 
   for (const columns of [20, 80, 200])
     for (const row of torrentTable([torrent('ab', 'long '.repeat(50))], columns))
       assert.ok(row.length <= columns, `${row.length} of ${columns}`)
-  // Eighty columns are what most terminals have.
+  // The name must fit on a standard 80-column terminal.
   assert.match(torrentTable([torrent('ab', 'debian-13.iso')], 80)[1]!, /debian-13\.iso$/)
 })
 
-test('patches are merged; after a gap the whole state is wanted', () => {
-  const watched = new Watched()
+test('merges patches and reports a gap in their sequence', () => {
+  const watched = new WatchedState()
   const agent = { name: 'a' } as never
   const first = torrent('ab', 'one')
   assert.ok(watched.take({ kind: 'state', number: 7, agent, torrents: [first, torrent('cd', 'two')] }))

@@ -1,34 +1,32 @@
-// Who may speak to the control port: whoever has the token, and no page of a stranger, whatever its name says
-// (DNS rebinding). Media have a signature of their own, for one file and a while. Refuses: to compare secrets
-// in a time that tells of them.
+// Access control for the control port. Requests need a bearer token, and `Host` and `Origin` are checked to
+// block cross-site requests and DNS rebinding. Media URLs instead carry a time-limited signature for a single
+// file. Secrets are compared in constant time.
 
 import { createHmac, randomBytes } from 'node:crypto'
 import { isIP } from 'node:net'
 import { PROTOCOL, tokenProtocol } from '@skep/wire/control-socket.ts'
-import type { Devices, Holder } from './devices.ts'
-import { same } from './secrets.ts'
+import type { Devices, Principal } from './devices.ts'
+import { secretsEqual } from './secrets.ts'
 
 /**
- * A media URL may be begun for so long, milliseconds; players ask for further ranges of a film that is
- * paused.
+ * Lifetime of a signed media URL, in milliseconds. It is long because a player requests further ranges when a
+ * paused video resumes.
  */
-const MEDIA_MS = 12 * 3600_000
+const MEDIA_URL_TTL_MS = 12 * 3600_000
 
-/** Programs of the agent's own user: whoever can read its data folder. */
-export const USER: Holder = { device: null, revoked: new AbortController().signal }
+/** The local user: any program that can read the token from the agent's data directory. */
+export const LOCAL_USER: Principal = { device: null, revoked: new AbortController().signal }
 
-export type MediaPlace = { readonly infoHash: string; readonly file: number }
+export type MediaFileRef = { readonly infoHash: string; readonly file: number }
 
 export class Access {
   private readonly token: string
   private readonly devices: Devices
   private readonly names: readonly string[]
-  /** Of this process: URLs end with it. */
+  /** Generated per process, so media URLs become invalid on restart. */
   private readonly mediaKey = randomBytes(32)
 
-  /**
-   * `names`: host names, in small letters, under which it may be asked beside its addresses and `localhost`.
-   */
+  /** `names` lists the lowercase host names to accept in addition to IP addresses and `localhost`. */
   constructor(token: string, names: readonly string[], devices: Devices) {
     this.token = token
     this.devices = devices
@@ -36,62 +34,65 @@ export class Access {
   }
 
   /**
-   * Why a request is no business of ours; null: it may go on. A name in `Host` that is not ours belongs to a
-   * page that had its own name lead here; no name can do that to an address. `Origin` is the page that asks,
-   * where a browser does.
+   * Checks the `Host` and `Origin` headers. Returns the reason for rejecting the request, or null if it is
+   * allowed. An unknown host name indicates DNS rebinding, which is not possible with an IP address.
+   * `Origin`, if present, must match `Host`.
    */
   strange(host: string | undefined, origin: string | undefined): string | null {
-    const asked = URL.parse(`http://${host ?? ''}`)
-    if (asked === null || !this.isOurs(asked.hostname))
+    const hostUrl = URL.parse(`http://${host ?? ''}`)
+    if (hostUrl === null || !this.isAllowedHost(hostUrl.hostname))
       return `host name "${host ?? ''}" is not allowed: use an IP address or localhost, or add the name to --control-names`
-    if (origin !== undefined && URL.parse(origin)?.host !== asked.host)
+    if (origin !== undefined && URL.parse(origin)?.host !== hostUrl.host)
       return `cross-origin requests from ${origin} are not allowed`
     return null
   }
 
-  private isOurs(name: string): boolean {
+  private isAllowedHost(name: string): boolean {
     return isIP(name.replace(/^\[(.*)\]$/, '$1')) !== 0 || name === 'localhost' || this.names.includes(name)
   }
 
   /**
-   * Whose token it is; null: nobody's. `protocols`: the header `Sec-WebSocket-Protocol`, which begins with
-   * `spoken`.
+   * Authenticates a WebSocket by its `Sec-WebSocket-Protocol` header, which must list `expectedProtocol`
+   * followed by the token. Returns null if the header is malformed or the token is unknown.
    */
-  holder(protocols: string | undefined, spoken = PROTOCOL): Holder | null {
+  holder(protocols: string | undefined, expectedProtocol = PROTOCOL): Principal | null {
     const [first, second = '', ...more] = (protocols ?? '').split(',').map((one) => one.trim())
-    const before = tokenProtocol('')
-    if (first !== spoken || more.length > 0 || !second.startsWith(before)) return null
-    return this.holderOf(second.slice(before.length))
+    const prefix = tokenProtocol('')
+    if (first !== expectedProtocol || more.length > 0 || !second.startsWith(prefix)) return null
+    return this.holderOf(second.slice(prefix.length))
   }
 
-  /** The same by the header `Authorization`. */
-  bearer(authorization: string | undefined): Holder | null {
+  /** Authenticates a request by its `Authorization: Bearer` header. Returns null if the token is unknown. */
+  bearer(authorization: string | undefined): Principal | null {
     return this.holderOf(/^Bearer +(\S+)$/i.exec(authorization ?? '')?.[1] ?? '')
   }
 
-  private holderOf(token: string): Holder | null {
-    return same(token, this.token) ? USER : this.devices.find(token)
+  private holderOf(token: string): Principal | null {
+    return secretsEqual(token, this.token) ? LOCAL_USER : this.devices.find(token)
   }
 
-  /** What a media URL needs to be let in, and until when, milliseconds since 1970. */
+  /** Returns the signature for a media URL and its expiry time in Unix milliseconds. */
   signMedia(
-    { infoHash, file }: MediaPlace,
-    holder: Holder,
+    { infoHash, file }: MediaFileRef,
+    holder: Principal,
     nowMs: number,
   ): { signature: string; expiresAt: number } {
-    const expiresAt = nowMs + MEDIA_MS
+    const expiresAt = nowMs + MEDIA_URL_TTL_MS
     return { signature: this.signature({ infoHash, file }, expiresAt, holder), expiresAt }
   }
 
-  /** For whom it was signed, if that one may still command; null: for nobody, or no longer. */
-  signedFor(place: MediaPlace, expiresAt: number, signature: string, nowMs: number): Holder | null {
+  /**
+   * Verifies a media signature and returns the user or device it was issued to. Returns null if it is invalid
+   * or expired, or if the device has been revoked.
+   */
+  signedFor(fileRef: MediaFileRef, expiresAt: number, signature: string, nowMs: number): Principal | null {
     if (nowMs >= expiresAt) return null
-    for (const holder of [USER, ...this.devices.holders()])
-      if (same(signature, this.signature(place, expiresAt, holder))) return holder
+    for (const holder of [LOCAL_USER, ...this.devices.holders()])
+      if (secretsEqual(signature, this.signature(fileRef, expiresAt, holder))) return holder
     return null
   }
 
-  private signature({ infoHash, file }: MediaPlace, expiresAt: number, { device }: Holder): string {
+  private signature({ infoHash, file }: MediaFileRef, expiresAt: number, { device }: Principal): string {
     return createHmac('sha256', this.mediaKey)
       .update(JSON.stringify([infoHash, file, expiresAt, device]))
       .digest('base64url')

@@ -1,43 +1,52 @@
-// The agent as its control port sees it. Refuses: sockets, and to know who asks.
+// The interface through which the control port uses the agent. It is independent of sockets and
+// authentication.
 
 import type { AgentRow, Command, Details, DetailsPart, Results, TorrentRow } from '@skep/wire/control.ts'
 import type { PushSubscribed } from '@skep/wire/control-words.ts'
 
-/** Commands that the control port answers by itself. */
+/** Commands that the control port handles itself instead of passing them to `run`. */
 export type OwnCommand =
   | ('subscribe' | 'unsubscribe' | 'watch' | 'media' | 'read' | 'pair' | 'devices' | 'revoke')
   | ('push-key' | 'push' | 'push-end' | 'push-test')
 
-/** Notifications to browsers. All reject with `Refusal`. */
-export type Pushing = {
-  /** The agent's public key. */
+/** Web Push operations. All methods reject with a command error on failure. */
+export type PushApi = {
+  /** Returns the agent's VAPID public key. */
   key(): Promise<string>
-  /** `device`: whose browser it is; null: of the agent's own user. */
+  /** Adds a subscription. `device` is the paired device that owns it, or null for the local user. */
   begin(subscription: PushSubscribed, device: string | null): Promise<void>
   end(endpoint: string): Promise<void>
-  /** Resolves once the push service has taken one. */
+  /** Sends a test notification. Resolves once the push service has accepted it. */
   test(endpoint: string): Promise<void>
 }
 
-export type Controlled = {
+export type ControlledAgent = {
   agentRow(): AgentRow
-  /** The same object again for a torrent of which nothing changed. */
+  /** Returns one row per torrent. An unchanged torrent yields the same object as on the previous call. */
   torrentRows(): Iterable<TorrentRow>
-  /** Null: there is no such torrent. Rows of files are the same objects while nothing changed. */
+  /**
+   * Returns null if the torrent does not exist. Unchanged file rows keep their object identity between calls.
+   */
   details(infoHash: string, parts: readonly DetailsPart[]): Details | null
-  /** Rejects with `Refusal` where it cannot be done. `progress`: 0 to 1, for what takes its time. */
+  /**
+   * Executes a command, or rejects with a command error. Long-running commands call `progress` with a value
+   * from 0 to 1.
+   */
   run(
     command: Exclude<Command, { command: OwnCommand }>,
     progress: (part: number) => void,
   ): Promise<Results[keyof Results] | null>
-  /** Null: there is no such torrent or file. Throws `Refusal` where it cannot be read now. */
+  /**
+   * Returns null if the torrent or file does not exist. Throws a command error if the file cannot be read at
+   * the moment.
+   */
   mediaFile(infoHash: string, file: number): MediaFile | null
 }
 
 export type MediaFile = {
-  /** Without folders. */
+  /** File name without its directory. */
   readonly name: string
   readonly sizeBytes: number
-  /** Bytes from `from` up to `to`, which is left out, as they arrive: pieces in the way are fetched first. */
+  /** Streams the byte range [from, to) as it is downloaded. The pieces in the range are prioritized. */
   read(from: number, to: number, signal: AbortSignal): AsyncIterable<Uint8Array>
 }

@@ -1,40 +1,41 @@
-// Answers to commands that carry a key, so that a command that comes twice (a page that lost its connection
-// says again what was not answered) is done once. Refuses: to remember for ever.
+// Caches command results by idempotency key, so that a command runs only once even if a client resends it
+// after reconnecting. The cache is bounded by age and size.
 
 import { createHash } from 'node:crypto'
-import { Refusal } from './refusal.ts'
+import { CommandError } from './refusal.ts'
 
-/** So long after it came, milliseconds. */
-const KEPT_MS = 3600_000
-const KEPT_MOST = 10_000
+/** Time for which a result is cached after the command arrived, in milliseconds. */
+const TTL_MS = 3600_000
+const MAX_ENTRIES = 10_000
 
-type Kept<T> = { readonly sum: string; readonly atMs: number; readonly answer: Promise<T> }
+type CacheEntry<T> = { readonly sum: string; readonly atMs: number; readonly answer: Promise<T> }
 
-export class Answers<T> {
-  private readonly kept = new Map<string, Kept<T>>()
+export class IdempotencyCache<T> {
+  private readonly entries = new Map<string, CacheEntry<T>>()
 
   get size(): number {
-    return this.kept.size
+    return this.entries.size
   }
 
   /**
-   * Of what was asked with this key before, or now of `begin`. `asked`: the same each time, or it is refused.
+   * Returns the cached result for `key`, or calls `execute` and caches its result. Rejects if the key was
+   * used before with a different `request`.
    */
-  once(key: string, asked: string, nowMs: number, begin: () => Promise<T>): Promise<T> {
-    const sum = createHash('sha256').update(asked).digest('base64')
-    const known = this.kept.get(key)
-    if (known !== undefined && nowMs - known.atMs < KEPT_MS) {
+  once(key: string, request: string, nowMs: number, execute: () => Promise<T>): Promise<T> {
+    const sum = createHash('sha256').update(request).digest('base64')
+    const known = this.entries.get(key)
+    if (known !== undefined && nowMs - known.atMs < TTL_MS) {
       if (known.sum === sum) return known.answer
-      return Promise.reject(new Refusal('malformed', 'key: already used for a different command'))
+      return Promise.reject(new CommandError('malformed', 'key: already used for a different command'))
     }
-    this.kept.delete(key)
-    // In the order in which they came.
-    for (const [old, { atMs }] of this.kept) {
-      if (this.kept.size < KEPT_MOST && nowMs - atMs < KEPT_MS) break
-      this.kept.delete(old)
+    this.entries.delete(key)
+    // The map iterates in insertion order, so the oldest entries are evicted first.
+    for (const [old, { atMs }] of this.entries) {
+      if (this.entries.size < MAX_ENTRIES && nowMs - atMs < TTL_MS) break
+      this.entries.delete(old)
     }
-    const answer = begin()
-    this.kept.set(key, { sum, atMs: nowMs, answer })
+    const answer = execute()
+    this.entries.set(key, { sum, atMs: nowMs, answer })
     return answer
   }
 }

@@ -1,15 +1,15 @@
-// The body of a small request, whole. Refuses: long ones, before they are read.
+// Reads a small HTTP request body into memory.
 
 import type { IncomingMessage } from 'node:http'
 
-/** Null: it is too long. Rejects where the other side ends early. */
-export async function bodyOf(request: IncomingMessage, mostBytes: number): Promise<Buffer | null> {
-  const pieces: Buffer[] = []
+/** Returns the body, or null as soon as it exceeds `maxBytes`. Rejects if the client disconnects early. */
+export async function readRequestBody(request: IncomingMessage, maxBytes: number): Promise<Buffer | null> {
+  const chunks: Buffer[] = []
   let bytes = 0
-  for await (const piece of request as AsyncIterable<Buffer>) {
-    bytes += piece.length
-    if (bytes > mostBytes) return null
-    pieces.push(piece)
+  for await (const chunk of request as AsyncIterable<Buffer>) {
+    bytes += chunk.length
+    if (bytes > maxBytes) return null
+    chunks.push(chunk)
   }
-  return Buffer.concat(pieces)
+  return Buffer.concat(chunks)
 }

@@ -1,52 +1,52 @@
-// Browsers and phones that may command this agent, each by a token of its own, which is kept as its hash.
-// Who is revoked is out at once, with whoever came by its codes: a thief could have paired another one.
-// Refuses: two devices of one name, and more of them than a limit.
+// Registry of the paired devices (browsers and phones) that may control this agent. Each device has a unique
+// name and its own token, of which only the hash is stored. Revoking a device takes effect immediately and
+// also revokes the devices paired through it, because a stolen device could have paired others.
 
 import { randomBytes } from 'node:crypto'
 import type { DeviceRow } from '@skep/wire/control.ts'
 import type { PairingRefusal, PairingReply, PairingRequest } from '@skep/wire/pairing.ts'
 import { Pairing } from './pairing.ts'
-import { Refusal } from './refusal.ts'
+import { CommandError } from './refusal.ts'
 import { secretHash } from './secrets.ts'
 
-const DEVICES_MOST = 100
-/** What is kept of when a device was seen last may be so old, milliseconds: a phone comes and goes often. */
-const SEEN_MS = 10 * 60_000
+const MAX_DEVICES = 100
+/** Minimum interval between writes of a device's last-seen time, in milliseconds. Phones reconnect often. */
+const LAST_SEEN_SAVE_INTERVAL_MS = 10 * 60_000
 
-export type KeptDevice = {
+export type StoredDevice = {
   readonly name: string
-  /** SHA-256 in base64url. */
+  /** SHA-256 of the token, in base64url. */
   readonly tokenHash: string
-  /** Name of the device whose code it came by; null: the code was made at the agent's machine. */
+  /** Name of the device that issued the pairing code, or null if the local user issued it. */
   readonly pairedBy: string | null
-  /** Milliseconds since 1970. */
+  /** Unix time in milliseconds. */
   readonly pairedAt: number
   readonly seenAt: number
 }
 
-/** Whose token somebody has: a device's, or that of the agent's own user. */
-export type Holder = {
-  /** Null: the user's own programs. */
+/** An authenticated identity: a paired device or the local user. */
+export type Principal = {
+  /** Device name, or null for the local user. */
   readonly device: string | null
-  /** Aborted once it may command no more. */
+  /** Aborted when access is revoked. */
   readonly revoked: AbortSignal
 }
 
 export type DevicesOptions = {
-  readonly known: readonly KeptDevice[]
-  /** Resolves once they are on disk; rejects with `Refusal`. */
-  readonly save: (devices: readonly KeptDevice[]) => Promise<void>
-  /** For the log. */
+  readonly known: readonly StoredDevice[]
+  /** Persists the devices. Resolves once they are on disk, or rejects with a command error. */
+  readonly save: (devices: readonly StoredDevice[]) => Promise<void>
+  /** Logs a pairing or revocation. */
   readonly note: (device: string, what: 'paired' | 'revoked') => void
 }
 
-class Device implements Holder {
-  kept: KeptDevice
+class Device implements Principal {
+  kept: StoredDevice
   connections = 0
   savedAt: number
   readonly ending = new AbortController()
 
-  constructor(kept: KeptDevice) {
+  constructor(kept: StoredDevice) {
     this.kept = kept
     this.savedAt = kept.seenAt
   }
@@ -63,7 +63,7 @@ class Device implements Holder {
 export class Devices {
   private readonly o: DevicesOptions
   private readonly pairing = new Pairing()
-  /** By name. */
+  /** Keyed by device name. */
   private readonly devices: Map<string, Device>
 
   constructor(options: DevicesOptions) {
@@ -71,44 +71,56 @@ export class Devices {
     this.devices = new Map(options.known.map((kept) => [kept.name, new Device(kept)]))
   }
 
-  /** Who has this token; null: no device. */
-  find(token: string): Holder | null {
-    return this.of(token)
+  /** Returns the device that has this token, or null if there is none. */
+  find(token: string): Principal | null {
+    return this.findByToken(token)
   }
 
-  *holders(): Iterable<Holder> {
+  *holders(): Iterable<Principal> {
     yield* this.devices.values()
   }
 
-  /** `by`: who asks for it. */
-  begin({ device }: Holder, nowMs: number): { readonly code: string; readonly expiresAt: number } {
+  /** Issues a pairing code on behalf of the given user or device. */
+  begin({ device }: Principal, nowMs: number): { readonly code: string; readonly expiresAt: number } {
     const { code, expiresAt } = this.pairing.begin(device, nowMs)
     return { code, expiresAt }
   }
 
-  /** As `Pairing.offered`. */
+  /** See `Pairing.offered`. */
   offered(nowMs: number): { readonly code: string } | { readonly refused: PairingRefusal } {
     return this.pairing.offered(nowMs)
   }
 
-  /** Somebody tried another code than the one that is offered. */
+  /** Counts a failed pairing attempt and returns the reason to report. */
   missed(nowMs: number): PairingRefusal {
-    const said = this.pairing.redeem('', nowMs)
-    return typeof said === 'string' ? said : 'wrong'
+    const result = this.pairing.redeem('', nowMs)
+    return typeof result === 'string' ? result : 'wrong'
   }
 
-  /** Rejects with `Refusal`. */
+  /**
+   * Redeems a pairing code and registers the device. Rejects with a command error if the device limit is
+   * reached or saving fails.
+   */
   async pair({ code, name, token }: PairingRequest, nowMs: number): Promise<PairingReply> {
     const redeemed = this.pairing.redeem(code, nowMs)
     if (typeof redeemed === 'string') return { refused: redeemed }
-    const known = token === null ? null : this.of(token)
+    const known = token === null ? null : this.findByToken(token)
     if (known !== null) return { token: token!, name: known.device }
-    if (this.devices.size >= DEVICES_MOST)
-      throw new Refusal('busy', `${DEVICES_MOST} devices are paired, which is the limit; revoke one first`)
-    const made = randomBytes(32).toString('base64url')
+    if (this.devices.size >= MAX_DEVICES)
+      throw new CommandError(
+        'busy',
+        `${MAX_DEVICES} devices are paired, which is the limit; revoke one first`,
+      )
+    const newToken = randomBytes(32).toString('base64url')
     const free = this.freeName(name || 'Device')
     const device = new Device({
-      ...{ name: free, tokenHash: secretHash(made), pairedBy: redeemed.by, pairedAt: nowMs, seenAt: nowMs },
+      ...{
+        name: free,
+        tokenHash: secretHash(newToken),
+        pairedBy: redeemed.by,
+        pairedAt: nowMs,
+        seenAt: nowMs,
+      },
     })
     this.devices.set(free, device)
     try {
@@ -118,50 +130,54 @@ export class Devices {
       throw error
     }
     this.o.note(free, 'paired')
-    return { token: made, name: free }
+    return { token: newToken, name: free }
   }
 
-  /** Returns what is to be called when the connection ends. */
-  connected(holder: Holder, now: () => number): () => void {
-    if (!(holder instanceof Device)) return () => {}
+  /** Records a new connection. Returns a function to call when the connection closes. */
+  connected(principal: Principal, now: () => number): () => void {
+    if (!(principal instanceof Device)) return () => {}
     const seen = (change: number): void => {
-      holder.connections += change
-      holder.kept = { ...holder.kept, seenAt: now() }
-      if (holder.kept.seenAt - holder.savedAt < SEEN_MS || holder.revoked.aborted) return
-      holder.savedAt = holder.kept.seenAt
-      // It stands in the list, and is written with the next one.
+      principal.connections += change
+      principal.kept = { ...principal.kept, seenAt: now() }
+      if (principal.kept.seenAt - principal.savedAt < LAST_SEEN_SAVE_INTERVAL_MS || principal.revoked.aborted)
+        return
+      principal.savedAt = principal.kept.seenAt
+      // On failure the time stays in memory and is written by the next save.
       this.save().catch(() => {})
     }
     seen(1)
     return () => seen(-1)
   }
 
-  rows(asking: Holder): DeviceRow[] {
+  rows(caller: Principal): DeviceRow[] {
     return [...this.devices.values()].map((device) => {
       const { name, pairedBy, pairedAt, seenAt } = device.kept
-      return { name, pairedBy, pairedAt, seenAt, connected: device.connections > 0, own: device === asking }
+      return { name, pairedBy, pairedAt, seenAt, connected: device.connections > 0, own: device === caller }
     })
   }
 
-  /** Returns who is out. Rejects with `Refusal`; they are out also where it cannot be written down. */
+  /**
+   * Revokes a device and all devices paired through it, and returns their names. Rejects if the device is
+   * unknown or saving fails. In the latter case the devices are still revoked in memory.
+   */
   async revoke(name: string): Promise<string[]> {
-    if (!this.devices.has(name)) throw new Refusal('unknown', `unknown device ${name}`)
-    const out = [name]
-    for (const each of out) {
-      for (const { kept } of this.devices.values()) if (kept.pairedBy === each) out.push(kept.name)
+    if (!this.devices.has(name)) throw new CommandError('unknown', `unknown device ${name}`)
+    const revokedNames = [name]
+    for (const each of revokedNames) {
+      for (const { kept } of this.devices.values()) if (kept.pairedBy === each) revokedNames.push(kept.name)
       this.pairing.forget(each)
     }
-    for (const each of out) {
+    for (const each of revokedNames) {
       const device = this.devices.get(each)!
       this.devices.delete(each)
       device.ending.abort()
       this.o.note(each, 'revoked')
     }
     await this.save()
-    return out
+    return revokedNames
   }
 
-  private of(token: string): Device | null {
+  private findByToken(token: string): Device | null {
     const hash = secretHash(token)
     return [...this.devices.values()].find(({ kept }) => kept.tokenHash === hash) ?? null
   }

@@ -1,30 +1,29 @@
-// What pages are told of changes: applied in order, patches give the state that there is, also to those who
-// could not keep up.
+// Tests that applying patches in order reproduces the current state, including for slow subscribers.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { AgentRow, Patch, State, TorrentRow } from '@skep/wire/control.ts'
-import { Feed, type Follower } from './feed.ts'
+import { Feed, type FeedSubscriber } from './feed.ts'
 
-class SlowPage implements Follower {
+class FakeSubscriber implements FeedSubscriber {
   readonly torrents = new Map<string, TorrentRow>()
   number = 0
   behind = false
   wholes = 0
 
   send(message: string): void {
-    const told = JSON.parse(message) as State | Patch
-    if (told.kind === 'state') {
+    const parsed = JSON.parse(message) as State | Patch
+    if (parsed.kind === 'state') {
       this.wholes++
       this.torrents.clear()
-      for (const row of told.torrents) this.torrents.set(row.infoHash, row)
+      for (const row of parsed.torrents) this.torrents.set(row.infoHash, row)
     } else {
-      assert.equal(told.number, this.number + 1, 'a patch is missing')
-      for (const row of told.torrents ?? [])
+      assert.equal(parsed.number, this.number + 1, 'a patch is missing')
+      for (const row of parsed.torrents ?? [])
         this.torrents.set(row.infoHash, { ...this.torrents.get(row.infoHash), ...row } as TorrentRow)
-      for (const infoHash of told.removed ?? []) this.torrents.delete(infoHash)
+      for (const infoHash of parsed.removed ?? []) this.torrents.delete(infoHash)
     }
-    this.number = told.number
+    this.number = parsed.number
   }
 
   isBehind(): boolean {
@@ -35,11 +34,11 @@ class SlowPage implements Follower {
 const row = (infoHash: string, peers: number): TorrentRow =>
   ({ infoHash, name: infoHash, peers }) as TorrentRow
 
-test('pages end at the state that there is, whatever they missed', (t) => {
+test('subscribers converge on the current state even after missing patches', (t) => {
   t.mock.timers.enable({ apis: ['setInterval'] })
   const rows = new Map([['a', row('a', 0)]])
   const feed = new Feed({ agentRow: () => ({}) as AgentRow, torrentRows: () => rows.values() })
-  const [quick, slow] = [new SlowPage(), new SlowPage()]
+  const [quick, slow] = [new FakeSubscriber(), new FakeSubscriber()]
   feed.follow(quick)
   feed.follow(slow)
   slow.behind = true
@@ -50,13 +49,13 @@ test('pages end at the state that there is, whatever they missed', (t) => {
   feed.tick()
   slow.behind = false
   feed.tick()
-  // One goes, one comes: as many as before.
+  // Remove one torrent and add another, so that the count is unchanged.
   rows.delete('b')
   rows.set('c', row('c', 3))
   feed.tick()
   for (const page of [quick, slow]) assert.deepEqual([...page.torrents.values()], [row('c', 3)])
   assert.deepEqual([quick.wholes, slow.wholes], [1, 2])
-  // Nobody follows: nothing is looked at. Who comes then is told of what changed meanwhile.
+  // The feed does not poll without subscribers. The next subscriber must still get the current state.
   feed.leave(quick)
   feed.leave(slow)
   rows.clear()

@@ -1,79 +1,79 @@
-// The state as pages see it: one picture of all torrents, compared with the last four times a second, and
-// what changed written once for all who follow. Refuses: to look while nobody follows, and to keep anything
-// for one page; who cannot keep up gets the whole picture later.
+// Streams the agent's state to subscribers. The feed compares all torrent rows with the previous snapshot
+// four times per second and serializes one patch for all subscribers. It polls only while there are
+// subscribers. Nothing is queued per subscriber: one that falls behind gets a full snapshot later.
 
 import type { AgentRow, Patch, State, TorrentRow } from '@skep/wire/control.ts'
-import type { Controlled } from './agent.ts'
+import type { ControlledAgent } from './agent.ts'
 
-/** Between two patches, milliseconds. */
+/** Interval between patches, in milliseconds. */
 const TICK_MS = 250
-/** For who wants to save data. */
-export const SPARING_MS = 5000
+/** Interval between patches in data-saver mode, in milliseconds. */
+export const DATA_SAVER_INTERVAL_MS = 5000
 
-export type Follower = {
+export type FeedSubscriber = {
   send(message: string): void
-  /** It has much to read yet: what comes now is not for it. */
+  /** True if the subscriber's send buffer is too full for further messages. */
   isBehind(): boolean
 }
 
 export class Feed {
-  private readonly agent: Pick<Controlled, 'agentRow' | 'torrentRows'>
-  private readonly followers = new Set<Follower>()
-  /** Those who missed a patch: they get the whole state once they have read what they have. */
-  private readonly missed = new Set<Follower>()
+  private readonly agent: Pick<ControlledAgent, 'agentRow' | 'torrentRows'>
+  private readonly subscribers = new Set<FeedSubscriber>()
+  /** Subscribers that missed a patch. They get a full snapshot once their buffer has drained. */
+  private readonly missed = new Set<FeedSubscriber>()
   private readonly torrents = new Map<string, TorrentRow>()
   private row: AgentRow | null = null
   private number = 0
   private timer: NodeJS.Timeout | undefined
   private readonly tickMs: number
 
-  constructor(agent: Pick<Controlled, 'agentRow' | 'torrentRows'>, tickMs = TICK_MS) {
+  constructor(agent: Pick<ControlledAgent, 'agentRow' | 'torrentRows'>, tickMs = TICK_MS) {
     this.agent = agent
     this.tickMs = tickMs
   }
 
-  /** The whole state now, patches from then on. */
-  follow(follower: Follower): void {
-    if (this.followers.size === 0) {
+  /** Adds a subscriber. It receives a full snapshot, followed by patches. */
+  follow(subscriber: FeedSubscriber): void {
+    if (this.subscribers.size === 0) {
       this.torrents.clear()
       this.row = null
-      this.look()
+      this.computePatch()
       this.timer = setInterval(() => this.tick(), this.tickMs)
     }
-    this.followers.add(follower)
-    if (follower.isBehind()) this.missed.add(follower)
-    else this.tellAll(follower)
+    this.subscribers.add(subscriber)
+    if (subscriber.isBehind()) this.missed.add(subscriber)
+    else this.sendSnapshot(subscriber)
   }
 
-  leave(follower: Follower): void {
-    this.followers.delete(follower)
-    this.missed.delete(follower)
-    if (this.followers.size === 0) clearInterval(this.timer)
+  leave(subscriber: FeedSubscriber): void {
+    this.subscribers.delete(subscriber)
+    this.missed.delete(subscriber)
+    if (this.subscribers.size === 0) clearInterval(this.timer)
   }
 
-  /** What changed since the last look, told to everybody. */
+  /** Sends the changes since the last tick to all subscribers. */
   tick(): void {
-    const patch = this.look()
+    const patch = this.computePatch()
     const message = patch === null ? '' : JSON.stringify(patch)
-    for (const follower of this.followers)
-      if (follower.isBehind()) {
-        if (patch !== null) this.missed.add(follower)
-      } else if (this.missed.has(follower)) this.tellAll(follower)
-      else if (patch !== null) follower.send(message)
+    for (const subscriber of this.subscribers)
+      if (subscriber.isBehind()) {
+        if (patch !== null) this.missed.add(subscriber)
+      } else if (this.missed.has(subscriber)) this.sendSnapshot(subscriber)
+      else if (patch !== null) subscriber.send(message)
   }
 
-  private tellAll(follower: Follower): void {
-    this.missed.delete(follower)
+  private sendSnapshot(subscriber: FeedSubscriber): void {
+    this.missed.delete(subscriber)
     const state: State = {
       kind: 'state',
       number: this.number,
       agent: this.row!,
       torrents: [...this.torrents.values()],
     }
-    follower.send(JSON.stringify(state))
+    subscriber.send(JSON.stringify(state))
   }
 
-  private look(): Patch | null {
+  private computePatch(): Patch | null {
     const changed: NonNullable<Patch['torrents']>[number][] = []
     let seen = 0
     for (const row of this.agent.torrentRows()) {
@@ -84,7 +84,7 @@ export class Feed {
       const difference = before === undefined ? row : changes(before, row)
       if (difference !== null) changed.push({ ...difference, infoHash: row.infoHash })
     }
-    const removed = this.torrents.size === seen ? [] : this.forgetGone()
+    const removed = this.torrents.size === seen ? [] : this.pruneRemoved()
     const agentRow = this.agent.agentRow()
     const agent = this.row === null ? agentRow : changes(this.row, agentRow)
     this.row = agentRow
@@ -98,7 +98,7 @@ export class Feed {
     }
   }
 
-  private forgetGone(): string[] {
+  private pruneRemoved(): string[] {
     const here = new Set<string>()
     for (const { infoHash } of this.agent.torrentRows()) here.add(infoHash)
     const gone = [...this.torrents.keys()].filter((infoHash) => !here.has(infoHash))
@@ -107,7 +107,7 @@ export class Feed {
   }
 }
 
-/** Members that are otherwise; null: none. */
+/** Returns the properties of `after` that differ from `before`, or null if none do. */
 function changes<T extends object>(before: T, after: T): Partial<T> | null {
   const found: Partial<T> = {}
   let any = false

@@ -1,17 +1,17 @@
-// Files of torrents for players and browsers, in ranges (RFC 9110, 14) and while they arrive. What a torrent
-// holds is a stranger's: only audio, video and raster images by a fixed table of names are shown, anything
-// else is handed out as a file to save. Refuses: URLs without a signature for that one file.
+// Serves torrent files to players and browsers while they download, with range requests (RFC 9110, section
+// 14). Torrent content is untrusted: only audio, video and raster images with an allowlisted extension are
+// served inline, and everything else as an attachment. Each URL must carry a signature for its file.
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import type { Media as MediaUrl, Stretch } from '@skep/wire/control.ts'
+import type { FileChunk, Media as MediaUrl } from '@skep/wire/control.ts'
 import type { Access } from './access.ts'
-import type { Controlled, MediaFile } from './agent.ts'
-import type { Holder } from './devices.ts'
-import { Refusal } from './refusal.ts'
+import type { ControlledAgent, MediaFile } from './agent.ts'
+import type { Principal } from './devices.ts'
+import { CommandError } from './refusal.ts'
 
-/** By the end of a name. No SVG, HTML or PDF: they can carry scripts. */
+/** Media types by file extension. SVG, HTML and PDF are excluded because they can contain scripts. */
 const TYPES: Readonly<Record<string, string>> = {
   avif: 'image/avif',
   bmp: 'image/bmp',
@@ -39,77 +39,93 @@ const TYPES: Readonly<Record<string, string>> = {
   ts: 'video/mp2t',
   webm: 'video/webm',
 }
-/** Of one `read`: several are under way, and patches go on beside them. */
-const STRETCH_BYTES = 128 * 1024
-const SAVED = 'application/octet-stream'
-/** No scripts, and nothing from elsewhere. */
-const SAVED_POLICY = "sandbox; default-src 'none'"
-/** The same; but a browser's own player fetches the file once more, which only its own origin may. */
-const SHOWN_POLICY = "sandbox allow-same-origin; default-src 'none'; img-src 'self'; media-src 'self'"
-/** Files that are read at once; players open two or three. */
-const READS_MOST = 32
+/**
+ * Maximum bytes returned by one `read` command. It is small because several reads share the connection with
+ * patches.
+ */
+const READ_CHUNK_BYTES = 128 * 1024
+const ATTACHMENT_TYPE = 'application/octet-stream'
+/** Content Security Policy for attachments: no scripts and no subresources. */
+const ATTACHMENT_CSP = "sandbox; default-src 'none'"
+/**
+ * Content Security Policy for inline media. It allows the same origin, because the browser's built-in player
+ * fetches the file again.
+ */
+const INLINE_CSP = "sandbox allow-same-origin; default-src 'none'; img-src 'self'; media-src 'self'"
+/** Maximum number of concurrent file streams. A player opens two or three. */
+const MAX_CONCURRENT_READS = 32
 const PATH = /^\/media\/([0-9a-f]{40})\/(\d{1,9})\/(\d{1,16})\/([\w-]{43})\/[^/]*$/
 
-export type Wanted = { readonly torrent: string; readonly file: number; readonly from: number }
+export type MediaReadRequest = { readonly torrent: string; readonly file: number; readonly from: number }
 
 export class Media {
-  private readonly agent: Controlled
+  private readonly agent: ControlledAgent
   private readonly access: Access
   private readonly now: () => number
   private readonly stopping = new AbortController()
   private reads = 0
 
-  constructor(agent: Controlled, access: Access, now: () => number) {
+  constructor(agent: ControlledAgent, access: Access, now: () => number) {
     this.agent = agent
     this.access = access
     this.now = now
   }
 
-  /** Good while `holder` may command. Throws `Refusal`. */
-  urlOf(infoHash: string, file: number, holder: Holder): MediaUrl {
+  /**
+   * Returns a signed URL, which is valid until it expires or `holder` is revoked. Throws a command error if
+   * the file is unknown or unreadable.
+   */
+  urlOf(infoHash: string, file: number, holder: Principal): MediaUrl {
     const found = this.agent.mediaFile(infoHash, file)
-    if (found === null) throw new Refusal('unknown', `file ${file} not found in torrent ${infoHash}`)
+    if (found === null) throw new CommandError('unknown', `file ${file} not found in torrent ${infoHash}`)
     const { signature, expiresAt } = this.access.signMedia({ infoHash, file }, holder, this.now())
     const name = encodeURIComponent(found.name.toWellFormed())
     return {
       path: `/media/${infoHash}/${file}/${expiresAt}/${signature}/${name}`,
-      type: typeOf(found.name) ?? SAVED,
+      type: typeOf(found.name) ?? ATTACHMENT_TYPE,
       expiresAt,
     }
   }
 
-  /** Rejects with `Refusal`. */
-  async read({ torrent, file, from }: Wanted, signal: AbortSignal): Promise<Stretch> {
+  /**
+   * Reads one chunk of a file. Rejects with a command error if the file is unknown or the torrent is paused.
+   */
+  async read({ torrent, file, from }: MediaReadRequest, signal: AbortSignal): Promise<FileChunk> {
     const found = this.agent.mediaFile(torrent, file)
-    if (found === null) throw new Refusal('unknown', `file ${file} not found in torrent ${torrent}`)
+    if (found === null) throw new CommandError('unknown', `file ${file} not found in torrent ${torrent}`)
     const { name, sizeBytes } = found
-    const to = Math.min(sizeBytes, from + STRETCH_BYTES)
+    const to = Math.min(sizeBytes, from + READ_CHUNK_BYTES)
     const parts: Uint8Array[] = []
     if (from < to)
       for await (const part of found.read(from, to, AbortSignal.any([signal, this.stopping.signal])))
         parts.push(part)
     const bytes = Buffer.concat(parts)
-    if (from + bytes.length < to) throw new Refusal('impossible', 'the torrent is paused; resume it first')
-    return { bytes: bytes.toString('base64'), sizeBytes, type: typeOf(name) ?? SAVED }
+    if (from + bytes.length < to)
+      throw new CommandError('impossible', 'the torrent is paused; resume it first')
+    return { bytes: bytes.toString('base64'), sizeBytes, type: typeOf(name) ?? ATTACHMENT_TYPE }
   }
 
-  /** False: the request is for something else. */
+  /** Handles a request under `/media/`. Returns false for any other path. */
   async answer(request: IncomingMessage, response: ServerResponse): Promise<boolean> {
     const path = request.url ?? ''
     if (!path.startsWith('/media/')) return false
     const [, infoHash = '', file = '', expiresAt = '', signature = ''] = PATH.exec(path) ?? []
-    const place = { infoHash, file: Number(file) }
-    const holder = this.access.signedFor(place, Number(expiresAt), signature, this.now())
+    const fileRef = { infoHash, file: Number(file) }
+    const holder = this.access.signedFor(fileRef, Number(expiresAt), signature, this.now())
     if (holder === null)
-      return refuse(response, 403, 'the signature of this URL is invalid or has expired; request a new URL')
+      return sendError(
+        response,
+        403,
+        'the signature of this URL is invalid or has expired; request a new URL',
+      )
     const found = this.find(infoHash, Number(file))
-    if (found instanceof Refusal) return refuse(response, 409, found.message)
-    if (found === null) return refuse(response, 404, 'the torrent was removed')
-    const range = rangeOf(request.headers.range, found.sizeBytes)
+    if (found instanceof CommandError) return sendError(response, 409, found.message)
+    if (found === null) return sendError(response, 404, 'the torrent was removed')
+    const range = parseRange(request.headers.range, found.sizeBytes)
     const type = typeOf(found.name)
     response.setHeader('accept-ranges', 'bytes')
     response.setHeader('cache-control', 'private, no-store')
-    response.setHeader('content-security-policy', type === null ? SAVED_POLICY : SHOWN_POLICY)
+    response.setHeader('content-security-policy', type === null ? ATTACHMENT_CSP : INLINE_CSP)
     response.setHeader('cross-origin-resource-policy', 'same-site')
     if (type === null)
       response.setHeader(
@@ -118,23 +134,23 @@ export class Media {
       )
     if (range === null) {
       response.setHeader('content-range', `bytes */${found.sizeBytes}`)
-      return refuse(response, 416, 'range not satisfiable')
+      return sendError(response, 416, 'range not satisfiable')
     }
     const { from, to } = range
     if (range.partial) response.setHeader('content-range', `bytes ${from}-${to - 1}/${found.sizeBytes}`)
     response.setHeader('content-length', to - from)
-    response.writeHead(range.partial ? 206 : 200, { 'content-type': type ?? SAVED })
+    response.writeHead(range.partial ? 206 : 200, { 'content-type': type ?? ATTACHMENT_TYPE })
     if (request.method === 'HEAD' || from === to) response.end()
-    else if (this.reads >= READS_MOST) response.destroy()
+    else if (this.reads >= MAX_CONCURRENT_READS) response.destroy()
     else await this.send(found.read(from, to, this.signalOf(response, holder)), response)
     return true
   }
 
-  private find(infoHash: string, file: number): MediaFile | Refusal | null {
+  private find(infoHash: string, file: number): MediaFile | CommandError | null {
     try {
       return this.agent.mediaFile(infoHash, file)
     } catch (error) {
-      if (error instanceof Refusal) return error
+      if (error instanceof CommandError) return error
       throw error
     }
   }
@@ -143,7 +159,7 @@ export class Media {
     this.stopping.abort()
   }
 
-  private signalOf(response: ServerResponse, { revoked }: Holder): AbortSignal {
+  private signalOf(response: ServerResponse, { revoked }: Principal): AbortSignal {
     const gone = new AbortController()
     response.once('close', () => gone.abort())
     return AbortSignal.any([gone.signal, this.stopping.signal, revoked])
@@ -154,7 +170,8 @@ export class Media {
     try {
       await pipeline(Readable.from(bytes, { objectMode: false }), response)
     } catch {
-      // The player has seen enough, or the torrent is gone: the length that was promised tells it.
+      // The player disconnected or the torrent was removed. The client detects the truncation from
+      // `Content-Length`.
       response.destroy()
     } finally {
       this.reads--
@@ -167,7 +184,7 @@ const typeOf = (name: string): string | null => {
   return Object.hasOwn(TYPES, end) ? TYPES[end]! : null
 }
 
-function refuse(response: ServerResponse, code: number, text: string): true {
+function sendError(response: ServerResponse, code: number, text: string): true {
   response.writeHead(code, { 'content-type': 'text/plain; charset=utf-8' })
   response.end(`${text}\n`)
   return true
@@ -176,9 +193,10 @@ function refuse(response: ServerResponse, code: number, text: string): true {
 type Range = { readonly from: number; readonly to: number; readonly partial: boolean }
 
 /**
- * The bytes that a request wants, `to` left out; null: there are none such. Several ranges: all of the file.
+ * Parses a `Range` header into [from, to). Returns null if the range is unsatisfiable. A missing, invalid or
+ * multi-range header selects the whole file.
  */
-function rangeOf(header: string | undefined, sizeBytes: number): Range | null {
+function parseRange(header: string | undefined, sizeBytes: number): Range | null {
   const whole = { from: 0, to: sizeBytes, partial: false }
   const [, first = '', last = ''] = /^bytes=(\d{0,15})-(\d{0,15})$/.exec(header ?? '') ?? []
   if (first === '' && last === '') return whole

@@ -1,11 +1,13 @@
-// One connection of a program or page: commands in, answers out, and what it follows. Refuses: more commands
-// at once than a limit, what is no command, and to hold more than a limit for who does not read.
+// One control connection from the CLI or the web UI. It runs commands, sends replies and manages
+// subscriptions. It rejects malformed commands, limits concurrent commands and withholds updates from a
+// client that is not reading.
 
 import {
   type Command,
   type Details,
   type DetailsPart,
   type DeviceRow,
+  type FileChunk,
   type FileRow,
   type FromAgent,
   type Media,
@@ -13,29 +15,28 @@ import {
   type Reply,
   type Results,
   readCommand,
-  type Stretch,
 } from '@skep/wire/control.ts'
 import { CLOSE } from '@skep/wire/control-socket.ts'
-import type { Controlled, Pushing } from './agent.ts'
-import type { Answers } from './answers.ts'
-import { type Feed, type Follower, SPARING_MS } from './feed.ts'
-import type { Wanted } from './media.ts'
-import { Refusal } from './refusal.ts'
+import type { ControlledAgent, PushApi } from './agent.ts'
+import type { IdempotencyCache } from './answers.ts'
+import { DATA_SAVER_INTERVAL_MS, type Feed, type FeedSubscriber } from './feed.ts'
+import type { MediaReadRequest } from './media.ts'
+import { CommandError } from './refusal.ts'
 
-/** Commands of one page that are not answered yet. */
-const COMMANDS_MOST = 64
-/** Who has more to read than this gets no patches until it has read it, bytes. */
-const BEHIND_BYTES = 1024 * 1024
-/** Between two looks at what it watches, milliseconds. */
+/** Maximum number of commands in flight per connection. */
+const MAX_COMMANDS_IN_FLIGHT = 64
+/** Patches are withheld while more than this many bytes are buffered for the client. */
+const BACKPRESSURE_BYTES = 1024 * 1024
+/** Polling interval for the watched torrent's details, in milliseconds. */
 const WATCH_MS = 1000
 /** RFC 6455, section 7.4.1. */
 const CLOSE_INTERNAL_ERROR = 1011
 
-const FEW: readonly DetailsPart[] = ['files', 'peers', 'trackers', 'log']
-const ALL: readonly DetailsPart[] = [...FEW, 'pieces']
+const DATA_SAVER_PARTS: readonly DetailsPart[] = ['files', 'peers', 'trackers', 'log']
+const ALL_PARTS: readonly DetailsPart[] = [...DATA_SAVER_PARTS, 'pieces']
 
-/** They change nothing: done again, they are answered as things stand now. */
-const READS: readonly Command['command'][] = [
+/** Commands that bypass the idempotency cache. Repeating them is harmless and returns current data. */
+const READ_ONLY_COMMANDS: readonly Command['command'][] = [
   ...(['subscribe', 'unsubscribe', 'watch', 'media', 'read'] as const),
   ...(['list', 'show', 'export', 'browse', 'devices', 'push-key'] as const),
 ]
@@ -44,47 +45,47 @@ export type Result = Results[keyof Results] | null
 
 export type Socket = {
   send(text: string): void
-  /** Not read by the other side yet, bytes. */
+  /** Number of buffered bytes that the client has not read yet. */
   readonly unread: number
   close(code: number, reason: string): void
 }
 
-export type DeviceDesk = {
+export type DeviceApi = {
   offer(): PairingOffer
   rows(): readonly DeviceRow[]
-  /** Rejects with `Refusal`. */
+  /** Returns the names of the revoked devices, or rejects with a command error. */
   revoke(device: string): Promise<readonly string[]>
 }
 
-export type PageOptions = {
+export type ControlConnectionOptions = {
   readonly socket: Socket
-  readonly agent: Controlled
+  readonly agent: ControlledAgent
   readonly feed: Feed
-  /** The same for who wants to save data. */
+  /** Slower feed for clients in data-saver mode. */
   readonly sparingFeed: Feed
-  readonly answers: Answers<Result>
+  readonly answers: IdempotencyCache<Result>
   readonly media: (infoHash: string, file: number) => Media
-  readonly read: (wanted: Wanted, signal: AbortSignal) => Promise<Stretch>
-  /** As far as this connection may: its own is marked. */
-  readonly devices: DeviceDesk
-  readonly push: Pushing
-  /** Whose connection it is, as `Holder.device`. */
+  readonly read: (wanted: MediaReadRequest, signal: AbortSignal) => Promise<FileChunk>
+  /** Device management on behalf of this connection. Its own device is marked in the rows. */
+  readonly devices: DeviceApi
+  readonly push: PushApi
+  /** The connection's device name, or null for the local user. */
   readonly device: string | null
   readonly now: () => number
-  /** A bug: what a command met that is no refusal. */
+  /** Reports an unexpected exception thrown by a command. */
   readonly bug: (error: unknown, command: string) => void
 }
 
-export class Page implements Follower {
-  private readonly o: PageOptions
+export class ControlConnection implements FeedSubscriber {
+  private readonly o: ControlConnectionOptions
   private running = 0
   private watched: Watched | null = null
-  private gone = false
+  private isClosed = false
   private readonly ending = new AbortController()
 
-  constructor(options: PageOptions) {
+  constructor(options: ControlConnectionOptions) {
     this.o = options
-    this.tell({ kind: 'welcome', agent: options.agent.agentRow() })
+    this.sendMessage({ kind: 'welcome', agent: options.agent.agentRow() })
   }
 
   /** Never throws: a bug in parsing a command or in sending its reply closes only this connection. */
@@ -99,58 +100,58 @@ export class Page implements Follower {
 
   private async handle(text: string): Promise<void> {
     const read = readCommand(text)
-    if (read.ok) await this.answer(read.command)
+    if (read.ok) await this.respond(read.command)
     else if (read.id !== null)
-      this.tell({ kind: 'reply', id: read.id, error: { code: 'malformed', message: read.reason } })
+      this.sendMessage({ kind: 'reply', id: read.id, error: { code: 'malformed', message: read.reason } })
     else this.o.socket.close(CLOSE.malformed, read.reason)
   }
 
   send(message: string): void {
-    if (!this.gone) this.o.socket.send(message)
+    if (!this.isClosed) this.o.socket.send(message)
   }
 
   isBehind(): boolean {
-    return this.o.socket.unread > BEHIND_BYTES
+    return this.o.socket.unread > BACKPRESSURE_BYTES
   }
 
   closed(): void {
-    this.gone = true
+    this.isClosed = true
     this.ending.abort()
     this.leave()
     this.watch(null, [], false)
   }
 
-  private tell(message: FromAgent): void {
+  private sendMessage(message: FromAgent): void {
     this.send(JSON.stringify(message))
   }
 
-  private async answer(command: Command): Promise<void> {
+  private async respond(command: Command): Promise<void> {
     const { id } = command
     let reply: Reply
     this.running++
     try {
-      if (this.running > COMMANDS_MOST)
-        throw new Refusal(
+      if (this.running > MAX_COMMANDS_IN_FLIGHT)
+        throw new CommandError(
           'busy',
-          `${COMMANDS_MOST} commands are in progress, which is the limit; wait for a response`,
+          `${MAX_COMMANDS_IN_FLIGHT} commands are in progress, which is the limit; wait for a response`,
         )
       reply = { kind: 'reply', id, result: await this.once(command) }
     } catch (error) {
-      if (!(error instanceof Refusal)) this.o.bug(error, command.command)
+      if (!(error instanceof CommandError)) this.o.bug(error, command.command)
       reply = {
         kind: 'reply',
         id,
         error:
-          error instanceof Refusal
+          error instanceof CommandError
             ? { code: error.code, message: error.message }
             : { code: 'internal', message: 'internal error; see the agent log' },
       }
     } finally {
       this.running--
     }
-    this.tell(reply)
-    // After its answer, so that a program knows which state it is.
-    if (command.command !== 'subscribe' || this.gone) return
+    this.sendMessage(reply)
+    // Send the first snapshot after the reply, so that the client can associate it with this subscription.
+    if (command.command !== 'subscribe' || this.isClosed) return
     this.leave()
     const { feed, sparingFeed } = this.o
     const followed = command.sparing ? sparingFeed : feed
@@ -163,10 +164,10 @@ export class Page implements Follower {
   }
 
   private once(command: Command): Promise<Result> {
-    const { id, key, ...asked } = command
-    if (key === undefined || READS.includes(command.command)) return this.run(command)
+    const { id, key, ...request } = command
+    if (key === undefined || READ_ONLY_COMMANDS.includes(command.command)) return this.run(command)
     const { answers, now } = this.o
-    return answers.once(key, JSON.stringify(asked), now(), () => this.run(command))
+    return answers.once(key, JSON.stringify(request), now(), () => this.run(command))
   }
 
   private async run(command: Command): Promise<Result> {
@@ -178,7 +179,11 @@ export class Page implements Follower {
         this.leave()
         return null
       case 'watch':
-        this.watch(command.torrent, command.parts ?? (command.sparing ? FEW : ALL), command.sparing)
+        this.watch(
+          command.torrent,
+          command.parts ?? (command.sparing ? DATA_SAVER_PARTS : ALL_PARTS),
+          command.sparing,
+        )
         return null
       case 'media':
         return media(command.torrent, command.file)
@@ -203,7 +208,7 @@ export class Page implements Follower {
         return null
       default:
         return await agent.run(command, (progress) =>
-          this.tell({ kind: 'progress', id: command.id, progress }),
+          this.sendMessage({ kind: 'progress', id: command.id, progress }),
         )
     }
   }
@@ -211,26 +216,26 @@ export class Page implements Follower {
   private watch(infoHash: string | null, parts: readonly DetailsPart[], sparing: boolean): void {
     clearInterval(this.watched?.timer)
     this.watched = null
-    if (infoHash === null || this.gone) return
+    if (infoHash === null || this.isClosed) return
     if (this.o.agent.details(infoHash, []) === null)
-      throw new Refusal('unknown', `unknown torrent ${infoHash}`)
+      throw new CommandError('unknown', `unknown torrent ${infoHash}`)
     const watched: Watched = { infoHash, parts, files: [], told: new Map(), timer: undefined }
     this.watched = watched
-    this.look(watched)
+    this.pollDetails(watched)
     watched.timer = setInterval(
       () => {
         try {
-          this.look(watched)
+          this.pollDetails(watched)
         } catch (error) {
           this.abort(error, 'watch')
         }
       },
-      sparing ? SPARING_MS : WATCH_MS,
+      sparing ? DATA_SAVER_INTERVAL_MS : WATCH_MS,
     )
   }
 
-  /** Tells what is otherwise than a second ago. */
-  private look(watched: Watched): void {
+  /** Sends the details that have changed since the last poll. */
+  private pollDetails(watched: Watched): void {
     if (this.isBehind()) return
     const found = this.o.agent.details(watched.infoHash, watched.parts)
     if (found === null) return
@@ -248,14 +253,14 @@ export class Page implements Follower {
       if (rows.length > 0) changed.files = rows
     }
     if (Object.keys(changed).length > 0)
-      this.tell({ kind: 'details', infoHash, ...(changed as Omit<Details, 'infoHash'>) })
+      this.sendMessage({ kind: 'details', infoHash, ...(changed as Omit<Details, 'infoHash'>) })
   }
 }
 
 type Watched = {
   readonly infoHash: string
   readonly parts: readonly DetailsPart[]
-  /** As they were told last. */
+  /** The file rows that were last sent. */
   files: readonly FileRow[]
   readonly told: Map<string, string>
   timer: NodeJS.Timeout | undefined

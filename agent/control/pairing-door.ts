@@ -1,30 +1,33 @@
-// Where a browser trades a pairing code for a token: one small POST. Refuses: long ones, before they are
-// read, and to say more of a code than its one word.
+// HTTP endpoint at which a browser exchanges a pairing code for a token with one small POST. Rejects
+// oversized requests. A failed attempt reveals only a one-word reason.
 
 import type { IncomingMessage } from 'node:http'
 import { readPairingRequest } from '@skep/wire/pairing.ts'
-import { bodyOf } from './body.ts'
+import { readRequestBody } from './body.ts'
 import type { Devices } from './devices.ts'
-import { Refusal } from './refusal.ts'
+import { CommandError } from './refusal.ts'
 
-const REQUEST_MOST_BYTES = 2048
+const MAX_REQUEST_BYTES = 2048
 
-type Answer = { readonly code: number; readonly text: string; readonly type?: string }
+type PairingResponse = { readonly code: number; readonly text: string; readonly type?: string }
 
-/** 200 is a `PairingReply`, also one that refuses; all others are a sentence. */
-export async function answerPairing(
+/**
+ * Handles a pairing request. Status 200 carries a `PairingReply`, even for a rejected code. Other statuses
+ * carry a plain-text error.
+ */
+export async function handlePairingRequest(
   request: IncomingMessage,
   devices: Devices,
   nowMs: number,
-): Promise<Answer> {
-  const body = await bodyOf(request, REQUEST_MOST_BYTES)
-  const asked = body === null ? null : readPairingRequest(String(body))
-  if (asked === null) return { code: 400, text: 'a pairing request must be JSON with code and name\n' }
+): Promise<PairingResponse> {
+  const body = await readRequestBody(request, MAX_REQUEST_BYTES)
+  const parsed = body === null ? null : readPairingRequest(String(body))
+  if (parsed === null) return { code: 400, text: 'a pairing request must be JSON with code and name\n' }
   try {
-    const reply = await devices.pair(asked, nowMs)
+    const reply = await devices.pair(parsed, nowMs)
     return { code: 200, text: JSON.stringify(reply), type: 'application/json' }
   } catch (error) {
-    if (error instanceof Refusal) return { code: 503, text: `${error.message}\n` }
+    if (error instanceof CommandError) return { code: 503, text: `${error.message}\n` }
     throw error
   }
 }

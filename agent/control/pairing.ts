@@ -1,16 +1,16 @@
-// The one code by which a new device may be paired now: good once, for two minutes, and for five tries in
-// all. Refuses: to tell anything of a code to who does not have it.
+// Holds the current pairing code. A code can be used once, expires after two minutes and is disabled after
+// five wrong attempts. Only a client that presents the correct code learns that it is used or expired.
 
 import { randomBytes } from 'node:crypto'
 import { CODE_CHARACTERS, type PairingRefusal, pairingCode, readPairingCode } from '@skep/wire/pairing.ts'
-import { same } from './secrets.ts'
+import { secretsEqual } from './secrets.ts'
 
-/** Milliseconds. */
-export const GOOD_MS = 2 * 60_000
-/** 40 bits of chance: five tries find it once in 2^37 codes. */
-const TRIES_MOST = 5
+/** Lifetime of a pairing code, in milliseconds. */
+export const PAIRING_CODE_TTL_MS = 2 * 60_000
+/** A code has 40 bits of entropy, so five guesses succeed with a probability of about 2^-37. */
+const MAX_ATTEMPTS = 5
 
-/** `by`: the device that asked for it; null: somebody at the agent's machine. */
+/** `by` is the device that requested the code, or null for the local user. */
 type Offer = { readonly code: string; readonly by: string | null; readonly expiresAt: number }
 
 export class Pairing {
@@ -18,19 +18,23 @@ export class Pairing {
   private tries = 0
   private used = false
 
-  /** The one before is good no more. `expiresAt`: milliseconds since 1970. */
+  /** Issues a new code and invalidates the previous one. `expiresAt` is in Unix milliseconds. */
   begin(by: string | null, nowMs: number): Offer {
-    this.offer = { code: pairingCode(randomBytes(CODE_CHARACTERS)), by, expiresAt: nowMs + GOOD_MS }
+    this.offer = {
+      code: pairingCode(randomBytes(CODE_CHARACTERS)),
+      by,
+      expiresAt: nowMs + PAIRING_CODE_TTL_MS,
+    }
     this.tries = 0
     this.used = false
     return this.offer
   }
 
-  redeem(said: string, nowMs: number): { readonly by: string | null } | PairingRefusal {
+  redeem(input: string, nowMs: number): { readonly by: string | null } | PairingRefusal {
     const { offer } = this
     if (offer === null) return 'wrong'
-    if (this.tries >= TRIES_MOST) return 'tries'
-    if (!same(readPairingCode(said) ?? '', offer.code)) {
+    if (this.tries >= MAX_ATTEMPTS) return 'tries'
+    if (!secretsEqual(readPairingCode(input) ?? '', offer.code)) {
       this.tries++
       return 'wrong'
     }
@@ -40,16 +44,19 @@ export class Pairing {
     return { by: offer.by }
   }
 
-  /** The code that is good now; else why none is. For who proves that he knows it without saying it. */
+  /**
+   * Returns the currently valid code, or the reason why there is none. Used for CPace, where the client
+   * proves that it knows the code without sending it.
+   */
   offered(nowMs: number): { readonly code: string } | { readonly refused: PairingRefusal } {
     const { offer } = this
     if (offer === null) return { refused: 'wrong' }
-    if (this.tries >= TRIES_MOST) return { refused: 'tries' }
+    if (this.tries >= MAX_ATTEMPTS) return { refused: 'tries' }
     if (this.used) return { refused: 'used' }
     return nowMs >= offer.expiresAt ? { refused: 'late' } : { code: offer.code }
   }
 
-  /** A device that is revoked leaves no way back. */
+  /** Invalidates the current code if the given device issued it. Called when that device is revoked. */
   forget(by: string): void {
     if (this.offer?.by === by) this.offer = null
   }

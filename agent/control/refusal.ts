@@ -1,9 +1,9 @@
-// What a command is refused with: a sentence for whoever gave it. Refuses: bugs; they stay errors, and are
-// answered as the agent's own fault.
+// An expected command failure, with a code and a message for the client. Any other exception is treated as a
+// bug and reported as an internal error.
 
 import type { ErrorCode } from '@skep/wire/control.ts'
 
-export class Refusal extends Error {
+export class CommandError extends Error {
   readonly code: ErrorCode
   constructor(code: ErrorCode, message: string) {
     super(message)

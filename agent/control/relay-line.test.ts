@@ -1,17 +1,17 @@
-// The agent's connection to a cluster: which replica it dials when one is gone, or says something else.
+// Tests that the agent's relay connection fails over to another replica.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { type TestContext, test } from 'node:test'
-import { encodeFrame, FRAME, HOLD } from '@skep/wire/agent-relay.ts'
-import { call, newSecret } from '@skep/wire/noise.ts'
+import { encodeFrame, FRAME, REGISTER_PROLOGUE } from '@skep/wire/agent-relay.ts'
+import { newSecret, noiseInitiate } from '@skep/wire/noise.ts'
 import { type WebSocket, WebSocketServer } from 'ws'
 import { Devices } from './devices.ts'
-import { RelayLine } from './relay-line.ts'
+import { RelayClient } from './relay-line.ts'
 
-/** A replica that lets the agent in once it has proven its key. */
+/** Fake replica that accepts the agent once it has proven possession of its key. */
 class Replica {
   readonly held: Promise<WebSocket>
   readonly plates: string[] = []
@@ -23,7 +23,7 @@ class Replica {
     this.held = promise
     this.sockets.on('connection', async (socket) => {
       const [key] = (await once(socket, 'message')) as [Buffer]
-      const { message, finish } = call(key, HOLD)
+      const { message, finish } = noiseInitiate(key, REGISTER_PROLOGUE)
       socket.send(message)
       const [proof] = (await once(socket, 'message')) as [Buffer]
       if (finish(proof) === null) return socket.close()
@@ -45,12 +45,12 @@ class Replica {
   }
 }
 
-test('when its replica is gone, the next one is dialled, and hears of the code that is offered', async (t) => {
+test('connects to the next replica when the current one fails, and re-registers the pairing code', async (t) => {
   const [first, second] = [new Replica(), new Replica()]
   const urls = [await first.open(t), await second.open(t)]
   const notes: boolean[] = []
   const devices = new Devices({ known: [], save: async () => {}, note: () => {} })
-  const line = new RelayLine({
+  const line = new RelayClient({
     calls: {
       secret: newSecret(),
       name: 'home',

@@ -1,47 +1,49 @@
-// The connection that this agent keeps to a tracker cluster, so that its owner's pages reach it from
-// anywhere: when the replica is gone, the next one is dialled at once. Refuses: more calls than a limit; to
-// believe the replica anything but bytes on their way.
+// The agent's outbound connection to a tracker cluster's relay, through which paired devices can reach the
+// agent from anywhere. If the replica fails, the agent connects to the next one immediately. The replica is
+// trusted only to forward bytes, and the number of relayed sessions is limited.
 
 import {
   AGENT_PROTOCOL,
-  BEAT_MS,
   decodeFrame,
   encodeFrame,
   FRAME,
-  HOLD,
-  PLATE_CHARACTERS,
+  NAMEPLATE_LENGTH,
+  REGISTER_PROLOGUE,
+  RELAY_HEARTBEAT_MS,
 } from '@skep/wire/agent-relay.ts'
 import { CLOSE } from '@skep/wire/control-socket.ts'
-import { answer, publicOf } from '@skep/wire/noise.ts'
-import { GOOD_MS } from './pairing.ts'
-import { type Calls, RelayedPage } from './relayed-page.ts'
+import { noiseRespond, publicOf } from '@skep/wire/noise.ts'
+import { PAIRING_CODE_TTL_MS } from './pairing.ts'
+import { RelaySession, type RelaySessionOptions } from './relayed-page.ts'
 
-/** Pages at once. */
-const PAGES_MOST = 64
-/** Between tries while nobody lets it in: doubled each time, milliseconds. */
-const RETRY_LEAST_MS = 500
-const RETRY_MOST_MS = 30_000
-/** Without a beat for so long, the replica is gone. */
-const SILENCE_MS = 2.5 * BEAT_MS
+/** Maximum number of concurrent relayed sessions. */
+const MAX_SESSIONS = 64
+/** Initial reconnect delay in milliseconds. It doubles after each failed attempt. */
+const MIN_RETRY_MS = 500
+const MAX_RETRY_MS = 30_000
+/** The replica is considered dead if no heartbeat or other message arrives for this long. */
+const HEARTBEAT_TIMEOUT_MS = 2.5 * RELAY_HEARTBEAT_MS
 
 export type RelayOptions = {
-  readonly calls: Calls
+  readonly calls: RelaySessionOptions
   /**
-   * Replicas, or balancers before them, as `wss://HOST:PORT/relay`: made anew for each try, as they may be
-   * signed.
+   * URLs of replicas or load balancers, as `wss://HOST:PORT/relay`. They are functions because a signed URL
+   * must be regenerated for each attempt.
    */
   readonly urls: readonly (() => string)[]
-  /** For the log; a reason is told once until it changes. */
+  /**
+   * Logs a connection attempt's outcome or a disconnect. The callee suppresses repeats of the same reason.
+   */
   readonly note: (reached: boolean, reason: string) => void
 }
 
-export class RelayLine {
+export class RelayClient {
   private readonly o: RelayOptions
   private socket: WebSocket | null = null
-  private readonly pages = new Map<number, RelayedPage>()
-  /** Of the code by which it can be paired now. */
-  private plate = ''
-  private offering: NodeJS.Timeout | undefined
+  private readonly sessions = new Map<number, RelaySession>()
+  /** Public prefix (nameplate) of the current pairing code, or empty if there is none. */
+  private nameplate = ''
+  private nameplateTimer: NodeJS.Timeout | undefined
   private next = 0
   private retryMs = 0
   private timer: NodeJS.Timeout | undefined
@@ -53,23 +55,23 @@ export class RelayLine {
     this.dial()
   }
 
-  /** Whoever knows this code may call by it from now on. */
+  /** Registers the code's prefix with the relay, so that clients with the code can reach this agent. */
   offer(code: string): void {
-    this.plate = code.slice(0, PLATE_CHARACTERS)
-    this.tellPlate()
-    // An old one would be taken for that of another agent.
-    clearTimeout(this.offering)
-    this.offering = setTimeout(() => {
-      this.plate = ''
-      this.tellPlate()
-    }, GOOD_MS).unref()
+    this.nameplate = code.slice(0, NAMEPLATE_LENGTH)
+    this.sendNameplate()
+    // Clear the prefix on expiry. A stale one could collide with another agent's code.
+    clearTimeout(this.nameplateTimer)
+    this.nameplateTimer = setTimeout(() => {
+      this.nameplate = ''
+      this.sendNameplate()
+    }, PAIRING_CODE_TTL_MS).unref()
   }
 
-  private tellPlate(): void {
-    if (this.reached) this.say(FRAME.plate, 0, new TextEncoder().encode(this.plate))
+  private sendNameplate(): void {
+    if (this.reached) this.sendFrame(FRAME.plate, 0, new TextEncoder().encode(this.nameplate))
   }
 
-  private say(kind: number, channel: number, body: Uint8Array): void {
+  private sendFrame(kind: number, channel: number, body: Uint8Array): void {
     if (this.socket?.readyState === WebSocket.OPEN) this.socket.send(encodeFrame(kind, channel, body))
   }
 
@@ -78,34 +80,34 @@ export class RelayLine {
     const socket = new WebSocket(urls[this.next++ % urls.length]!(), AGENT_PROTOCOL)
     this.socket = socket
     socket.binaryType = 'arraybuffer'
-    this.listen(socket)
+    this.resetHeartbeatTimeout(socket)
     socket.onopen = () => socket.send(Uint8Array.from(publicOf(calls.secret)))
     let proven = false
     socket.onmessage = ({ data }) => {
       if (socket !== this.socket || typeof data === 'string') return
-      this.listen(socket)
+      this.resetHeartbeatTimeout(socket)
       const bytes = new Uint8Array(data as ArrayBuffer)
-      if (proven) return this.hear(bytes)
-      const proof = answer(calls.secret, HOLD, bytes)
+      if (proven) return this.onFrame(bytes)
+      const proof = noiseRespond(calls.secret, REGISTER_PROLOGUE, bytes)
       if (proof === null) return socket.close()
       proven = true
       socket.send(Uint8Array.from(proof.message))
     }
-    socket.onclose = ({ code, reason }) => this.lost(socket, code, reason)
-    // What it says is no more than that it failed; the end comes, too.
+    socket.onclose = ({ code, reason }) => this.onDisconnect(socket, code, reason)
+    // The error event has no details, and a close event always follows.
     socket.onerror = () => {}
   }
 
-  /** Silence is counted from now on. */
-  private listen(socket: WebSocket): void {
+  /** Restarts the heartbeat timeout. */
+  private resetHeartbeatTimeout(socket: WebSocket): void {
     clearTimeout(this.timer)
     this.timer = setTimeout(() => {
-      this.lost(socket, 0, 'the relay timed out')
+      this.onDisconnect(socket, 0, 'the relay timed out')
       socket.close()
-    }, SILENCE_MS)
+    }, HEARTBEAT_TIMEOUT_MS)
   }
 
-  private hear(bytes: Uint8Array): void {
+  private onFrame(bytes: Uint8Array): void {
     const frame = decodeFrame(bytes)
     if (frame === null) return
     const { kind, channel, body } = frame
@@ -113,33 +115,34 @@ export class RelayLine {
       this.reached = true
       this.retryMs = 0
       this.o.note(true, '')
-      this.tellPlate()
+      this.sendNameplate()
     }
-    const page = this.pages.get(channel)
-    if (kind === FRAME.open && page === undefined && this.pages.size < PAGES_MOST) this.open(channel, body)
-    else page?.take(kind, body)
-    if (kind === FRAME.end) this.pages.delete(channel)
+    const session = this.sessions.get(channel)
+    if (kind === FRAME.open && session === undefined && this.sessions.size < MAX_SESSIONS)
+      this.open(channel, body)
+    else session?.take(kind, body)
+    if (kind === FRAME.end) this.sessions.delete(channel)
   }
 
   private open(channel: number, first: Uint8Array): void {
-    const say = (kind: number, body: Uint8Array): void => {
-      this.say(kind, channel, body)
-      if (kind === FRAME.end) this.pages.delete(channel)
+    const sendFrame = (kind: number, body: Uint8Array): void => {
+      this.sendFrame(kind, channel, body)
+      if (kind === FRAME.end) this.sessions.delete(channel)
     }
-    const page = new RelayedPage(first, this.o.calls, say)
-    if (!page.isOver) this.pages.set(channel, page)
+    const session = new RelaySession(first, this.o.calls, sendFrame)
+    if (!session.isOver) this.sessions.set(channel, session)
   }
 
-  private lost(socket: WebSocket, code: number, reason: string): void {
+  private onDisconnect(socket: WebSocket, code: number, reason: string): void {
     if (socket !== this.socket || this.ended) return
     this.socket = null
     clearTimeout(this.timer)
-    clearTimeout(this.offering)
-    for (const page of this.pages.values()) page.gone()
-    this.pages.clear()
-    // The next one at once; then slower while nobody is there, or lets it in.
-    const wait = code === CLOSE.unauthorized ? RETRY_MOST_MS : this.retryMs
-    this.retryMs = Math.min(Math.max(this.retryMs * 2, RETRY_LEAST_MS), RETRY_MOST_MS)
+    clearTimeout(this.nameplateTimer)
+    for (const session of this.sessions.values()) session.gone()
+    this.sessions.clear()
+    // Reconnect immediately the first time, then back off. An authorization failure waits the maximum delay.
+    const wait = code === CLOSE.unauthorized ? MAX_RETRY_MS : this.retryMs
+    this.retryMs = Math.min(Math.max(this.retryMs * 2, MIN_RETRY_MS), MAX_RETRY_MS)
     this.reached = false
     this.o.note(false, reason || 'the relay is unreachable')
     this.timer = setTimeout(() => this.dial(), wait * (0.75 + Math.random() / 2))
@@ -148,7 +151,7 @@ export class RelayLine {
   stop(): void {
     this.ended = true
     clearTimeout(this.timer)
-    for (const page of this.pages.values()) page.gone()
+    for (const session of this.sessions.values()) session.gone()
     this.socket?.close()
   }
 }

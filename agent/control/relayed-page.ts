@@ -1,67 +1,81 @@
-// One page that calls through a relay: it is answered by the agent's own key, or by a pairing code, and says
-// all else sealed, so that the relay can neither read along nor command. Refuses: whoever is no device of
-// this agent; the user's own token, which never leaves his machine; to wait long for a first word.
+// One web UI session that arrives through the relay. The handshake uses the agent's static key (Noise) or a
+// pairing code (CPace). All later traffic is encrypted, so the relay can neither read nor inject commands.
+// Only device tokens are accepted: the local user's token must never leave the machine.
 
-import { encodeEnd, FRAME, keyText, PAIR, RELAY_CLOSE, TALK, TO } from '@skep/wire/agent-relay.ts'
-import { CLOSE, MESSAGE_MOST_BYTES } from '@skep/wire/control-socket.ts'
+import {
+  encodeEnd,
+  FRAME,
+  keyText,
+  PAIRING_CHANNEL,
+  RELAY_CLOSE,
+  SESSION_PROLOGUE,
+  TO,
+} from '@skep/wire/agent-relay.ts'
+import { CLOSE, MAX_CONTROL_MESSAGE_BYTES } from '@skep/wire/control-socket.ts'
 import { SESSION_BYTES, SHARE_BYTES, share } from '@skep/wire/cpace.ts'
-import { answer, type Ciphers, ciphersOf, publicOf } from '@skep/wire/noise.ts'
+import { type Ciphers, ciphersOf, noiseRespond, publicOf } from '@skep/wire/noise.ts'
 import { type PairingReply, readPairingRequest } from '@skep/wire/pairing.ts'
-import { BROKEN, Sealed } from '@skep/wire/sealed.ts'
-import type { Devices, Holder } from './devices.ts'
+import { CLOSE_ABNORMAL, EncryptedChannel } from '@skep/wire/sealed.ts'
+import type { Devices, Principal } from './devices.ts'
 import type { Socket } from './page.ts'
-import { Refusal } from './refusal.ts'
-import type { Entered } from './server.ts'
+import { CommandError } from './refusal.ts'
+import type { ConnectionHandlers } from './server.ts'
 
-/** Milliseconds. */
-const FIRST_MS = 10_000
-/** Of its token, or of a pairing request. */
-const FIRST_MOST_BYTES = 4096
-/** Who has more to read than this is ended, bytes: the whole state of many torrents fits well. */
-const UNREAD_MOST_BYTES = 64 * 1024 * 1024
-/** RFC 6455, 7.4.1. */
-const DONE = 1000
+/** Timeout for the client's first encrypted message, in milliseconds. */
+const FIRST_MESSAGE_TIMEOUT_MS = 10_000
+/** Maximum size of the first message if it is to be parsed as a pairing request. */
+const MAX_FIRST_MESSAGE_BYTES = 4096
+/**
+ * The session is closed if more than this many bytes are buffered. A full snapshot of many torrents fits
+ * easily.
+ */
+const MAX_BUFFERED_BYTES = 64 * 1024 * 1024
+/** Normal closure (RFC 6455, section 7.4.1). */
+const CLOSE_NORMAL = 1000
 
-export type Calls = {
-  /** This agent's. */
+export type RelaySessionOptions = {
+  /** The agent's static private key. */
   readonly secret: Uint8Array
-  /** What people call this agent. */
+  /** The agent's display name. */
   readonly name: string
   readonly devices: Devices
   readonly now: () => number
-  /** As `ControlServer.enter`. */
-  readonly enter: (holder: Holder, socket: Socket) => Entered
+  /** See `ControlServer.enter`. */
+  readonly enter: (holder: Principal, socket: Socket) => ConnectionHandlers
 }
 
-export class RelayedPage {
-  private readonly o: Calls
+export class RelaySession {
+  private readonly o: RelaySessionOptions
   private readonly send: (kind: number, body: Uint8Array) => void
-  private sealed: Sealed | null = null
-  private entered: Entered | null = null
-  /** By which it was called; null: by the agent's key. */
+  private sealed: EncryptedChannel | null = null
+  private entered: ConnectionHandlers | null = null
+  /** The pairing code used for the handshake, or null if the agent's key was used. */
   private code: string | null = null
-  private heard = false
-  /** Nothing more is said or heard. */
+  private gotFirstMessage = false
+  /** True once the session has ended. */
   isOver = false
-  private readonly late: NodeJS.Timeout
+  private readonly firstMessageTimer: NodeJS.Timeout
 
-  /** `first`: a byte of `TO`, and the page's first words. */
-  constructor(first: Uint8Array, calls: Calls, send: (kind: number, body: Uint8Array) => void) {
+  /** `first` is a `TO` byte followed by the client's handshake message. */
+  constructor(first: Uint8Array, calls: RelaySessionOptions, send: (kind: number, body: Uint8Array) => void) {
     this.o = calls
     this.send = send
-    this.late = setTimeout(() => this.end(CLOSE.unauthorized, 'handshake timed out'), FIRST_MS)
+    this.firstMessageTimer = setTimeout(
+      () => this.end(CLOSE.unauthorized, 'handshake timed out'),
+      FIRST_MESSAGE_TIMEOUT_MS,
+    )
     if (first[0] === TO.key) this.byKey(first.subarray(1))
     else this.byCode(first.subarray(1))
   }
 
-  private byKey(called: Uint8Array): void {
-    const answered = answer(this.o.secret, TALK, called)
-    if (answered === null) {
+  private byKey(message: Uint8Array): void {
+    const handshake = noiseRespond(this.o.secret, SESSION_PROLOGUE, message)
+    if (handshake === null) {
       this.end(CLOSE.malformed, 'invalid handshake')
       return
     }
-    this.send(FRAME.data, answered.message)
-    this.open(answered.ciphers)
+    this.send(FRAME.data, handshake.message)
+    this.open(handshake.ciphers)
   }
 
   private byCode(said: Uint8Array): void {
@@ -72,7 +86,7 @@ export class RelayedPage {
     }
     this.code = offered.code
     const [session, theirs] = [said.slice(0, SESSION_BYTES), said.slice(SESSION_BYTES)]
-    const channel = new TextEncoder().encode(PAIR)
+    const channel = new TextEncoder().encode(PAIRING_CHANNEL)
     const shared = share({ password: offered.code, channel, session, begins: false })
     const secret = theirs.length === SHARE_BYTES ? shared.finish(theirs) : null
     if (secret === null) {
@@ -84,49 +98,49 @@ export class RelayedPage {
   }
 
   private open(ciphers: Ciphers): void {
-    const sealed = new Sealed({
+    const sealed = new EncryptedChannel({
       ciphers,
-      mostBytes: MESSAGE_MOST_BYTES,
+      mostBytes: MAX_CONTROL_MESSAGE_BYTES,
       send: (record) => this.send(FRAME.data, record),
-      heard: (text) => this.hear(text),
+      heard: (text) => this.onMessage(text),
       closed: (code, reason) => {
-        // Whoever has another code made another secret of it.
-        const isWrong = code === BROKEN && this.code !== null && !this.heard && !this.isOver
+        // A wrong code yields a different key, so the first record fails to decrypt.
+        const isWrong = code === CLOSE_ABNORMAL && this.code !== null && !this.gotFirstMessage && !this.isOver
         if (isWrong) this.end(RELAY_CLOSE.code, this.o.devices.missed(this.o.now()))
-        else this.end(code === BROKEN ? CLOSE.malformed : code, reason)
+        else this.end(code === CLOSE_ABNORMAL ? CLOSE.malformed : code, reason)
       },
     })
     this.sealed = sealed
   }
 
-  /** What came on its channel. */
+  /** Handles a frame received on this session's channel. */
   take(kind: number, body: Uint8Array): void {
     if (kind === FRAME.data) this.sealed?.hear(body)
     else if (kind === FRAME.end) this.gone()
   }
 
-  private hear(text: string): void {
+  private onMessage(text: string): void {
     if (this.entered !== null) {
       this.entered.hear(text)
       return
     }
-    if (this.heard) return
-    this.heard = true
-    clearTimeout(this.late)
-    const asked = text.length > FIRST_MOST_BYTES ? null : readPairingRequest(text)
-    if (asked !== null) void this.pair({ ...asked, code: this.code ?? asked.code })
+    if (this.gotFirstMessage) return
+    this.gotFirstMessage = true
+    clearTimeout(this.firstMessageTimer)
+    const request = text.length > MAX_FIRST_MESSAGE_BYTES ? null : readPairingRequest(text)
+    if (request !== null) void this.pair({ ...request, code: this.code ?? request.code })
     else if (this.code === null) this.enter(text)
     else this.sealed!.close(CLOSE.malformed, 'a pairing request must be JSON with code and name')
   }
 
-  private async pair(asked: Parameters<Devices['pair']>[0]): Promise<void> {
+  private async pair(request: Parameters<Devices['pair']>[0]): Promise<void> {
     const { devices, now, name, secret } = this.o
     try {
-      const reply: PairingReply = await devices.pair(asked, now())
+      const reply: PairingReply = await devices.pair(request, now())
       this.sealed!.send(JSON.stringify({ ...reply, agent: name, key: keyText(publicOf(secret)) }))
-      this.sealed!.close(DONE, '')
+      this.sealed!.close(CLOSE_NORMAL, '')
     } catch (error) {
-      if (!(error instanceof Refusal)) throw error
+      if (!(error instanceof CommandError)) throw error
       this.sealed!.close(CLOSE.busy, error.message)
     }
   }
@@ -140,7 +154,7 @@ export class RelayedPage {
     }
     this.entered = this.o.enter(holder, {
       send: (text) => {
-        if (sealed.unread > UNREAD_MOST_BYTES) this.end(CLOSE.busy, 'send buffer limit exceeded')
+        if (sealed.unread > MAX_BUFFERED_BYTES) this.end(CLOSE.busy, 'send buffer limit exceeded')
         else sealed.send(text)
       },
       get unread() {
@@ -150,18 +164,18 @@ export class RelayedPage {
     })
   }
 
-  /** The agent ends it, or its page has said so. */
+  /** Sends an end frame and closes the session. */
   private end(code: number, reason: string): void {
     if (this.isOver) return
     this.send(FRAME.end, encodeEnd(code, reason))
     this.gone()
   }
 
-  /** Nobody hears any more. */
+  /** Closes the session without notifying the client. */
   gone(): void {
     if (this.isOver) return
     this.isOver = true
-    clearTimeout(this.late)
+    clearTimeout(this.firstMessageTimer)
     this.sealed?.broken()
     this.entered?.closed()
   }

@@ -1,10 +1,10 @@
-// Secrets that are compared, and kept as their sums only. Refuses: to take a time that tells of them.
+// Hashing and constant-time comparison of secrets.
 
 import { createHash, timingSafeEqual } from 'node:crypto'
 
-const sum = (text: string): Buffer => createHash('sha256').update(text).digest()
+const sha256 = (text: string): Buffer => createHash('sha256').update(text).digest()
 
-export const same = (a: string, b: string): boolean => timingSafeEqual(sum(a), sum(b))
+export const secretsEqual = (a: string, b: string): boolean => timingSafeEqual(sha256(a), sha256(b))
 
-/** 43 characters. */
-export const secretHash = (secret: string): string => sum(secret).toString('base64url')
+/** Returns the SHA-256 of `secret` in base64url (43 characters). */
+export const secretHash = (secret: string): string => sha256(secret).toString('base64url')

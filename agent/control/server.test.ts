@@ -1,5 +1,5 @@
-// The control port by real sockets: who is let in, what is answered, and what a torrent's files may do to a
-// browser.
+// Tests the control port over real sockets: authentication, commands, pairing and safe serving of torrent
+// files.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -7,11 +7,11 @@ import { request } from 'node:http'
 import { type TestContext, test } from 'node:test'
 import type { DeviceRow, FromAgent, Media, PairingOffer, Reply } from '@skep/wire/control.ts'
 import { CLOSE, CONTROL_PATH, PROTOCOL, tokenProtocol } from '@skep/wire/control-socket.ts'
-import { PAIRING_PATH, type PairingReply, spokenCode } from '@skep/wire/pairing.ts'
+import { formatPairingCode, PAIRING_PATH, type PairingReply } from '@skep/wire/pairing.ts'
 import { Access } from './access.ts'
-import type { Controlled } from './agent.ts'
-import { Devices, type KeptDevice } from './devices.ts'
-import { Refusal } from './refusal.ts'
+import type { ControlledAgent } from './agent.ts'
+import { Devices, type StoredDevice } from './devices.ts'
+import { CommandError } from './refusal.ts'
 import { type ControlOptions, ControlServer } from './server.ts'
 
 const TOKEN = 'a-token-of-more-than-32-characters-0'
@@ -30,8 +30,8 @@ const AGENT = {
 }
 const FILES: Readonly<Record<number, string>> = { 0: 'film.mp4', 1: 'page.html', 2: 'draw.svg' }
 
-/** An agent that has one torrent of three files, and counts what it was told to do. */
-function someAgent(): Controlled & { runs: string[] } {
+/** Returns a fake agent that has one torrent with three files and records the commands it runs. */
+function fakeAgent(): ControlledAgent & { runs: string[] } {
   const runs: string[] = []
   return {
     runs,
@@ -40,7 +40,7 @@ function someAgent(): Controlled & { runs: string[] } {
     details: (infoHash) => (infoHash === HASH ? { infoHash } : null),
     async run({ command }) {
       runs.push(command)
-      if (command === 'verify') throw new Refusal('unknown', 'there is no such torrent')
+      if (command === 'verify') throw new CommandError('unknown', 'there is no such torrent')
       if (command === 'move') throw new Error('a bug')
       return null
     },
@@ -57,10 +57,10 @@ function someAgent(): Controlled & { runs: string[] } {
 }
 
 async function open(t: TestContext, secure: ControlOptions['secure'] = null) {
-  const agent = someAgent()
+  const agent = fakeAgent()
   const bugs: string[] = []
   const clock = { now: 1000 }
-  const kept: (readonly KeptDevice[])[] = []
+  const kept: (readonly StoredDevice[])[] = []
   const devices = new Devices({
     known: [],
     save: async (all) => void kept.push(all),
@@ -84,20 +84,20 @@ async function open(t: TestContext, secure: ControlOptions['secure'] = null) {
 const connect = (port: number, token = TOKEN): WebSocket =>
   new WebSocket(`ws://127.0.0.1:${port}${CONTROL_PATH}`, [PROTOCOL, tokenProtocol(token)])
 
-/** Messages as they come, one for each call. */
-function hearing(socket: WebSocket): () => Promise<FromAgent> {
-  const heard: FromAgent[] = []
+/** Returns a function that resolves to the socket's next message on each call. */
+function messageReader(socket: WebSocket): () => Promise<FromAgent> {
+  const received: FromAgent[] = []
   let wake = (): void => {}
   socket.addEventListener('message', ({ data }) => {
-    heard.push(JSON.parse(data))
+    received.push(JSON.parse(data))
     wake()
   })
   return async () => {
-    while (heard.length === 0)
+    while (received.length === 0)
       await new Promise<void>((resolve) => {
         wake = resolve
       })
-    return heard.shift()!
+    return received.shift()!
   }
 }
 
@@ -112,7 +112,7 @@ async function get(port: number, path: string, headers: Record<string, string> =
   return { code: response.statusCode, headers: response.headers, text }
 }
 
-test('without its token nobody is heard, and is told why', async (t) => {
+test('closes a connection with a wrong token as unauthorized and runs no commands', async (t) => {
   const { port, agent } = await open(t)
   const socket = connect(port, TOKEN.replace('0', '1'))
   socket.onopen = () => socket.send(JSON.stringify({ id: 1, command: 'list' }))
@@ -121,7 +121,7 @@ test('without its token nobody is heard, and is told why', async (t) => {
   assert.deepEqual(agent.runs, [])
 })
 
-test('pages of strangers are refused, by whatever name they found the way', async (t) => {
+test('rejects requests with an unknown Host or a foreign Origin', async (t) => {
   const { port } = await open(t)
   const ask = async (headers: Record<string, string>): Promise<number> =>
     (await get(port, '/livez', headers)).code
@@ -131,29 +131,29 @@ test('pages of strangers are refused, by whatever name they found the way', asyn
   assert.equal(await ask({ origin: 'http://evil.example' }), 403)
   assert.equal(await ask({ origin: 'null' }), 403)
   assert.equal(await ask({ origin: `http://127.0.0.1:${port}` }), 200)
-  // Another program of this machine has pages, too.
+  // Another port on the same machine is a different origin.
   assert.equal(await ask({ origin: 'http://127.0.0.1:1' }), 403)
 })
 
-test('commands are answered by their ids: done, refused, no command, a bug', async (t) => {
+test('replies by command id for success, failure, a malformed command and an internal error', async (t) => {
   const { port, bugs } = await open(t)
   const socket = connect(port)
-  const next = hearing(socket)
+  const next = messageReader(socket)
   assert.equal((await next()).kind, 'welcome')
-  const say = async (command: object): Promise<Reply> => {
+  const send = async (command: object): Promise<Reply> => {
     socket.send(JSON.stringify(command))
     return (await next()) as Reply
   }
-  assert.deepEqual(await say({ id: 7, command: 'pause', torrents: [HASH] }), {
+  assert.deepEqual(await send({ id: 7, command: 'pause', torrents: [HASH] }), {
     ...{ kind: 'reply', id: 7, result: null },
   })
-  const refused = await say({ id: 8, command: 'verify', torrents: [HASH] })
+  const refused = await send({ id: 8, command: 'verify', torrents: [HASH] })
   assert.deepEqual('error' in refused && refused.error, {
     ...{ code: 'unknown', message: 'there is no such torrent' },
   })
-  const malformed = await say({ id: 9, command: 'pause', torrents: [] })
+  const malformed = await send({ id: 9, command: 'pause', torrents: [] })
   assert.equal('error' in malformed && malformed.error.code, 'malformed')
-  const bug = await say({ id: 10, command: 'move', torrent: HASH, folder: '/x' })
+  const bug = await send({ id: 10, command: 'move', torrent: HASH, folder: '/x' })
   assert.ok('error' in bug && bug.error.code === 'internal' && !bug.error.message.includes('a bug'))
   assert.deepEqual(bugs, ['move'])
   socket.send('no command')
@@ -161,7 +161,7 @@ test('commands are answered by their ids: done, refused, no command, a bug', asy
   assert.equal(code, CLOSE.malformed)
 })
 
-test('what is no command may be long and in any script: it is quoted as far as there is room', async (t) => {
+test('truncates a long non-ASCII malformed message to fit the close reason', async (t) => {
   const { port } = await open(t)
   const socket = connect(port)
   await once(socket, 'open')
@@ -171,16 +171,16 @@ test('what is no command may be long and in any script: it is quoted as far as t
   assert.match(reason, /何$/)
 })
 
-test('a command that comes again with its key is done once, whoever brings it', async (t) => {
+test('runs a command once when it is resent with the same key on another connection', async (t) => {
   const { port, agent } = await open(t)
   const remove = { command: 'remove', torrents: [HASH], key: 'a-random-key' }
   for (const id of [1, 2]) {
     const socket = connect(port)
-    const next = hearing(socket)
+    const next = messageReader(socket)
     await next()
     socket.send(JSON.stringify({ id, ...remove }))
     assert.deepEqual(await next(), { kind: 'reply', id, result: null })
-    // The same key for something else is a mistake, not an answer.
+    // Reusing the key for a different command is an error.
     socket.send(JSON.stringify({ id, ...remove, data: true }))
     assert.ok('error' in (await next()))
     socket.close()
@@ -188,9 +188,9 @@ test('a command that comes again with its key is done once, whoever brings it', 
   assert.deepEqual(agent.runs, ['remove'])
 })
 
-async function answerTo(port: number, asked: object, token = TOKEN): Promise<unknown> {
+async function runTorrentCommand(port: number, asked: object, token = TOKEN): Promise<unknown> {
   const socket = connect(port, token)
-  const next = hearing(socket)
+  const next = messageReader(socket)
   await next()
   socket.send(JSON.stringify({ id: 1, torrent: HASH, ...asked }))
   const reply = (await next()) as Extract<Reply, { result: unknown }>
@@ -199,16 +199,16 @@ async function answerTo(port: number, asked: object, token = TOKEN): Promise<unk
 }
 
 const mediaOf = async (port: number, file: number, token = TOKEN): Promise<Media> =>
-  (await answerTo(port, { command: 'media', file }, token)) as Media
+  (await runTorrentCommand(port, { command: 'media', file }, token)) as Media
 
-test('a file can be read by the connection of commands, too', async (t) => {
+test('reads a file over the control connection', async (t) => {
   const { port } = await open(t)
-  const read = (from: number): Promise<unknown> => answerTo(port, { command: 'read', file: 0, from })
+  const read = (from: number): Promise<unknown> => runTorrentCommand(port, { command: 'read', file: 0, from })
   assert.deepEqual(await read(4), { bytes: btoa('456789'), sizeBytes: 10, type: 'video/mp4' })
   assert.deepEqual(await read(10), { bytes: '', sizeBytes: 10, type: 'video/mp4' })
 })
 
-test('media come in ranges, to whoever has their address and for a while', async (t) => {
+test('serves byte ranges for a signed media URL until it expires', async (t) => {
   const { port, clock } = await open(t)
   const { path, type, expiresAt } = await mediaOf(port, 0)
   assert.equal(type, 'video/mp4')
@@ -217,13 +217,13 @@ test('media come in ranges, to whoever has their address and for a while', async
   assert.deepEqual([part.code, part.text, part.headers['content-range']], [206, '234', 'bytes 2-4/10'])
   assert.equal((await get(port, path, { range: 'bytes=-3' })).text, '789')
   assert.equal((await get(port, path, { range: 'bytes=10-' })).code, 416)
-  // The address of one file opens no other.
+  // A signature is valid for one file only.
   assert.equal((await get(port, path.replace(`${HASH}/0`, `${HASH}/1`))).code, 403)
   clock.now = expiresAt
   assert.equal((await get(port, path)).code, 403)
 })
 
-test('what could run in a browser is a file to save, and has no rights if it is opened', async (t) => {
+test('serves HTML and SVG as sandboxed attachments', async (t) => {
   const { port } = await open(t)
   for (const file of [1, 2]) {
     const { headers } = await get(port, (await mediaOf(port, file)).path)
@@ -234,9 +234,9 @@ test('what could run in a browser is a file to save, and has no rights if it is 
   }
 })
 
-test('where there is a certificate, other machines are sent to https://, and no token of theirs is taken', async (t) => {
+test('with a certificate, redirects remote clients to HTTPS and rejects their plaintext WebSockets', async (t) => {
   const { port } = await open(t, (server) => {
-    // As if it came from another machine.
+    // Simulate a remote client.
     server.prependListener('connection', (socket) =>
       Object.defineProperty(socket, 'remoteAddress', { value: '192.0.2.1' }),
     )
@@ -249,10 +249,10 @@ test('where there is a certificate, other machines are sent to https://, and no 
   await once(socket, 'error')
 })
 
-/** What a command is answered with, for whoever has this token. */
+/** Sends a command with the given token and returns its result. */
 async function ask<T>(port: number, command: object, token = TOKEN): Promise<T> {
   const socket = connect(port, token)
-  const next = hearing(socket)
+  const next = messageReader(socket)
   await next()
   socket.send(JSON.stringify({ id: 1, ...command }))
   const reply = (await next()) as Extract<Reply, { result: unknown }>
@@ -263,46 +263,46 @@ async function ask<T>(port: number, command: object, token = TOKEN): Promise<T> 
 const offered = async (port: number, token = TOKEN): Promise<string> =>
   (await ask<PairingOffer>(port, { command: 'pair' }, token)).code
 
-async function trade(port: number, code: string, more: object = {}): Promise<PairingReply> {
+async function redeem(port: number, code: string, more: object = {}): Promise<PairingReply> {
   const body = JSON.stringify({ code, name: 'Phone', ...more })
   const answer = await fetch(`http://127.0.0.1:${port}${PAIRING_PATH}`, { method: 'POST', body })
   return (await answer.json()) as PairingReply
 }
 
 const paired = async (port: number, by = TOKEN): Promise<{ token: string; name: string }> =>
-  (await trade(port, await offered(port, by))) as { token: string; name: string }
+  (await redeem(port, await offered(port, by))) as { token: string; name: string }
 
-test('a code lets one device in, once, and no token is kept', async (t) => {
+test('a pairing code pairs one device once, and the token is not stored', async (t) => {
   const { port, kept } = await open(t)
   const code = await offered(port)
-  // As somebody writes it who was told it on the phone.
-  const phone = (await trade(port, spokenCode(code).toLowerCase())) as { token: string; name: string }
+  // Enter the code as a user might type it: grouped and in lowercase.
+  const phone = (await redeem(port, formatPairingCode(code).toLowerCase())) as { token: string; name: string }
   assert.equal(phone.name, 'Phone')
-  assert.deepEqual(await trade(port, code), { refused: 'used' })
+  assert.deepEqual(await redeem(port, code), { refused: 'used' })
   const { devices } = await ask<{ devices: DeviceRow[] }>(port, { command: 'devices' }, phone.token)
   assert.deepEqual(
     devices.map(({ name, own, connected }) => ({ name, own, connected })),
     [{ name: 'Phone', own: true, connected: true }],
   )
   assert.ok(!JSON.stringify(kept).includes(phone.token))
-  // The same browser by another code is the same device.
-  assert.deepEqual(await trade(port, await offered(port), { token: phone.token }), phone)
+  // Pairing again with an existing token keeps the same device.
+  assert.deepEqual(await redeem(port, await offered(port), { token: phone.token }), phone)
   assert.equal((await paired(port)).name, 'Phone 2')
 })
 
-test('a code is good for two minutes, and for five tries', async (t) => {
+test('a pairing code expires after two minutes or five wrong attempts', async (t) => {
   const { port, clock } = await open(t)
-  assert.deepEqual(await trade(port, '00000000'), { refused: 'wrong' })
+  assert.deepEqual(await redeem(port, '00000000'), { refused: 'wrong' })
   const late = await offered(port)
   clock.now += 2 * 60_000
-  assert.deepEqual(await trade(port, late), { refused: 'late' })
+  assert.deepEqual(await redeem(port, late), { refused: 'late' })
   const code = await offered(port)
-  for (let i = 0; i < 5; i++) assert.deepEqual(await trade(port, 'WRONGWRONG'), { refused: 'wrong' })
-  assert.deepEqual(await trade(port, code), { refused: 'tries' })
-  assert.ok('token' in (await trade(port, await offered(port))))
+  for (let i = 0; i < 5; i++) assert.deepEqual(await redeem(port, 'WRONGWRONG'), { refused: 'wrong' })
+  assert.deepEqual(await redeem(port, code), { refused: 'tries' })
+  assert.ok('token' in (await redeem(port, await offered(port))))
 })
 
-test('who is revoked is out at once, with its films and with whom it let in', async (t) => {
+test('revoking a device immediately ends its connections, media URLs and the devices it paired', async (t) => {
   const { port, kept } = await open(t)
   const phone = await paired(port)
   const thief = await paired(port, phone.token)
@@ -317,7 +317,7 @@ test('who is revoked is out at once, with its films and with whom it let in', as
   assert.deepEqual(revoked, ['Phone', 'Phone 2'])
   for (const [{ code }] of await closed) assert.equal(code, CLOSE.unauthorized)
   assert.equal((await get(port, media.path)).code, 403)
-  assert.deepEqual(await trade(port, left), { refused: 'wrong' })
+  assert.deepEqual(await redeem(port, left), { refused: 'wrong' })
   const [{ code }] = await once(connect(port, thief.token), 'close')
   assert.equal(code, CLOSE.unauthorized)
   assert.deepEqual(
@@ -326,7 +326,7 @@ test('who is revoked is out at once, with its films and with whom it let in', as
   )
 })
 
-test('pages of strangers cannot pair, nor find out codes', async (t) => {
+test('rejects cross-origin pairing requests without consuming the code', async (t) => {
   const { port } = await open(t)
   const code = await offered(port)
   const answer = await fetch(`http://127.0.0.1:${port}${PAIRING_PATH}`, {
@@ -334,5 +334,5 @@ test('pages of strangers cannot pair, nor find out codes', async (t) => {
     body: JSON.stringify({ code, name: '' }),
   })
   assert.equal(answer.status, 403)
-  assert.ok('token' in (await trade(port, code)))
+  assert.ok('token' in (await redeem(port, code)))
 })

@@ -1,69 +1,75 @@
-// The control port: commands by WebSocket, media by GET, probes and metrics. The agent's one door to ws.
-// Refuses: strangers' pages (access.ts), requests that are slow or long, and more connections than a limit.
+// The control port's HTTP server. It serves commands over WebSocket, media, the web UI, probes and metrics,
+// and is the agent's only user of the `ws` package. Rejects cross-origin requests (see access.ts), slow or
+// oversized requests, and connections over the limit.
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import type { Duplex } from 'node:stream'
-import { PAGE_PROTOCOL } from '@skep/wire/agent-relay.ts'
+import { WEB_UI_PROTOCOL } from '@skep/wire/agent-relay.ts'
 import type { Media as MediaPlaced, PairingOffer } from '@skep/wire/control.ts'
 import {
   CLOSE,
   CONTROL_PATH,
-  MESSAGE_MOST_BYTES,
+  MAX_CONTROL_MESSAGE_BYTES,
   PROTOCOL,
   RELAY_PATH,
   reasonOf,
 } from '@skep/wire/control-socket.ts'
 import { PAIRING_PATH } from '@skep/wire/pairing.ts'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
-import { PageFiles } from '../../pwa/files.ts'
+import { WebUiFiles } from '../../pwa/files.ts'
 import type { Access } from './access.ts'
-import type { Controlled, Pushing } from './agent.ts'
-import { Answers } from './answers.ts'
-import { type ClusterRelay, refuse, takesCall } from './cluster.ts'
-import type { Devices, Holder } from './devices.ts'
-import { Feed, SPARING_MS } from './feed.ts'
+import type { ControlledAgent, PushApi } from './agent.ts'
+import { IdempotencyCache } from './answers.ts'
+import { type ClusterRelay, isProxiedCall, sendConnectError } from './cluster.ts'
+import type { Devices, Principal } from './devices.ts'
+import { DATA_SAVER_INTERVAL_MS, Feed } from './feed.ts'
 import { Media } from './media.ts'
-import { type DeviceDesk, Page, type Result, type Socket } from './page.ts'
-import { answerPairing } from './pairing-door.ts'
-import { Refusal } from './refusal.ts'
+import { ControlConnection, type DeviceApi, type Result, type Socket } from './page.ts'
+import { handlePairingRequest } from './pairing-door.ts'
+import { CommandError } from './refusal.ts'
 
-/** Programs and pages that are connected at once. */
-const PAGES_MOST = 64
-/** Connections of any kind. */
-const CONNECTIONS_MOST = 256
-/** Who has more to read than this is ended, bytes: the whole state of many torrents fits well. */
-const UNREAD_MOST_BYTES = 64 * 1024 * 1024
-/** Between pings; one that is not answered until the next ends the connection. Milliseconds. */
+/** Maximum number of control WebSockets. */
+const MAX_WEBSOCKETS = 64
+/** Maximum number of TCP connections. */
+const MAX_CONNECTIONS = 256
+/**
+ * A connection is terminated if more than this many bytes are buffered. A full snapshot of many torrents fits
+ * easily.
+ */
+const MAX_BUFFERED_BYTES = 64 * 1024 * 1024
+/** Ping interval in milliseconds. A connection that has not responded by the next ping is terminated. */
 const PING_MS = 20_000
-/** A closed connection that the other side does not close is ended after so long, milliseconds. */
-const CLOSE_MS = 1000
+/** Time to wait for the client to complete the close handshake, in milliseconds. */
+const CLOSE_TIMEOUT_MS = 1000
 const LOOPBACK = /^(::ffff:)?127\.|^::1$/
-const ENCRYPTED = 'remote clients must use https:// or wss:// on this port'
+const TLS_REQUIRED_MESSAGE = 'remote clients must use https:// or wss:// on this port'
 
-export type Answer = { readonly code: number; readonly text: string; readonly type?: string }
+export type ControlResponse = { readonly code: number; readonly text: string; readonly type?: string }
 
 export type ControlOptions = {
-  readonly agent: Controlled
+  readonly agent: ControlledAgent
   readonly access: Access
   readonly devices: Devices
-  readonly push: Pushing
-  /** Where the page is to be had, as in `PairingOffer`. */
+  readonly push: PushApi
+  /** Returns the addresses at which the web UI is reachable, for a `PairingOffer`. */
   readonly reached: () => Omit<PairingOffer, 'code' | 'expiresAt'>
-  /** Somebody was given this code. */
+  /** Called when a pairing code has been issued. */
   readonly offered: (code: string) => void
-  /** What other paths answer (probes, metrics); null: there is nothing. */
-  readonly get: (path: string) => Promise<Answer | null>
+  /** Handles other GET paths (probes, metrics). Resolves to null if the path is unknown. */
+  readonly get: (path: string) => Promise<ControlResponse | null>
   readonly now: () => number
-  /** Null: none runs beside it. */
+  /** Proxy to the local tracker cluster, or null if there is none. */
   readonly cluster: ClusterRelay | null
-  /** Makes the server take TLS on its port, too, and returns what ends all connections; null: it does not. */
+  /**
+   * Enables TLS on the server's port and returns a function that closes all connections. Null disables TLS.
+   */
   readonly secure: ((server: Server) => () => void) | null
-  /** A bug: what a command met that is no refusal. */
+  /** Reports an unexpected exception thrown by a command or request. */
   readonly bug: (error: unknown, command: string) => void
 }
 
-export type Entered = { hear(text: string): void; closed(): void }
+export type ConnectionHandlers = { hear(text: string): void; closed(): void }
 
 export class ControlServer {
   private readonly o: ControlOptions
@@ -72,36 +78,36 @@ export class ControlServer {
     noServer: true,
     clientTracking: false,
     perMessageDeflate: false,
-    maxPayload: MESSAGE_MOST_BYTES,
+    maxPayload: MAX_CONTROL_MESSAGE_BYTES,
     handleProtocols: () => PROTOCOL,
   })
-  /** For those who are told only why they are not let in. */
-  private readonly refusing = new WebSocketServer({
+  /** Accepts a WebSocket only to close it with a rejection code. */
+  private readonly rejectingServer = new WebSocketServer({
     ...{ noServer: true, clientTracking: false, maxPayload: 1024, handleProtocols: () => PROTOCOL },
   })
-  private readonly pages = new Map<WebSocket, { answeredPing: boolean }>()
+  private readonly connections = new Map<WebSocket, { answeredPing: boolean }>()
   private readonly feed: Feed
   private readonly sparingFeed: Feed
   private readonly media: Media
-  private readonly answers = new Answers<Result>()
-  private readonly pageFiles = new PageFiles()
+  private readonly answers = new IdempotencyCache<Result>()
+  private readonly pageFiles = new WebUiFiles()
   private pinging: NodeJS.Timeout | undefined
-  private readonly cut: () => void
+  private readonly closeAllSockets: () => void
 
   constructor(options: ControlOptions) {
     this.o = options
     this.feed = new Feed(options.agent)
-    this.sparingFeed = new Feed(options.agent, SPARING_MS)
+    this.sparingFeed = new Feed(options.agent, DATA_SAVER_INTERVAL_MS)
     this.media = new Media(options.agent, options.access, options.now)
     this.http = createServer((request, response) => void this.request(request, response))
-    this.http.maxConnections = CONNECTIONS_MOST
+    this.http.maxConnections = MAX_CONNECTIONS
     this.http.headersTimeout = 10_000
     this.http.requestTimeout = 10_000
-    this.cut = options.secure?.(this.http) ?? (() => this.http.closeAllConnections())
-    this.http.on('upgrade', (request, socket, rest) => this.upgrade(request, socket, rest))
+    this.closeAllSockets = options.secure?.(this.http) ?? (() => this.http.closeAllConnections())
+    this.http.on('upgrade', (request, socket, head) => this.upgrade(request, socket, head))
   }
 
-  /** Resolves with the port; rejects where it cannot be had. */
+  /** Resolves to the bound port, or rejects if binding fails. */
   listen(host: string, port: number): Promise<number> {
     return new Promise((resolve, reject) => {
       this.http.once('error', reject)
@@ -113,47 +119,48 @@ export class ControlServer {
     })
   }
 
-  /** How many programs and pages are connected. */
+  /** Number of open control WebSockets. */
   get connected(): number {
-    return this.pages.size
+    return this.connections.size
   }
 
   async stop(): Promise<void> {
     clearInterval(this.pinging)
     const closed = new Promise((resolve) => this.http.close(resolve))
-    for (const webSocket of this.pages.keys()) end(webSocket, CLOSE.stopping, 'the agent is shutting down')
+    for (const webSocket of this.connections.keys())
+      closeWebSocket(webSocket, CLOSE.stopping, 'the agent is shutting down')
     this.media.stop()
     this.http.closeIdleConnections()
-    const late = setTimeout(this.cut, CLOSE_MS)
+    const timeout = setTimeout(this.closeAllSockets, CLOSE_TIMEOUT_MS)
     await closed
-    clearTimeout(late)
+    clearTimeout(timeout)
   }
 
   private async request(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const { method = '', headers, url = '' } = request
     response.setHeader('x-content-type-options', 'nosniff')
-    const say = ({ code, text, type = 'text/plain; charset=utf-8' }: Answer): void => {
+    const respond = ({ code, text, type = 'text/plain; charset=utf-8' }: ControlResponse): void => {
       response.writeHead(code, { 'content-type': type })
       response.end(method === 'HEAD' ? undefined : text)
     }
-    const strange = this.o.access.strange(headers.host, headers.origin)
-    if (strange !== null) return say({ code: 403, text: `${strange}\n` })
-    if (this.isOpen(request)) {
+    const rejection = this.o.access.strange(headers.host, headers.origin)
+    if (rejection !== null) return respond({ code: 403, text: `${rejection}\n` })
+    if (this.isRemotePlaintext(request)) {
       response.setHeader('location', `https://${headers.host}${url}`)
-      return say({ code: 308, text: `${ENCRYPTED}\n` })
+      return respond({ code: 308, text: `${TLS_REQUIRED_MESSAGE}\n` })
     }
-    if (takesCall(url)) return await this.callCluster(request, response)
+    if (isProxiedCall(url)) return await this.callCluster(request, response)
     const pairs = method === 'POST' && url === PAIRING_PATH
-    if (!pairs && method !== 'GET' && method !== 'HEAD') return say({ code: 405, text: 'GET only\n' })
+    if (!pairs && method !== 'GET' && method !== 'HEAD') return respond({ code: 405, text: 'GET only\n' })
     try {
-      if (pairs) return say(await answerPairing(request, this.o.devices, this.o.now()))
+      if (pairs) return respond(await handlePairingRequest(request, this.o.devices, this.o.now()))
       if (await this.media.answer(request, response)) return
-      if (this.answerPage(request, response)) return
-      say((await this.o.get(url.split('?')[0]!)) ?? { code: 404, text: 'not found\n' })
+      if (this.serveWebUi(request, response)) return
+      respond((await this.o.get(url.split('?')[0]!)) ?? { code: 404, text: 'not found\n' })
     } catch (error) {
       this.o.bug(error, `GET ${url.split('?')[0]}`)
       if (response.headersSent) response.destroy()
-      else say({ code: 500, text: 'internal error; see the agent log\n' })
+      else respond({ code: 500, text: 'internal error; see the agent log\n' })
     }
   }
 
@@ -161,17 +168,22 @@ export class ControlServer {
     const { access, cluster } = this.o
     const holder = access.bearer(request.headers.authorization)
     if (holder === null)
-      return refuse(response, 401, 'unauthenticated', 'a valid token is required (authorization: Bearer ...)')
+      return sendConnectError(
+        response,
+        401,
+        'unauthenticated',
+        'a valid token is required (authorization: Bearer ...)',
+      )
     if (cluster === null)
-      return refuse(response, 404, 'unimplemented', 'this agent has no local tracker cluster')
+      return sendConnectError(response, 404, 'unimplemented', 'this agent has no local tracker cluster')
     const revoked = (): void => void response.destroy()
     holder.revoked.addEventListener('abort', revoked)
     await cluster.answer(request, response).catch((error: Error) => response.destroy(error))
     holder.revoked.removeEventListener('abort', revoked)
   }
 
-  /** False: it asks for no part of the page. */
-  private answerPage({ method, headers, url = '' }: IncomingMessage, response: ServerResponse): boolean {
+  /** Serves a web UI file. Returns false if the path is not part of the web UI. */
+  private serveWebUi({ method, headers, url = '' }: IncomingMessage, response: ServerResponse): boolean {
     const asked = {
       encoding: String(headers['accept-encoding'] ?? ''),
       etag: headers['if-none-match'] ?? '',
@@ -183,27 +195,29 @@ export class ControlServer {
     return true
   }
 
-  /** Others could read it on its way, though this port has TLS. */
-  private isOpen({ socket }: IncomingMessage): boolean {
+  /** True if a remote client uses plaintext although this port supports TLS. */
+  private isRemotePlaintext({ socket }: IncomingMessage): boolean {
     const { remoteAddress = '', localAddress } = socket
     const isHere = remoteAddress === localAddress || LOOPBACK.test(remoteAddress)
     return this.o.secure !== null && !('encrypted' in socket) && !isHere
   }
 
-  private upgrade(request: IncomingMessage, socket: Duplex, rest: Buffer): void {
+  private upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
     const { headers, url } = request
     socket.on('error', () => socket.destroy())
     const { access } = this.o
-    const strange = access.strange(headers.host, headers.origin) ?? (this.isOpen(request) ? ENCRYPTED : null)
-    if (strange === null && url === RELAY_PATH && this.o.cluster !== null) {
-      this.callAway(this.o.cluster, request, socket, rest)
+    const rejection =
+      access.strange(headers.host, headers.origin) ??
+      (this.isRemotePlaintext(request) ? TLS_REQUIRED_MESSAGE : null)
+    if (rejection === null && url === RELAY_PATH && this.o.cluster !== null) {
+      this.proxyToRelay(this.o.cluster, request, socket, head)
       return
     }
-    if (strange !== null || url !== CONTROL_PATH) {
+    if (rejection !== null || url !== CONTROL_PATH) {
       const [code, text] =
-        strange === null
+        rejection === null
           ? ['404 Not Found', `the WebSocket endpoint is ${CONTROL_PATH}`]
-          : ['403 Forbidden', strange]
+          : ['403 Forbidden', rejection]
       socket.end(`HTTP/1.1 ${code}\r\nconnection: close\r\ncontent-type: text/plain\r\n\r\n${text}\n`)
       return
     }
@@ -211,21 +225,21 @@ export class ControlServer {
     const [code, reason] =
       holder === null
         ? [CLOSE.unauthorized, 'invalid token; pair this device with skep agent pair']
-        : this.pages.size >= PAGES_MOST
-          ? [CLOSE.busy, `too many connections (limit ${PAGES_MOST})`]
+        : this.connections.size >= MAX_WEBSOCKETS
+          ? [CLOSE.busy, `too many connections (limit ${MAX_WEBSOCKETS})`]
           : [null, '']
-    // Browsers tell a page no more of a refused handshake than that it failed; a close code they do tell.
-    const server = code === null ? this.webSockets : this.refusing
-    server.handleUpgrade(request, socket, rest, (webSocket) => {
+    // Browsers do not expose why a handshake failed, so accept it and send a close code instead.
+    const server = code === null ? this.webSockets : this.rejectingServer
+    server.handleUpgrade(request, socket, head, (webSocket) => {
       webSocket.on('error', () => webSocket.terminate())
       if (code === null) this.open(webSocket, holder!, socket)
-      else end(webSocket, code, reason)
+      else closeWebSocket(webSocket, code, reason)
     })
   }
 
-  /** A page that came from here calls an agent that dialled out to the cluster beside this one. */
-  private callAway(cluster: ClusterRelay, request: IncomingMessage, socket: Duplex, rest: Buffer): void {
-    const holder = this.o.access.holder(request.headers['sec-websocket-protocol'], PAGE_PROTOCOL)
+  /** Proxies a web UI connection to another agent that is connected to the local cluster's relay. */
+  private proxyToRelay(cluster: ClusterRelay, request: IncomingMessage, socket: Duplex, head: Buffer): void {
+    const holder = this.o.access.holder(request.headers['sec-websocket-protocol'], WEB_UI_PROTOCOL)
     if (holder === null) {
       socket.end('HTTP/1.1 401 Unauthorized\r\nconnection: close\r\n\r\n')
       return
@@ -233,51 +247,55 @@ export class ControlServer {
     const revoked = (): void => void socket.destroy()
     holder.revoked.addEventListener('abort', revoked)
     socket.once('close', () => holder.revoked.removeEventListener('abort', revoked))
-    cluster.handOn(request, socket, rest)
+    cluster.handOn(request, socket, head)
   }
 
-  private open(webSocket: WebSocket, holder: Holder, socket: Duplex): void {
-    const entered = this.enter(holder, {
+  private open(webSocket: WebSocket, holder: Principal, socket: Duplex): void {
+    const handlers = this.enter(holder, {
       send: (text: string) => {
-        if (webSocket.bufferedAmount > UNREAD_MOST_BYTES) webSocket.terminate()
+        if (webSocket.bufferedAmount > MAX_BUFFERED_BYTES) webSocket.terminate()
         else webSocket.send(text)
       },
       get unread() {
         return webSocket.bufferedAmount
       },
-      close: (code: number, reason: string) => end(webSocket, code, reason),
+      close: (code: number, reason: string) => closeWebSocket(webSocket, code, reason),
     })
     const connected = { answeredPing: true }
-    this.pages.set(webSocket, connected)
+    this.connections.set(webSocket, connected)
     webSocket.on('message', (data: RawData, binary) => {
-      if (binary) end(webSocket, CLOSE.malformed, 'binary messages are not supported')
-      else if (webSocket.readyState === webSocket.OPEN) entered.hear(String(data))
+      if (binary) closeWebSocket(webSocket, CLOSE.malformed, 'binary messages are not supported')
+      else if (webSocket.readyState === webSocket.OPEN) handlers.hear(String(data))
     })
     // Any bytes count as a pong, which may be queued behind the slow upload of a large .torrent file.
     socket.on('data', () => {
       connected.answeredPing = true
     })
     webSocket.once('close', () => {
-      this.pages.delete(webSocket)
-      entered.closed()
+      this.connections.delete(webSocket)
+      handlers.closed()
     })
   }
 
-  /** Whoever may command is connected: here, or (`isFar`) through a cluster. Returns who hears it. */
-  enter(holder: Holder, socket: Socket, isFar = false): Entered {
+  /**
+   * Attaches an authenticated connection, either direct or through a cluster's relay. Returns its message and
+   * close handlers.
+   */
+  enter(holder: Principal, socket: Socket, isRelayed = false): ConnectionHandlers {
     const { agent, devices, push, now, bug } = this.o
     const media = (infoHash: string, file: number): MediaPlaced => {
-      if (isFar) throw new Refusal('impossible', 'media URLs are not available through the relay; use `read`')
+      if (isRelayed)
+        throw new CommandError('impossible', 'media URLs are not available through the relay; use `read`')
       return this.media.urlOf(infoHash, file, holder)
     }
-    const desk: DeviceDesk = {
+    const deviceApi: DeviceApi = {
       offer: () => this.offer(holder),
       rows: () => devices.rows(holder),
       revoke: (device) => devices.revoke(device),
     }
     const { feed, sparingFeed, answers } = this
-    const page = new Page({
-      ...{ socket, agent, feed, answers, media, devices: desk, now, bug },
+    const page = new ControlConnection({
+      ...{ socket, agent, feed, answers, media, devices: deviceApi, now, bug },
       ...{ push, sparingFeed, device: holder.device },
       read: (wanted, signal) => this.media.read(wanted, signal),
     })
@@ -294,15 +312,15 @@ export class ControlServer {
     }
   }
 
-  /** A code for one more device; `holder`: who asks for it. */
-  offer(holder: Holder): PairingOffer {
-    const begun = this.o.devices.begin(holder, this.o.now())
-    this.o.offered(begun.code)
-    return { ...begun, ...this.o.reached() }
+  /** Issues a pairing code on behalf of the given user or device. */
+  offer(holder: Principal): PairingOffer {
+    const issued = this.o.devices.begin(holder, this.o.now())
+    this.o.offered(issued.code)
+    return { ...issued, ...this.o.reached() }
   }
 
   private ping(): void {
-    for (const [webSocket, connected] of this.pages)
+    for (const [webSocket, connected] of this.connections)
       if (!connected.answeredPing) webSocket.terminate()
       else {
         connected.answeredPing = false
@@ -311,9 +329,9 @@ export class ControlServer {
   }
 }
 
-/** Says why, and does not wait long for the other side. */
-function end(webSocket: WebSocket, code: number, reason: string): void {
+/** Closes a WebSocket with a code and reason, and terminates it if the client does not respond in time. */
+function closeWebSocket(webSocket: WebSocket, code: number, reason: string): void {
   webSocket.close(code, Buffer.from(reasonOf(reason)))
-  const late = setTimeout(() => webSocket.terminate(), CLOSE_MS)
-  webSocket.once('close', () => clearTimeout(late))
+  const timeout = setTimeout(() => webSocket.terminate(), CLOSE_TIMEOUT_MS)
+  webSocket.once('close', () => clearTimeout(timeout))
 }

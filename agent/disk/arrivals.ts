@@ -1,388 +1,415 @@
-// Pieces on their way in: blocks lie in chunks of memory, are hashed as they become whole chunks, in order,
-// and are written once the piece's hash is right. A large piece goes to disk as it comes, so that its size
-// does not matter to memory. Refuses: to know peers; the torrent's core says which blocks it expects.
+// Buffers the pieces that are being downloaded. Blocks are stored in memory chunks, complete chunks are
+// hashed in order, and a piece is written once its hash matches. Large pieces are written as they arrive, so
+// memory use does not depend on the piece length. The torrent core decides which blocks to accept.
 
 import { bytesOfBits, hasBit, setBit } from '../torrent/bits.ts'
 import type { Digest } from './digest.ts'
 import { CHUNK_BYTES, type Memory } from './memory.ts'
 
 const BLOCK_BYTES = 16 * 1024
-const BLOCKS_A_CHUNK = CHUNK_BYTES / BLOCK_BYTES
+const BLOCKS_PER_CHUNK = CHUNK_BYTES / BLOCK_BYTES
 /** Larger pieces are written before their hash is known. */
-const WHOLE_MOST_BYTES = 4 * 1024 * 1024
-/** Of such a piece, or when there is no room left: so much in one write. */
+const MAX_BUFFERED_PIECE_BYTES = 4 * 1024 * 1024
+/** Number of chunks per disk operation when a piece is written early or read back for hashing. */
 const RUN_CHUNKS = 16
-/** SHA-1. */
-const SUM_BYTES = 20
+/** Length of a block hash (the size of a SHA-1 digest). */
+const BLOCK_HASH_BYTES = 20
 const NONE = -1
 
-/** Of a block: bits of its state. */
-const COMING = 1
-const HERE = 2
+/** Block state flags: being received, complete in memory, written to disk. */
+const RECEIVING = 1
+const IN_MEMORY = 2
 const ON_DISK = 4
 
-type Arrival = {
+type PartialPiece = {
   readonly piece: number
   readonly lengthBytes: number
-  /** Where each chunk's bytes lie in memory, or -1. */
+  /** For each chunk of the piece, the index of its memory chunk, or -1 if it has none. */
   readonly chunks: Int32Array
   readonly blocks: Uint8Array
   digest: Digest
-  /** Chunks that were hashed, from the first one on. */
+  /** Number of leading chunks that have been hashed. */
   hashed: number
-  /** Chunks that were written, or are being written, from the first one on. */
+  /** Number of leading chunks that have been written or are being written. */
   written: number
-  /** Blocks that came again, since who had sent them was not to be trusted. */
+  /** Number of blocks that were downloaded again because their first sender was not trusted. */
   replaced: number
-  /** Writes that go on; each ends when its bytes are on disk. */
+  /** Tail of the write queue. Resolves when all queued writes are done. */
   writing: Promise<void>
-  /** The piece was asked about or given back. */
+  /** True once the piece has been submitted for verification or discarded. */
   over: boolean
 }
 
-/** What a torrent's store does for its arrivals. `write` waits for as long as the disk refuses. */
-export type Ashore = {
+/**
+ * The operations that the piece buffers need from a torrent's store. `write` keeps waiting while the disk
+ * fails.
+ */
+export type PieceBackend = {
   pieceBytes(piece: number): number
   digest(piece: number): Digest
   write(piece: number, begin: number, views: readonly Uint8Array[]): Promise<void>
   read(piece: number, begin: number, views: readonly Uint8Array[]): Promise<void>
-  /** A chunk of a piece whose hash is right, good to serve from. */
+  /** Transfers a chunk of a verified piece to the read cache. */
   keep(piece: number, chunk: number, memoryChunk: number): void
   sum(block: Uint8Array): Uint8Array
 }
 
-export type Verdict = { readonly ok: boolean; readonly sums: Uint8Array | null }
+export type VerifyResult = { readonly ok: boolean; readonly sums: Uint8Array | null }
 
-export class Arrivals {
+export class PieceBuffers {
   private readonly memory: Memory
-  private readonly ashore: Ashore
-  private readonly open = new Map<number, Arrival>()
-  private latest: Arrival | null = null
-  /** Pieces given up of which a write still goes on: the next try's writes come after it. */
-  private readonly ebbing = new Map<number, Promise<void>>()
-  /** Pieces that are hashed or written now: they will make room. */
-  private readonly judged = new Map<number, Promise<Verdict>>()
+  private readonly backend: PieceBackend
+  private readonly open = new Map<number, PartialPiece>()
+  private latest: PartialPiece | null = null
+  /**
+   * Unfinished writes of discarded pieces. The next attempt at such a piece queues its writes behind them.
+   */
+  private readonly draining = new Map<number, Promise<void>>()
+  /** Pieces that are being verified or written. Their memory will be released soon. */
+  private readonly verifying = new Map<number, Promise<VerifyResult>>()
   private spilling = false
 
-  constructor(memory: Memory, ashore: Ashore) {
+  constructor(memory: Memory, backend: PieceBackend) {
     this.memory = memory
-    this.ashore = ashore
+    this.backend = backend
   }
 
-  /** Where in memory the byte at `begin` belongs; -1: no room now, `Memory.onRoom` will follow. */
+  /**
+   * Returns the memory offset for the piece's byte at `begin`. Returns -1 if memory is full; `Memory.onRoom`
+   * is called once there is space.
+   */
   place(piece: number, begin: number): number {
-    const arrival = this.latest?.piece === piece ? this.latest : this.arrival(piece)
+    const partial = this.latest?.piece === piece ? this.latest : this.partial(piece)
     const index = Math.floor(begin / CHUNK_BYTES)
-    let chunk = arrival.chunks[index]!
+    let chunk = partial.chunks[index]!
     if (chunk === NONE) {
       chunk = this.memory.take()
       if (chunk === NONE) {
         void this.spill()
         return NONE
       }
-      arrival.chunks[index] = chunk
+      partial.chunks[index] = chunk
     }
     const block = Math.floor(begin / BLOCK_BYTES)
-    if ((arrival.blocks[block]! & (HERE | ON_DISK)) !== 0) this.replace(arrival, block)
-    arrival.blocks[block]! |= COMING
+    if ((partial.blocks[block]! & (IN_MEMORY | ON_DISK)) !== 0) this.replace(partial, block)
+    partial.blocks[block]! |= RECEIVING
     return chunk * CHUNK_BYTES + (begin % CHUNK_BYTES)
   }
 
-  /** Another peer sends it again: what was hashed of the first try does not count. */
-  private replace(arrival: Arrival, block: number): void {
-    arrival.replaced++
-    arrival.blocks[block] = 0
-    const index = Math.floor(block / BLOCKS_A_CHUNK)
-    arrival.written = Math.min(arrival.written, index)
-    if (arrival.hashed <= index) return
-    arrival.digest = this.ashore.digest(arrival.piece)
-    arrival.hashed = 0
+  /** Resets a block that another peer is sending again. Restarts the hash if it already covers the block. */
+  private replace(partial: PartialPiece, block: number): void {
+    partial.replaced++
+    partial.blocks[block] = 0
+    const index = Math.floor(block / BLOCKS_PER_CHUNK)
+    partial.written = Math.min(partial.written, index)
+    if (partial.hashed <= index) return
+    partial.digest = this.backend.digest(partial.piece)
+    partial.hashed = 0
   }
 
-  /** The block's last byte is there. */
+  /** Marks a block as completely received. */
   filled(piece: number, begin: number): void {
-    const arrival = this.open.get(piece)
-    if (arrival === undefined) return
-    arrival.blocks[Math.floor(begin / BLOCK_BYTES)] = HERE
-    if (arrival.lengthBytes > WHOLE_MOST_BYTES) {
-      this.hashOn(arrival)
-      this.writeBehind(arrival)
-    } else if (arrival.digest.rightAtOnce === null) this.hashOn(arrival)
+    const partial = this.open.get(piece)
+    if (partial === undefined) return
+    partial.blocks[Math.floor(begin / BLOCK_BYTES)] = IN_MEMORY
+    if (partial.lengthBytes > MAX_BUFFERED_PIECE_BYTES) {
+      this.hashAvailable(partial)
+      this.writeBehind(partial)
+    } else if (partial.digest.rightAtOnce === null) this.hashAvailable(partial)
   }
 
-  /** Its sender is gone, and what came of the block is worth nothing. */
+  /** Discards a partially received block after its sender disconnected. */
   abandoned(piece: number, begin: number): void {
-    const arrival = this.open.get(piece)
-    if (arrival !== undefined) arrival.blocks[Math.floor(begin / BLOCK_BYTES)]! &= ~COMING
+    const partial = this.open.get(piece)
+    if (partial !== undefined) partial.blocks[Math.floor(begin / BLOCK_BYTES)]! &= ~RECEIVING
   }
 
-  /** Blocks that an earlier run left on disk, high bit first. */
+  /** Restores the blocks that a previous run wrote to disk. `blocks` is a bitfield, high bit first. */
   resume(piece: number, blocks: Uint8Array): void {
-    const arrival = this.arrival(piece)
-    for (const block of arrival.blocks.keys()) if (hasBit(blocks, block)) arrival.blocks[block] = ON_DISK
+    const partial = this.partial(piece)
+    for (const block of partial.blocks.keys()) if (hasBit(blocks, block)) partial.blocks[block] = ON_DISK
   }
 
-  /** Every block is there: whether the hash is right; then the piece is on disk, too. */
-  verify(piece: number, withSums: boolean): Promise<Verdict> {
-    const verdict = this.judge(this.arrival(piece), withSums)
-    this.judged.set(piece, verdict)
-    const over = (): unknown => this.judged.delete(piece)
+  /**
+   * Verifies a piece whose blocks have all arrived. If the hash matches, the piece is written before this
+   * resolves.
+   */
+  verify(piece: number, withSums: boolean): Promise<VerifyResult> {
+    const verdict = this.verifyAndWrite(this.partial(piece), withSums)
+    this.verifying.set(piece, verdict)
+    const over = (): unknown => this.verifying.delete(piece)
     verdict.then(over, over)
     return verdict
   }
 
-  private async judge(arrival: Arrival, withSums: boolean): Promise<Verdict> {
-    this.leave(arrival)
+  private async verifyAndWrite(partial: PartialPiece, withSums: boolean): Promise<VerifyResult> {
+    this.detach(partial)
     try {
-      const ok = await this.right(arrival)
-      const sums = withSums || !ok ? await this.sums(arrival) : null
+      const ok = await this.hashMatches(partial)
+      const sums = withSums || !ok ? await this.sums(partial) : null
       if (ok) {
-        await this.write(arrival, 0, arrival.chunks.length)
-        this.keep(arrival)
+        await this.write(partial, 0, partial.chunks.length)
+        this.keep(partial)
       }
       return { ok, sums }
     } finally {
-      this.free(arrival)
+      this.free(partial)
     }
   }
 
-  private async right(arrival: Arrival): Promise<boolean> {
-    await arrival.writing
-    const { chunks, digest, hashed } = arrival
+  private async hashMatches(partial: PartialPiece): Promise<boolean> {
+    await partial.writing
+    const { chunks, digest, hashed } = partial
     const { rightAtOnce } = digest
-    if (rightAtOnce !== null && hashed === 0 && chunks.every((_, index) => this.whole(arrival, index)))
-      return rightAtOnce(this.views(arrival, 0, arrival.blocks.length))
-    await this.hashRest(arrival)
+    if (
+      rightAtOnce !== null &&
+      hashed === 0 &&
+      chunks.every((_, index) => this.isChunkComplete(partial, index))
+    )
+      return rightAtOnce(this.views(partial, 0, partial.blocks.length))
+    await this.hashRest(partial)
     return digest.right()
   }
 
   discard(piece: number): void {
-    const arrival = this.open.get(piece)
-    if (arrival === undefined) return
-    this.leave(arrival)
-    const over = arrival.writing.then(
-      () => this.free(arrival),
-      () => this.free(arrival),
+    const partial = this.open.get(piece)
+    if (partial === undefined) return
+    this.detach(partial)
+    const over = partial.writing.then(
+      () => this.free(partial),
+      () => this.free(partial),
     )
-    this.ebbing.set(piece, over)
-    void over.then(() => this.ebbing.get(piece) === over && this.ebbing.delete(piece))
+    this.draining.set(piece, over)
+    void over.then(() => this.draining.get(piece) === over && this.draining.delete(piece))
   }
 
-  /** Some of it may be on disk, and of use. */
+  /** True if the piece is partially downloaded or being verified, so it may have useful data on disk. */
   knows(piece: number): boolean {
-    return this.open.has(piece) || this.judged.has(piece)
+    return this.open.has(piece) || this.verifying.has(piece)
   }
 
-  /** Every piece that was asked about is written, or known to be wrong. */
+  /** Resolves when every piece under verification has been written or has failed. */
   async rest(): Promise<void> {
-    await Promise.allSettled(this.judged.values())
+    await Promise.allSettled(this.verifying.values())
   }
 
   /**
-   * Blocks on disk by piece, high bit first. `writing`: those in memory are written first.
+   * Returns, for each partial piece, a bitfield (high bit first) of its blocks on disk. If `writing` is set,
+   * blocks in memory are written first.
    */
   async settle(writing: boolean): Promise<Map<number, Uint8Array>> {
     const found = new Map<number, Uint8Array>()
-    for (const arrival of [...this.open.values()]) {
-      if (writing) await this.write(arrival, 0, arrival.chunks.length)
-      if (arrival.over) continue
-      const blocks = new Uint8Array(bytesOfBits(arrival.blocks.length))
-      for (const [block, state] of arrival.blocks.entries())
+    for (const partial of [...this.open.values()]) {
+      if (writing) await this.write(partial, 0, partial.chunks.length)
+      if (partial.over) continue
+      const blocks = new Uint8Array(bytesOfBits(partial.blocks.length))
+      for (const [block, state] of partial.blocks.entries())
         if ((state & ON_DISK) !== 0) setBit(blocks, block)
-      if (blocks.some((byte) => byte !== 0)) found.set(arrival.piece, blocks)
+      if (blocks.some((byte) => byte !== 0)) found.set(partial.piece, blocks)
     }
     return found
   }
 
-  /** All memory is given back. */
+  /** Discards all partial pieces and releases their memory. */
   clear(): void {
     for (const piece of [...this.open.keys()]) this.discard(piece)
   }
 
-  private arrival(piece: number): Arrival {
-    let arrival = this.open.get(piece)
-    if (arrival === undefined) {
-      const lengthBytes = this.ashore.pieceBytes(piece)
-      arrival = {
+  private partial(piece: number): PartialPiece {
+    let partial = this.open.get(piece)
+    if (partial === undefined) {
+      const lengthBytes = this.backend.pieceBytes(piece)
+      partial = {
         piece,
         lengthBytes,
         chunks: new Int32Array(Math.ceil(lengthBytes / CHUNK_BYTES)).fill(NONE),
         blocks: new Uint8Array(Math.ceil(lengthBytes / BLOCK_BYTES)),
-        digest: this.ashore.digest(piece),
+        digest: this.backend.digest(piece),
         hashed: 0,
         written: 0,
         replaced: 0,
-        writing: this.ebbing.get(piece) ?? Promise.resolve(),
+        writing: this.draining.get(piece) ?? Promise.resolve(),
         over: false,
       }
-      this.open.set(piece, arrival)
+      this.open.set(piece, partial)
     }
-    this.latest = arrival
-    return arrival
+    this.latest = partial
+    return partial
   }
 
-  private leave(arrival: Arrival): void {
-    arrival.over = true
-    this.open.delete(arrival.piece)
-    if (this.latest === arrival) this.latest = null
+  private detach(partial: PartialPiece): void {
+    partial.over = true
+    this.open.delete(partial.piece)
+    if (this.latest === partial) this.latest = null
   }
 
-  /** Whether every block of a chunk lies in memory. */
-  private whole(arrival: Arrival, index: number): boolean {
-    const end = Math.min(arrival.blocks.length, (index + 1) * BLOCKS_A_CHUNK)
-    for (let block = index * BLOCKS_A_CHUNK; block < end; block++)
-      if ((arrival.blocks[block]! & HERE) === 0) return false
+  /** True if every block of the chunk is in memory. */
+  private isChunkComplete(partial: PartialPiece, index: number): boolean {
+    const end = Math.min(partial.blocks.length, (index + 1) * BLOCKS_PER_CHUNK)
+    for (let block = index * BLOCKS_PER_CHUNK; block < end; block++)
+      if ((partial.blocks[block]! & IN_MEMORY) === 0) return false
     return true
   }
 
-  private view(arrival: Arrival, index: number): Uint8Array {
-    const at = arrival.chunks[index]! * CHUNK_BYTES
-    return this.memory.bytes.subarray(at, at + this.chunkBytes(arrival, index))
+  private view(partial: PartialPiece, index: number): Uint8Array {
+    const at = partial.chunks[index]! * CHUNK_BYTES
+    return this.memory.bytes.subarray(at, at + this.chunkBytes(partial, index))
   }
 
-  private chunkBytes(arrival: Arrival, index: number): number {
-    return Math.min(CHUNK_BYTES, arrival.lengthBytes - index * CHUNK_BYTES)
+  private chunkBytes(partial: PartialPiece, index: number): number {
+    return Math.min(CHUNK_BYTES, partial.lengthBytes - index * CHUNK_BYTES)
   }
 
-  /** Small steps as blocks come in, so that no large piece holds up the thread at its end. */
-  private hashOn(arrival: Arrival): void {
-    while (arrival.hashed < arrival.chunks.length && this.whole(arrival, arrival.hashed))
-      arrival.digest.update(this.view(arrival, arrival.hashed++))
+  /**
+   * Hashes the next complete chunks. Hashing incrementally keeps a large piece from blocking the event loop.
+   */
+  private hashAvailable(partial: PartialPiece): void {
+    while (partial.hashed < partial.chunks.length && this.isChunkComplete(partial, partial.hashed))
+      partial.digest.update(this.view(partial, partial.hashed++))
   }
 
-  /** What could not be hashed in its turn, since it had left memory before: from disk. */
-  private async hashRest(arrival: Arrival): Promise<void> {
-    this.hashOn(arrival)
-    if (arrival.hashed === arrival.chunks.length) return
-    await this.write(arrival, arrival.hashed, arrival.chunks.length)
+  /** Finishes the hash. Chunks that were evicted before they could be hashed are read back from disk. */
+  private async hashRest(partial: PartialPiece): Promise<void> {
+    this.hashAvailable(partial)
+    if (partial.hashed === partial.chunks.length) return
+    await this.write(partial, partial.hashed, partial.chunks.length)
     const scratch = Buffer.allocUnsafeSlow(RUN_CHUNKS * CHUNK_BYTES)
-    while (arrival.hashed < arrival.chunks.length) {
-      const begin = arrival.hashed * CHUNK_BYTES
-      const run = scratch.subarray(0, Math.min(scratch.length, arrival.lengthBytes - begin))
-      await this.ashore.read(arrival.piece, begin, [run])
+    while (partial.hashed < partial.chunks.length) {
+      const begin = partial.hashed * CHUNK_BYTES
+      const run = scratch.subarray(0, Math.min(scratch.length, partial.lengthBytes - begin))
+      await this.backend.read(partial.piece, begin, [run])
       for (let at = 0; at < run.length; at += CHUNK_BYTES)
-        arrival.digest.update(run.subarray(at, at + CHUNK_BYTES))
-      arrival.hashed += Math.ceil(run.length / CHUNK_BYTES)
+        partial.digest.update(run.subarray(at, at + CHUNK_BYTES))
+      partial.hashed += Math.ceil(run.length / CHUNK_BYTES)
     }
   }
 
-  /** Of each block, after a failure: equal sums are equal bytes. */
-  private async sums(arrival: Arrival): Promise<Uint8Array> {
-    const sums = new Uint8Array(arrival.blocks.length * SUM_BYTES)
+  /** Returns the concatenated hashes of all blocks, which identify the bad blocks after a hash failure. */
+  private async sums(partial: PartialPiece): Promise<Uint8Array> {
+    const sums = new Uint8Array(partial.blocks.length * BLOCK_HASH_BYTES)
     const scratch = Buffer.allocUnsafeSlow(BLOCK_BYTES)
-    for (const [block, state] of arrival.blocks.entries()) {
+    for (const [block, state] of partial.blocks.entries()) {
       const begin = block * BLOCK_BYTES
-      const length = Math.min(BLOCK_BYTES, arrival.lengthBytes - begin)
+      const length = Math.min(BLOCK_BYTES, partial.lengthBytes - begin)
       let bytes: Uint8Array = scratch.subarray(0, length)
-      if ((state & HERE) !== 0) {
+      if ((state & IN_MEMORY) !== 0) {
         const from = begin % CHUNK_BYTES
-        bytes = this.view(arrival, Math.floor(begin / CHUNK_BYTES)).subarray(from, from + length)
-      } else await this.ashore.read(arrival.piece, begin, [bytes])
-      sums.set(this.ashore.sum(bytes), block * SUM_BYTES)
+        bytes = this.view(partial, Math.floor(begin / CHUNK_BYTES)).subarray(from, from + length)
+      } else await this.backend.read(partial.piece, begin, [bytes])
+      sums.set(this.backend.sum(bytes), block * BLOCK_HASH_BYTES)
     }
     return sums
   }
 
-  /** Of a large piece: what is hashed leaves for the disk in runs. */
-  private writeBehind(arrival: Arrival): void {
-    const { hashed, written, chunks } = arrival
+  /** Writes the hashed chunks of a large piece in batches and releases their memory. */
+  private writeBehind(partial: PartialPiece): void {
+    const { hashed, written, chunks } = partial
     if (hashed - written < RUN_CHUNKS && (hashed < chunks.length || hashed === written)) return
-    arrival.written = hashed
-    this.write(arrival, written, hashed).then(
-      () => this.freeWritten(arrival),
+    partial.written = hashed
+    this.write(partial, written, hashed).then(
+      () => this.freeWritten(partial),
       () => {},
     )
   }
 
   /**
-   * There is no room, and none to come: what lies in memory of pieces begun goes to disk, the oldest first.
+   * Frees memory by writing partial pieces to disk, oldest first. Does nothing if a pending verification will
+   * free memory anyway.
    */
   private async spill(): Promise<void> {
-    if (this.spilling || this.judged.size > 0) return
+    if (this.spilling || this.verifying.size > 0) return
     this.spilling = true
     try {
-      for (const arrival of [...this.open.values()]) {
-        // Whole by now, it is being hashed: its memory is still needed.
-        if (arrival.over) continue
-        await this.write(arrival, 0, arrival.chunks.length)
-        if (!arrival.over && this.freeWritten(arrival) > 0) return
+      for (const partial of [...this.open.values()]) {
+        // The piece completed in the meantime and needs its memory for hashing.
+        if (partial.over) continue
+        await this.write(partial, 0, partial.chunks.length)
+        if (!partial.over && this.freeWritten(partial) > 0) return
       }
     } catch {
-      // The store is being closed: what was on its way is fetched again.
+      // The store is closing. The unwritten blocks will be downloaded again.
     } finally {
       this.spilling = false
     }
   }
 
-  /** Writes the blocks that are there, in as few writes as they allow; they stay in memory, too. */
-  private write(arrival: Arrival, from: number, to: number): Promise<void> {
-    const next = arrival.writing.then(async () => {
-      const end = Math.min(arrival.blocks.length, to * BLOCKS_A_CHUNK)
-      for (let block = from * BLOCKS_A_CHUNK; block < end; ) {
+  /**
+   * Writes the received blocks of chunks `from` to `to` (exclusive), merging adjacent blocks. They also stay
+   * in memory.
+   */
+  private write(partial: PartialPiece, from: number, to: number): Promise<void> {
+    const next = partial.writing.then(async () => {
+      const end = Math.min(partial.blocks.length, to * BLOCKS_PER_CHUNK)
+      for (let block = from * BLOCKS_PER_CHUNK; block < end; ) {
         const first = block
-        while (block < end && (arrival.blocks[block]! & ~COMING) === HERE) block++
-        if (block > first) await this.writeRun(arrival, first, block)
+        while (block < end && (partial.blocks[block]! & ~RECEIVING) === IN_MEMORY) block++
+        if (block > first) await this.writeRun(partial, first, block)
         else block++
       }
     })
-    arrival.writing = next
+    partial.writing = next
     return next
   }
 
-  /** Of blocks that lie in memory, in their order: chunks that are neighbours there are one view. */
-  private views(arrival: Arrival, first: number, end: number): Uint8Array[] {
+  /**
+   * Returns views of the blocks from `first` to `end` (exclusive). Chunks that are adjacent in memory share
+   * one view.
+   */
+  private views(partial: PartialPiece, first: number, end: number): Uint8Array[] {
     const views: Uint8Array[] = []
     const place = (block: number): number =>
-      arrival.chunks[Math.floor(block / BLOCKS_A_CHUNK)]! * CHUNK_BYTES +
-      (block % BLOCKS_A_CHUNK) * BLOCK_BYTES
+      partial.chunks[Math.floor(block / BLOCKS_PER_CHUNK)]! * CHUNK_BYTES +
+      (block % BLOCKS_PER_CHUNK) * BLOCK_BYTES
     for (let block = first; block < end; ) {
       const from = place(block)
       const begin = block
-      do block = Math.min(end, (Math.floor(block / BLOCKS_A_CHUNK) + 1) * BLOCKS_A_CHUNK)
+      do block = Math.min(end, (Math.floor(block / BLOCKS_PER_CHUNK) + 1) * BLOCKS_PER_CHUNK)
       while (block < end && place(block) === from + (block - begin) * BLOCK_BYTES)
-      const bytes = Math.min(block * BLOCK_BYTES, arrival.lengthBytes) - begin * BLOCK_BYTES
+      const bytes = Math.min(block * BLOCK_BYTES, partial.lengthBytes) - begin * BLOCK_BYTES
       views.push(this.memory.bytes.subarray(from, from + bytes))
     }
     return views
   }
 
-  private async writeRun(arrival: Arrival, first: number, end: number): Promise<void> {
-    const { replaced } = arrival
-    await this.ashore.write(arrival.piece, first * BLOCK_BYTES, this.views(arrival, first, end))
-    // Some of it may be other bytes by now: then it is written again.
-    if (arrival.replaced !== replaced) return
-    for (let block = first; block < end; block++) arrival.blocks[block]! |= ON_DISK
+  private async writeRun(partial: PartialPiece, first: number, end: number): Promise<void> {
+    const { replaced } = partial
+    await this.backend.write(partial.piece, first * BLOCK_BYTES, this.views(partial, first, end))
+    // A block was replaced during the write. Leave the range unmarked so that it is written again.
+    if (partial.replaced !== replaced) return
+    for (let block = first; block < end; block++) partial.blocks[block]! |= ON_DISK
   }
 
-  /** Gives back the chunks all of whose blocks are on disk, or not there at all; how many. */
-  private freeWritten(arrival: Arrival): number {
+  /**
+   * Releases each chunk whose blocks are all either on disk or not yet started. Returns the number released.
+   */
+  private freeWritten(partial: PartialPiece): number {
     let count = 0
-    for (const [index, chunk] of arrival.chunks.entries()) {
+    for (const [index, chunk] of partial.chunks.entries()) {
       if (chunk === NONE) continue
-      const blocks = arrival.blocks.subarray(index * BLOCKS_A_CHUNK, (index + 1) * BLOCKS_A_CHUNK)
-      if (blocks.some((state) => state !== 0 && (state & ~HERE) !== ON_DISK)) continue
+      const blocks = partial.blocks.subarray(index * BLOCKS_PER_CHUNK, (index + 1) * BLOCKS_PER_CHUNK)
+      if (blocks.some((state) => state !== 0 && (state & ~IN_MEMORY) !== ON_DISK)) continue
       for (const [block, state] of blocks.entries()) blocks[block] = state & ON_DISK
       this.memory.give(chunk)
-      arrival.chunks[index] = NONE
+      partial.chunks[index] = NONE
       count++
     }
     return count
   }
 
-  /** What lies whole in memory is what peers will ask for next. */
-  private keep(arrival: Arrival): void {
-    // From the end: memory given back last is taken first, and the next piece's chunks are neighbours again.
-    for (let index = arrival.chunks.length - 1; index >= 0; index--) {
-      const chunk = arrival.chunks[index]!
-      if (chunk === NONE || !this.whole(arrival, index)) continue
-      arrival.chunks[index] = NONE
-      this.ashore.keep(arrival.piece, index, chunk)
+  /** Moves the complete chunks to the read cache, because peers are likely to request a new piece. */
+  private keep(partial: PartialPiece): void {
+    // Iterate backwards. The free list is LIFO, so the next piece gets adjacent chunks again.
+    for (let index = partial.chunks.length - 1; index >= 0; index--) {
+      const chunk = partial.chunks[index]!
+      if (chunk === NONE || !this.isChunkComplete(partial, index)) continue
+      partial.chunks[index] = NONE
+      this.backend.keep(partial.piece, index, chunk)
     }
   }
 
-  private free(arrival: Arrival): void {
-    for (let index = arrival.chunks.length - 1; index >= 0; index--)
-      if (arrival.chunks[index] !== NONE) this.memory.give(arrival.chunks[index]!)
-    arrival.chunks.fill(NONE)
+  private free(partial: PartialPiece): void {
+    for (let index = partial.chunks.length - 1; index >= 0; index--)
+      if (partial.chunks[index] !== NONE) this.memory.give(partial.chunks[index]!)
+    partial.chunks.fill(NONE)
   }
 }

@@ -1,73 +1,76 @@
-// Hashes pieces that lie on disk already, on all cores, in the order in which they lie. Refuses: to believe a
-// file's size or time; who calls says which pieces are wanted, and judges them.
+// Hashes pieces that are already on disk, in order and on all cores. The caller selects the pieces and
+// evaluates the results.
 
-import type { Judge } from './digest.ts'
+import type { PieceVerifier } from './digest.ts'
 import type { Folder } from './folder.ts'
-import { SUM_BYTES, type Sums } from './hashing/job.ts'
+import { HASH_BYTES, type HashKind } from './hashing/job.ts'
 import type { HashPool } from './hashing/pool.ts'
 
-/** Of one job: large enough to be worth a message, small enough to stop soon. */
+/**
+ * Target size of one hashing job: large enough to amortize the thread message, small enough to cancel
+ * quickly.
+ */
 const RUN_BYTES = 8 * 1024 * 1024
-/** A run with more files than this is hashed piece by piece. */
-const RUN_FILES = 32
+/** A run that spans more files than this is hashed one piece at a time. */
+const MAX_RUN_FILES = 32
 
-export type Reading = {
+export type HashPiecesOptions = {
   readonly files: Folder
   readonly pool: HashPool
-  /** In their order. */
+  /** Piece indexes in ascending order. */
   readonly pieces: ArrayLike<number>
-  readonly sums: Sums
+  readonly sums: HashKind
   readonly signal: AbortSignal
-  /** Once for each piece, in any order; null: not all of it could be read. */
+  /** Called once per piece, in any order. The hash is null if the piece could not be read completely. */
   hashed(piece: number, sum: Uint8Array | null): void
 }
 
-export type Doubt = Omit<Reading, 'sums' | 'hashed'> & {
-  readonly judge: Judge
-  /** Once for each piece, in any order. */
+export type CheckOptions = Omit<HashPiecesOptions, 'sums' | 'hashed'> & {
+  readonly judge: PieceVerifier
+  /** Called once per piece, in any order, with whether its hash matches. */
   checked(piece: number, right: boolean): void
 }
 
-/** The same, where it is known what the pieces have to be. */
-export const check = ({ judge, checked, ...reading }: Doubt): Promise<void> =>
+/** Hashes pieces and compares them with their expected hashes. */
+export const check = ({ judge, checked, ...options }: CheckOptions): Promise<void> =>
   hashPieces({
-    ...reading,
+    ...options,
     sums: judge.sums,
     hashed: (piece, sum) => checked(piece, judge.right(piece, sum)),
   })
 
-/** Ends when all are hashed, or soon after `signal`: then some were not. */
-export async function hashPieces(reading: Reading): Promise<void> {
-  const runs = runsOf(reading)
-  const lane = async (): Promise<void> => {
+/** Resolves when all pieces are hashed, or shortly after `signal` aborts, leaving the rest unhashed. */
+export async function hashPieces(options: HashPiecesOptions): Promise<void> {
+  const runs = runsOf(options)
+  const worker = async (): Promise<void> => {
     for (const run of runs) {
-      if (reading.signal.aborted) return
-      await hashRun(reading, run.first, run.count)
+      if (options.signal.aborted) return
+      await hashRun(options, run.first, run.count)
     }
   }
-  // One more than there are threads, so that none waits for its next job.
-  await Promise.all(Array.from({ length: reading.pool.threadsMost + 1 }, lane))
+  // Keep one more job in flight than there are threads, so that no thread idles.
+  await Promise.all(Array.from({ length: options.pool.threadsMost + 1 }, worker))
 }
 
 type Run = { readonly first: number; readonly count: number }
 
-/** Shared by the lanes: each takes the next. */
-function* runsOf({ files, pieces }: Reading): Generator<Run> {
+/** Yields runs of consecutive pieces. All workers pull from the same generator. */
+function* runsOf({ files, pieces }: HashPiecesOptions): Generator<Run> {
   const { pieceLengthBytes } = files.layout.contents
-  const most = Math.max(1, Math.floor(RUN_BYTES / pieceLengthBytes))
+  const maxCount = Math.max(1, Math.floor(RUN_BYTES / pieceLengthBytes))
   for (let i = 0; i < pieces.length; ) {
     const first = pieces[i]!
     let count = 1
-    while (count < most && pieces[i + count] === first + count) count++
+    while (count < maxCount && pieces[i + count] === first + count) count++
     const filesCount = files.layout.stretches(first * pieceLengthBytes, count * pieceLengthBytes).length
-    if (filesCount > RUN_FILES) count = 1
+    if (filesCount > MAX_RUN_FILES) count = 1
     yield { first, count }
     i += count
   }
 }
 
-async function hashRun(reading: Reading, first: number, count: number): Promise<void> {
-  const { files, pool, sums, signal } = reading
+async function hashRun(options: HashPiecesOptions, first: number, count: number): Promise<void> {
+  const { files, pool, sums, signal } = options
   const { pieceLengthBytes, lengthBytes } = files.layout.contents
   const begin = first * pieceLengthBytes
   const length = Math.min(lengthBytes - begin, count * pieceLengthBytes)
@@ -75,13 +78,13 @@ async function hashRun(reading: Reading, first: number, count: number): Promise<
     .open(begin, length, (parts) => pool.hash({ parts, pieceLengthBytes, sums }))
     .catch(() => null)
   if (hashes === null && count > 1) {
-    // One of its files is not there, or cannot be opened: the others' pieces may well be.
-    for (let i = 0; i < count && !signal.aborted; i++) await hashRun(reading, first + i, 1)
+    // A file is missing or cannot be opened. Retry piece by piece, since other files may be readable.
+    for (let i = 0; i < count && !signal.aborted; i++) await hashRun(options, first + i, 1)
     return
   }
-  const sumBytes = SUM_BYTES[sums]
+  const hashBytes = HASH_BYTES[sums]
   for (let i = 0; i < count; i++) {
-    const sum = hashes?.subarray(i * sumBytes, (i + 1) * sumBytes)
-    reading.hashed(first + i, sum?.some((byte) => byte !== 0) ? sum : null)
+    const sum = hashes?.subarray(i * hashBytes, (i + 1) * hashBytes)
+    options.hashed(first + i, sum?.some((byte) => byte !== 0) ? sum : null)
   }
 }

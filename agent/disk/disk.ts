@@ -1,8 +1,9 @@
-// What all torrents of a process share of disk and memory: one slab for blocks, open files, and how many
-// pieces each torrent may have in memory at once. Refuses: to know torrents; each has a `Store` (store.ts).
+// Disk resources shared by all torrents in a process: the memory slab for blocks, open file handles and
+// hashing threads. It also divides the memory among downloading torrents. Per-torrent state is in `Store`
+// (store.ts).
 
 import { Handles } from './handles.ts'
-import { Company } from './hashing/company.ts'
+import { HashBatcher } from './hashing/company.ts'
 import { HashPool } from './hashing/pool.ts'
 import { CHUNK_BYTES, Memory } from './memory.ts'
 import type { Boundary } from './ownership/boundary.ts'
@@ -10,31 +11,34 @@ import { Registry } from './ownership/registry.ts'
 import type { Preallocate } from './preallocate.ts'
 
 export type DiskOptions = {
-  /** For blocks on their way in and for what peers are served from, all torrents together. */
+  /** Total memory for incoming blocks and the read cache, across all torrents. */
   readonly memoryBytes?: number
   readonly openFilesMost?: number
-  /** Files that have become whole are read back in full, whoever has written them. */
+  /** Rehash every completed file from disk, even if only the agent wrote to it. */
   readonly recheckAll?: boolean
-  /** Gives a file all its room before it is written to; without it files are sparse. */
+  /** Allocates a file's full size before the first write. Without it, files are sparse. */
   readonly preallocate?: Preallocate | null
   /** Where torrents may write. Without it, each torrent stays inside its own directory. */
   readonly boundary?: Boundary
 }
 
-const MEMORY_BYTES = 48 * 1024 * 1024
-const OPEN_FILES_MOST = 128
-/** Of a piece that goes to disk as it comes. */
+const DEFAULT_MEMORY_BYTES = 48 * 1024 * 1024
+const DEFAULT_MAX_OPEN_FILES = 128
+/** Memory budget, in chunks, of a large piece that is written as it arrives. */
 const LARGE_PIECE_CHUNKS = 64
-/** Blocks on their way in may fill three quarters of the memory. */
-const ARRIVING_SHARE = 0.75
-/** A torrent has these whatever its share is; then pieces begun go to disk before they are whole. */
-const PIECES_LEAST = 2
+/** Fraction of the memory that incoming blocks may use. */
+const INCOMING_SHARE = 0.75
+/**
+ * Minimum number of partial pieces per torrent. If they exceed its share, they are written to disk before
+ * they complete.
+ */
+const MIN_PARTIAL_PIECES = 2
 
-/** A torrent's store. */
-export type Sharer = {
-  /** In the memory while it is on its way in. */
+/** A torrent's store, as a consumer of the shared memory. */
+export type MemoryConsumer = {
+  /** Piece length, which determines the memory that a partial piece needs. */
   readonly pieceLengthBytes: number
-  /** It may have so many pieces on their way in. */
+  /** Sets the maximum number of pieces that the torrent may download at once. */
   buffers(pieces: number): void
   room(): void
 }
@@ -44,58 +48,61 @@ export class Disk {
   readonly handles: Handles
   readonly registry: Registry
   readonly hashing = new HashPool()
-  readonly company = new Company()
+  readonly company = new HashBatcher()
   readonly recheckAll: boolean
   readonly preallocate: Preallocate | null
-  /** There is room again after a `place` of -1. */
+  /** Called when memory becomes available after `place` returned -1. */
   onRoom: () => void = () => {}
-  private readonly sharers = new Set<Sharer>()
-  /** Of those, the ones that lack pieces. */
-  private readonly loading = new Set<Sharer>()
+  private readonly consumers = new Set<MemoryConsumer>()
+  /** The consumers that are still downloading. */
+  private readonly downloading = new Set<MemoryConsumer>()
 
   constructor({ memoryBytes, openFilesMost, recheckAll, preallocate, boundary }: DiskOptions = {}) {
     this.registry = new Registry(boundary)
     this.recheckAll = recheckAll ?? false
     this.preallocate = preallocate ?? null
-    this.slab = new Memory(memoryBytes ?? MEMORY_BYTES, false)
-    this.handles = new Handles(openFilesMost ?? OPEN_FILES_MOST)
+    this.slab = new Memory(memoryBytes ?? DEFAULT_MEMORY_BYTES, false)
+    this.handles = new Handles(openFilesMost ?? DEFAULT_MAX_OPEN_FILES)
     this.slab.onRoom = () => {
-      for (const sharer of this.sharers) sharer.room()
+      for (const consumer of this.consumers) consumer.room()
       this.onRoom()
     }
   }
 
-  /** Where `Store.place` points to. */
+  /** The buffer that offsets from `Store.place` refer to. */
   get memory(): Buffer {
     return this.slab.bytes
   }
 
-  /** What `Store.lend` gave, once its socket has taken it. */
+  /** Releases a buffer from `Store.lend` after the socket has written it. */
   release(bytes: Uint8Array): void {
     const { buffer, byteOffset } = this.slab.bytes
     if (bytes.buffer === buffer) this.slab.release(Math.floor((bytes.byteOffset - byteOffset) / CHUNK_BYTES))
   }
 
-  /** Each torrent that lacks pieces has its share of the memory: told at once, and when it changes. */
-  share(sharer: Sharer, loads: boolean): void {
-    this.sharers.add(sharer)
-    if (loads === this.loading.has(sharer)) return
-    if (loads) this.loading.add(sharer)
-    else this.loading.delete(sharer)
-    this.tell()
+  /**
+   * Registers a store and whether it is downloading. Downloading stores share the memory equally and are
+   * notified whenever their share changes.
+   */
+  share(consumer: MemoryConsumer, isDownloading: boolean): void {
+    this.consumers.add(consumer)
+    if (isDownloading === this.downloading.has(consumer)) return
+    if (isDownloading) this.downloading.add(consumer)
+    else this.downloading.delete(consumer)
+    this.rebalance()
   }
 
-  leave(sharer: Sharer): void {
-    this.sharers.delete(sharer)
-    if (this.loading.delete(sharer)) this.tell()
+  leave(consumer: MemoryConsumer): void {
+    this.consumers.delete(consumer)
+    if (this.downloading.delete(consumer)) this.rebalance()
   }
 
-  private tell(): void {
-    const chunks = Math.floor((this.slab.chunksCount * ARRIVING_SHARE) / this.loading.size)
+  private rebalance(): void {
+    const chunks = Math.floor((this.slab.chunksCount * INCOMING_SHARE) / this.downloading.size)
     this.company.bytesMost = (chunks * CHUNK_BYTES) / 2
-    for (const sharer of this.loading) {
-      const needs = Math.min(LARGE_PIECE_CHUNKS, Math.ceil(sharer.pieceLengthBytes / CHUNK_BYTES))
-      sharer.buffers(Math.max(PIECES_LEAST, Math.floor(chunks / needs)))
+    for (const consumer of this.downloading) {
+      const needs = Math.min(LARGE_PIECE_CHUNKS, Math.ceil(consumer.pieceLengthBytes / CHUNK_BYTES))
+      consumer.buffers(Math.max(MIN_PARTIAL_PIECES, Math.floor(chunks / needs)))
     }
   }
 

@@ -24,8 +24,8 @@ export class Folder {
   private readonly allocated = new Set<number>()
   private writes = 0
   /** Set while `quietly` holds back writes. */
-  private still: Promise<void> | null = null
-  private onStill: () => void = () => {}
+  private writeBarrier: Promise<void> | null = null
+  private onWritesDrained: () => void = () => {}
 
   constructor(layout: Layout, resources: FolderResources, guard: FileGuard, aside: Iterable<number> = []) {
     this.layout = layout
@@ -39,7 +39,7 @@ export class Folder {
    * may then have been written.
    */
   async write(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
-    while (this.still !== null) await this.still
+    while (this.writeBarrier !== null) await this.writeBarrier
     const piece = Math.floor(offsetBytes / this.layout.contents.pieceLengthBytes)
     this.writes++
     try {
@@ -48,7 +48,7 @@ export class Folder {
         await this.writeFile(file, at, cut(views, stretch), piece)
       }
     } finally {
-      if (--this.writes === 0) this.onStill()
+      if (--this.writes === 0) this.onWritesDrained()
     }
   }
 
@@ -144,7 +144,7 @@ export class Folder {
       for (const [file, { lengthBytes, padding }] of this.layout.contents.files.entries()) {
         if (padding || lengthBytes === 0 || skipped.has(file) === this.aside.has(file)) continue
         if (!skipped.has(file)) {
-          await this.bringBack(file, keeps)
+          await this.restoreFromParts(file, keeps)
           back.push(file)
         } else if ((this.guard.marks[file]?.sizeBytes ?? 0n) === 0n) this.aside.add(file)
       }
@@ -152,7 +152,7 @@ export class Folder {
     return back
   }
 
-  private async bringBack(file: number, keeps: (piece: number) => boolean): Promise<void> {
+  private async restoreFromParts(file: number, keeps: (piece: number) => boolean): Promise<void> {
     const { pieceLengthBytes } = this.layout.contents
     const { first, last } = this.layout.piecesOf(file)!
     const { partsFile } = this.guard.ledger
@@ -172,15 +172,16 @@ export class Folder {
 
   /** Runs `work` while nothing is written. Reads continue. */
   async quietly<T>(work: () => Promise<T>): Promise<T> {
-    while (this.still !== null) await this.still
+    while (this.writeBarrier !== null) await this.writeBarrier
     const { promise, resolve } = Promise.withResolvers<void>()
-    this.still = promise
+    this.writeBarrier = promise
     try {
-      if (this.writes > 0) await new Promise<void>((onStill) => (this.onStill = onStill))
+      if (this.writes > 0)
+        await new Promise<void>((onWritesDrained) => (this.onWritesDrained = onWritesDrained))
       return await work()
     } finally {
-      this.onStill = () => {}
-      this.still = null
+      this.onWritesDrained = () => {}
+      this.writeBarrier = null
       resolve()
     }
   }

@@ -1,5 +1,5 @@
-// A disk that fills up under a download: it is said, nothing is lost, and it goes on once there is room.
-// Needs root, to mount a small disk in memory.
+// Tests a disk that fills up during a download. The error is reported, no data is lost, and the download
+// resumes once there is space. Requires root to mount a small tmpfs.
 
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
@@ -8,10 +8,20 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { Disk } from './disk.ts'
 import { preallocator } from './preallocate.ts'
-import { ALL, BYTES, begin, CONTENTS, end, fetch, newHome, range, there } from './sim/lives.ts'
+import {
+  ALL,
+  BYTES,
+  begin,
+  CONTENTS,
+  end,
+  fetch,
+  newStoragePaths,
+  range,
+  verifiedPieces,
+} from './sim/lives.ts'
 import { filesOf } from './sim/torrent.ts'
 
-/** The torrent has some 1.2 MB. */
+/** The test torrent is about 1.2 MB. */
 const DISK_BYTES = 2 * 1024 * 1024
 
 function smallDisk(t: TestContext, folder: string): boolean {
@@ -22,8 +32,8 @@ function smallDisk(t: TestContext, folder: string): boolean {
   return true
 }
 
-test('a full disk pauses a download, which goes on by itself', async (t) => {
-  const home = newHome()
+test('pauses a download when the disk is full and resumes it automatically', async (t) => {
+  const home = newStoragePaths()
   if (!smallDisk(t, home.folder)) return t.skip('no right to mount a small disk')
   const ballast = join(home.folder, 'ballast')
   const opened = await begin(home)
@@ -39,12 +49,12 @@ test('a full disk pauses a download, which goes on by itself', async (t) => {
   assert.ok(filesOf(home.folder, CONTENTS).equals(BYTES))
   await end(opened)
   const again = await begin(home)
-  assert.deepEqual(there(again), range(0, ALL))
+  assert.deepEqual(verifiedPieces(again), range(0, ALL))
   await end(again)
 })
 
-test('a preallocated file waits until all of it fits, and then nobody takes its room', async (t) => {
-  const home = newHome()
+test('preallocation waits until the whole file fits, and then keeps the space reserved', async (t) => {
+  const home = newStoragePaths()
   if (!smallDisk(t, home.folder)) return t.skip('no right to mount a small disk')
   const ballast = join(home.folder, 'ballast')
   const { path, lengthBytes } = CONTENTS.files[0]!
@@ -65,8 +75,8 @@ test('a preallocated file waits until all of it fits, and then nobody takes its 
   assert.ok(filesOf(home.folder, CONTENTS).equals(BYTES))
 })
 
-test('a file that cannot be preallocated holds up nothing once it is skipped', async (t) => {
-  const home = newHome()
+test('skipping a file that cannot be preallocated unblocks the download', async (t) => {
+  const home = newStoragePaths()
   if (!smallDisk(t, home.folder)) return t.skip('no right to mount a small disk')
   writeFileSync(join(home.folder, 'ballast'), Buffer.alloc(DISK_BYTES - CONTENTS.files[0]!.lengthBytes / 2))
   const opened = await begin(home, {}, new Disk({ preallocate: preallocator() }))

@@ -1,19 +1,22 @@
-// Where a torrent's run of bytes lies: which part of it is in which file. Refuses: to know paths and disks.
+// Maps ranges of a torrent's byte stream to ranges within its files. It does no I/O.
 
 import { type Contents, pieceBytes } from '../../wire/contents.ts'
 
-/** Part of a file, and the same bytes' place in what was asked for. */
+/** The part of a requested range that lies within one file. */
 export type Stretch = {
   /** Index in `Contents.files`. */
   readonly file: number
-  /** In the file. */
+  /** Offset within the file. */
   readonly offsetBytes: number
   readonly lengthBytes: number
-  /** In the range that was asked for. */
+  /** Offset within the requested range. */
   readonly fromBytes: number
 }
 
-/** Files that have bytes on a disk, in their order; padding and gaps lie between them and are zeros. */
+/**
+ * Index of the files that occupy disk space, in torrent order. Pad files and gaps between files read as
+ * zeros.
+ */
 export class Layout {
   readonly contents: Contents
   private readonly files: Int32Array
@@ -26,7 +29,7 @@ export class Layout {
     this.begins = Float64Array.from(real, (i) => contents.files[i]!.offsetBytes)
   }
 
-  /** The stretches of a range, in order. What none of them covers is zeros. */
+  /** Splits a range by file, in order. Bytes that no result covers are zeros. */
   stretches(offsetBytes: number, lengthBytes: number): Stretch[] {
     const end = offsetBytes + lengthBytes
     const found: Stretch[] = []
@@ -42,18 +45,18 @@ export class Layout {
     return found
   }
 
-  /** Bytes of a piece that peers send. */
+  /** Returns the length of a piece as peers transfer it. */
   pieceBytes(piece: number): number {
     return pieceBytes(this.contents, piece)
   }
 
-  /** Files with bytes in a piece, padding left out. */
+  /** Returns the files that overlap a piece, excluding pad files. */
   filesOf(piece: number): number[] {
     const { pieceLengthBytes } = this.contents
     return this.stretches(piece * pieceLengthBytes, this.pieceBytes(piece)).map(({ file }) => file)
   }
 
-  /** First and last piece with bytes of a file; null: no disk has any of it. */
+  /** Returns the first and last piece that overlap a file, or null for an empty file or a pad file. */
   piecesOf(file: number): { first: number; last: number } | null {
     const { lengthBytes, offsetBytes, padding } = this.contents.files[file]!
     const { pieceLengthBytes } = this.contents
@@ -64,7 +67,7 @@ export class Layout {
     }
   }
 
-  /** Pieces of which no disk has any: padding alone (BEP 47). */
+  /** Returns the pieces that consist only of padding (BEP 47). */
   emptyPieces(): number[] {
     const found: number[] = []
     let next = 0
@@ -80,7 +83,7 @@ export class Layout {
     return found
   }
 
-  /** The last file that begins at or before this offset, or -1. */
+  /** Returns the position in `files` of the last file that starts at or before the offset, or -1. */
   private lastUpTo(offsetBytes: number): number {
     let [low, high] = [0, this.begins.length]
     while (low < high) {

@@ -1,59 +1,65 @@
-// One slab of memory for all torrents of a process, cut into chunks of 64 KiB: blocks on their way in, and
-// what is kept of files to serve peers from. What is kept makes room for what comes in. Refuses: to grow.
+// A fixed-size memory slab shared by all torrents, divided into 64 KiB chunks. It holds incoming blocks and
+// the read cache for uploads. Cached chunks are evicted to make space for incoming blocks.
 
-/** Holds four blocks; a piece has chunks of its own, the last one not full. */
+/** A chunk holds four blocks. Pieces never share a chunk, so a piece's last chunk may be partly empty. */
 export const CHUNK_BYTES = 64 * 1024
 const NONE = -1
 /**
- * Large buffers of Node begin 16 bytes behind a page, where AMD processors copy from the system's pages at a
- * third of their speed (`rep movsb`, less than 64 bytes behind the source, modulo 4096). Chunks begin here.
+ * Offset of the first chunk. Large Node buffers start 16 bytes after a page boundary. There, AMD CPUs copy
+ * from the page cache at a third of their speed, because `rep movsb` is slow if the destination is less than
+ * 64 bytes after the source, modulo 4096.
  */
-const BEHIND_PAGE_BYTES = 1024
+const SLAB_OFFSET_BYTES = 1024
 /**
- * Of all chunks, what blocks on their way in may take, and what sockets may read: the rest is the other's.
+ * Maximum fraction of the chunks for incoming blocks, and also for chunks lent to sockets. This keeps either
+ * use from starving the other.
  */
-const SHARE = 0.75
+const MAX_SHARE = 0.75
 /**
- * Chunks that are kept though they were sent already, or came from a peer and nobody has asked for them yet:
- * few, since the system's own cache has the files, too, and memory that is used again at once is faster.
+ * Maximum number of spare chunks: cached chunks that were already sent, or were downloaded and not yet
+ * requested. The limit is low because the OS page cache also has the data, and reusing recent memory is
+ * faster.
  */
-const SPARE_MOST = 64
+const MAX_SPARE_CHUNKS = 64
 
-/** Who keeps chunks: told when one is taken away again. */
-export type Keeper = { forget(key: number): void }
+/** Owner of cached chunks. `forget` is called when one of them is evicted. */
+export type ChunkOwner = { forget(key: number): void }
 
 export class Memory {
   readonly bytes: Buffer
   readonly chunksCount: number
   private readonly unused: Int32Array
   private unusedCount: number
-  /** Of kept chunks: by whom, under which key, and how many sockets still read them. */
-  private readonly keepers: (Keeper | null)[]
+  /** For each cached chunk: its owner, its key, and the number of sockets that are reading it. */
+  private readonly owners: (ChunkOwner | null)[]
   private readonly keys: Float64Array
   private readonly lent: Int32Array
-  /** Kept chunks nobody reads, least lately used first: a ring through the entry behind the last chunk. */
+  /**
+   * LRU list of the cached chunks that are not lent. It is circular, with its sentinel at index
+   * `chunksCount`.
+   */
   private readonly next: Int32Array
   private readonly previous: Int32Array
-  /** 1: spare. Those are in a ring of their own, behind the other one, and go first. */
+  /** 1 for spare chunks. They have their own LRU list (sentinel `chunksCount + 1`) and are evicted first. */
   private readonly spare: Uint8Array
   private spareCount = 0
-  private arrivingCount = 0
+  private incomingCount = 0
   private lentCount = 0
-  /** Somebody was refused, and hears once there is room. */
-  private refused = false
+  /** True if an allocation failed, so that `onRoom` is due when a chunk becomes available. */
+  private allocationFailed = false
   onRoom: () => void = () => {}
 
-  /** `shared`: other threads hash it. */
+  /** If `shared` is set, the slab is a `SharedArrayBuffer` that other threads can hash. */
   constructor(bytes: number, shared: boolean) {
     const count = Math.max(4, Math.floor(bytes / CHUNK_BYTES))
     this.chunksCount = count
-    const whole = BEHIND_PAGE_BYTES + count * CHUNK_BYTES
+    const whole = SLAB_OFFSET_BYTES + count * CHUNK_BYTES
     const memory = shared ? new SharedArrayBuffer(whole) : new ArrayBuffer(whole)
-    this.bytes = Buffer.from(memory, BEHIND_PAGE_BYTES)
-    // Taken from the end: low chunks first, so that memory never needed is never touched.
+    this.bytes = Buffer.from(memory, SLAB_OFFSET_BYTES)
+    // The free list is a stack with the lowest chunks on top, so pages that are never needed stay untouched.
     this.unused = Int32Array.from({ length: count }, (_, i) => count - 1 - i)
     this.unusedCount = count
-    this.keepers = new Array(count).fill(null)
+    this.owners = new Array(count).fill(null)
     this.keys = new Float64Array(count)
     this.lent = new Int32Array(count)
     this.next = new Int32Array(count + 2).fill(NONE)
@@ -62,35 +68,41 @@ export class Memory {
     this.spare = new Uint8Array(count)
   }
 
-  /** For blocks on their way in: a chunk's number, or -1; then `onRoom` follows. */
+  /**
+   * Allocates a chunk for incoming blocks. Returns its index, or -1 if none is available; `onRoom` is then
+   * called later.
+   */
   take(): number {
-    const chunk = this.arrivingCount < this.chunksCount * SHARE ? this.find() : NONE
-    if (chunk === NONE) this.refused = true
-    else this.arrivingCount++
+    const chunk = this.incomingCount < this.chunksCount * MAX_SHARE ? this.find() : NONE
+    if (chunk === NONE) this.allocationFailed = true
+    else this.incomingCount++
     return chunk
   }
 
-  /** Back from `take`; what was in it is worth nothing. */
+  /** Frees a chunk from `take` and discards its contents. */
   give(chunk: number): void {
-    this.arrivingCount--
+    this.incomingCount--
     this.free(chunk)
   }
 
-  /** Back from `take`, and good to serve from until somebody needs the room. */
-  keep(chunk: number, keeper: Keeper, key: number): void {
-    this.arrivingCount--
-    this.keepers[chunk] = keeper
+  /** Moves a chunk from `take` into the read cache, where it stays until it is evicted. */
+  keep(chunk: number, owner: ChunkOwner, key: number): void {
+    this.incomingCount--
+    this.owners[chunk] = owner
     this.keys[chunk] = key
     this.spare[chunk] = 1
     this.link(chunk)
   }
 
-  /** To read into from a disk, and to lend then: a chunk's number, or -1; then `onRoom` follows. */
-  takeToLend(keeper: Keeper, key: number): number {
-    const chunk = this.lentCount < this.chunksCount * SHARE ? this.find() : NONE
-    if (chunk === NONE) this.refused = true
+  /**
+   * Allocates a cache chunk for a disk read, already lent once. Returns its index, or -1 if none is
+   * available; `onRoom` is then called later.
+   */
+  takeToLend(owner: ChunkOwner, key: number): number {
+    const chunk = this.lentCount < this.chunksCount * MAX_SHARE ? this.find() : NONE
+    if (chunk === NONE) this.allocationFailed = true
     else {
-      this.keepers[chunk] = keeper
+      this.owners[chunk] = owner
       this.keys[chunk] = key
       this.lent[chunk] = 1
       this.spare[chunk] = 0
@@ -99,7 +111,7 @@ export class Memory {
     return chunk
   }
 
-  /** Of a kept chunk: a socket reads it, and nobody may write it. */
+  /** Pins a cached chunk while a socket reads it, so that it cannot be reused. */
   lend(chunk: number): void {
     if (this.lent[chunk]!++ > 0) return
     this.lentCount++
@@ -107,17 +119,17 @@ export class Memory {
     this.spare[chunk] = 1
   }
 
-  /** A socket has taken it. */
+  /** Unpins a chunk after a socket has written it. */
   release(chunk: number): void {
     if (--this.lent[chunk]! > 0) return
     this.lentCount--
-    if (this.keepers[chunk] === null) this.free(chunk)
+    if (this.owners[chunk] === null) this.free(chunk)
     else this.link(chunk)
   }
 
-  /** Its keeper does not want it any more; whoever still reads it reads it to the end. */
+  /** Removes a chunk from the cache. If it is still lent, it is freed on the last `release`. */
   drop(chunk: number): void {
-    this.keepers[chunk] = null
+    this.owners[chunk] = null
     if (this.lent[chunk]! > 0) return
     this.unlink(chunk)
     this.free(chunk)
@@ -134,18 +146,18 @@ export class Memory {
 
   private forget(chunk: number): void {
     this.unlink(chunk)
-    this.keepers[chunk]!.forget(this.keys[chunk]!)
-    this.keepers[chunk] = null
+    this.owners[chunk]!.forget(this.keys[chunk]!)
+    this.owners[chunk] = null
   }
 
   private free(chunk: number): void {
     this.unused[this.unusedCount++] = chunk
-    this.room()
+    this.notifyAvailable()
   }
 
-  private room(): void {
-    if (!this.refused) return
-    this.refused = false
+  private notifyAvailable(): void {
+    if (!this.allocationFailed) return
+    this.allocationFailed = false
     queueMicrotask(this.onRoom)
   }
 
@@ -155,12 +167,12 @@ export class Memory {
     this.next[last] = this.previous[ring] = chunk
     this.previous[chunk] = last
     this.next[chunk] = ring
-    if (this.spare[chunk] === 1 && ++this.spareCount > SPARE_MOST) {
+    if (this.spare[chunk] === 1 && ++this.spareCount > MAX_SPARE_CHUNKS) {
       const oldest = this.next[ring]!
       this.forget(oldest)
       this.free(oldest)
     }
-    this.room()
+    this.notifyAvailable()
   }
 
   private unlink(chunk: number): void {

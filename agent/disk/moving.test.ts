@@ -1,4 +1,4 @@
-// Files that go to another folder or away, and those that nobody wants.
+// Tests moving, renaming, deleting and skipping a torrent's files.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -28,35 +28,35 @@ import {
   CONTENTS,
   end,
   fetch,
-  type Home,
-  newHome,
+  newStoragePaths,
   PIECE,
   range,
-  there,
+  type StoragePaths,
+  verifiedPieces,
   whole,
   withData,
 } from './sim/lives.ts'
 import { filesOf } from './sim/torrent.ts'
 
 /** Moves the torrent and opens it at its new location. */
-async function move(home: Home, folder: string): ReturnType<typeof begin> {
+async function move(home: StoragePaths, folder: string): ReturnType<typeof begin> {
   await withData(home, (data) => moveFiles(data, folder, async () => {}))
   return await begin({ ...home, folder })
 }
 
-test('moved to another folder: all is there, nothing is hashed again, and the old folders are gone', async () => {
-  const home = newHome()
+test('moves all files without a recheck and removes the old directories', async () => {
+  const home = newStoragePaths()
   await whole(home)
   const folder = `${home.folder}-new`
   const moved = await move(home, folder)
-  assert.deepEqual([there(moved), moved.hashed], [range(0, ALL), 0])
+  assert.deepEqual([verifiedPieces(moved), moved.hashed], [range(0, ALL), 0])
   assert.ok(filesOf(folder, CONTENTS).equals(BYTES))
   assert.deepEqual(readdirSync(home.folder), [])
   await end(moved)
 })
 
-test('a move that was broken off goes on; a file of somebody else is not written over', async () => {
-  const home = newHome()
+test('resumes an interrupted move and does not overwrite an unrelated file', async () => {
+  const home = newStoragePaths()
   await whole(home)
   const folder = `${home.folder}-new`
   mkdirSync(join(folder, 'torrent/in'), { recursive: true })
@@ -66,7 +66,7 @@ test('a move that was broken off goes on; a file of somebody else is not written
   assert.deepEqual(readdirSync(join(home.folder, 'torrent/in')), ['1', '2'])
   rmSync(join(folder, 'torrent/in/2'))
   const moved = await move(home, folder)
-  assert.deepEqual(there(moved), range(0, ALL))
+  assert.deepEqual(verifiedPieces(moved), range(0, ALL))
   assert.ok(filesOf(folder, CONTENTS).equals(BYTES))
   await end(moved)
 })
@@ -74,15 +74,15 @@ test('a move that was broken off goes on; a file of somebody else is not written
 const SHM = '/dev/shm'
 const twoDisks = existsSync(SHM) && statSync(SHM).dev !== statSync(tmpdir()).dev
 
-test('moved to another disk: copied, and what was broken off before the old file was gone goes on', {
+test('copies files to another file system and resumes a move interrupted before the source was deleted', {
   skip: !twoDisks && 'there is one disk only',
 }, async (t) => {
-  const home = newHome()
+  const home = newStoragePaths()
   await whole(home)
   const folder = mkdtempSync(join(SHM, 'skep-move-'))
   t.after(() => rmSync(folder, { recursive: true }))
   const old = join(home.folder, 'torrent/in')
-  // A time that a fraction of seconds does not hold exactly.
+  // A timestamp that cannot be represented exactly in floating-point seconds.
   for (const name of readdirSync(old)) execFileSync('touch', ['-d', '@1797985098.727362693', join(old, name)])
   chmodSync(join(old, '0'), 0o640)
   // A hard link shows the source as it was when its copy got its final name.
@@ -101,7 +101,7 @@ test('moved to another disk: copied, and what was broken off before the old file
     return moveFiles(data, folder, async () => {})
   })
   const first = await begin({ ...home, folder })
-  assert.deepEqual(there(first), range(0, ALL))
+  assert.deepEqual(verifiedPieces(first), range(0, ALL))
   await end(first)
   assert.deepEqual(readdirSync(home.folder), [])
   assert.equal(statSync(join(folder, 'torrent/in/0')).mode & 0o777, 0o640)
@@ -113,14 +113,14 @@ test('moved to another disk: copied, and what was broken off before the old file
   const temporary = `.skep-${basename(ledger.pathOf(ledger.partsFile))}-1.part`
   writeFileSync(join(folder, 'torrent/in', temporary), 'a part', { mode: 0o444 })
   const second = await move(crashed, folder)
-  assert.deepEqual(there(second), range(0, ALL))
+  assert.deepEqual(verifiedPieces(second), range(0, ALL))
   assert.ok(filesOf(folder, CONTENTS).equals(BYTES))
   await end(second)
   assert.deepEqual([readdirSync(home.folder), readdirSync(join(folder, 'torrent/in'))], [[], ['0', '1', '2']])
 })
 
 test('a renamed file is not hashed again, and an interrupted rename is finished', async () => {
-  const home = newHome()
+  const home = newStoragePaths()
   await whole(home)
   const rename = (name: string): Promise<unknown> =>
     withData(home, (data) => renameTorrentFile(data, 0, name))
@@ -128,7 +128,7 @@ test('a renamed file is not hashed again, and an interrupted rename is finished'
   for (const name of ['../x', 'a/b', '', '..']) await assert.rejects(rename(name), /would work/)
   await rename('new')
   const renamed = await begin(home)
-  assert.deepEqual([there(renamed), renamed.hashed], [range(0, ALL), 0])
+  assert.deepEqual([verifiedPieces(renamed), renamed.hashed], [range(0, ALL), 0])
   await end(renamed)
   assert.deepEqual(readdirSync(join(home.folder, 'torrent/in')).sort(), ['1', '2', 'new'])
   // The state after a crash between the rename and its record.
@@ -138,12 +138,12 @@ test('a renamed file is not hashed again, and an interrupted rename is finished'
   })
   renameSync(join(home.folder, 'torrent/in/new'), join(home.folder, 'torrent/in/last'))
   const again = await begin(home)
-  assert.deepEqual(there(again), range(0, ALL))
+  assert.deepEqual(verifiedPieces(again), range(0, ALL))
   await end(again)
 })
 
 test('deleting the data leaves other files, and files behind a link that leads outside', async () => {
-  const home = newHome()
+  const home = newStoragePaths()
   await whole(home)
   const remove = () => withData(home, (data) => deleteFiles(data, home.folder, { adopted: true }))
   writeFileSync(join(home.folder, 'torrent/mine'), 'mine')
@@ -161,8 +161,8 @@ test('deleting the data leaves other files, and files behind a link that leads o
   assert.deepEqual(readdirSync(join(home.folder, 'torrent')), ['mine'])
 })
 
-test('a file that is not wanted is not made; once it is wanted, it has what came of it', async () => {
-  const home = newHome()
+test('does not create a skipped file, and restores its downloaded bytes once it is selected again', async () => {
+  const home = newStoragePaths()
   const file = join(home.folder, 'torrent/in/2')
   const first = await begin(home)
   await first.store.skip(new Set([2]))
@@ -170,14 +170,14 @@ test('a file that is not wanted is not made; once it is wanted, it has what came
   await end(first)
   assert.equal(existsSync(file), false)
   const second = await begin(home)
-  assert.deepEqual([there(second), second.hashed], [range(0, 15), 0])
+  assert.deepEqual([verifiedPieces(second), second.hashed], [range(0, 15), 0])
   await second.store.skip(new Set())
   assert.ok(readFileSync(file).equals(BYTES.subarray(15 * PIECE - 100, 15 * PIECE)))
   assert.equal(existsSync(join(home.folder, '.skep-parts')), false)
   await fetch(second, range(15, ALL))
   await end(second)
   const third = await begin(home)
-  assert.deepEqual([there(third), third.hashed], [range(0, ALL), 0])
+  assert.deepEqual([verifiedPieces(third), third.hashed], [range(0, ALL), 0])
   assert.ok(filesOf(home.folder, CONTENTS).equals(BYTES))
   await end(third)
 })

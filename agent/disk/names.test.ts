@@ -9,7 +9,7 @@ import type { Contents } from '../../wire/contents.ts'
 import { Disk } from './disk.ts'
 import { nameRulesAt } from './name-rules.ts'
 import { foldCase, legacyNamesOf, namesOf, POSIX_RULES, spelledPaths } from './names.ts'
-import { BLOCK, ears, newFolder, send, torrent } from './sim/torrent.ts'
+import { BLOCK, newFolder, recordStoreEvents, send, torrent } from './sim/torrent.ts'
 import { openStore } from './store.ts'
 
 const named = (name: string, ...paths: string[][]): Contents => {
@@ -81,14 +81,14 @@ test('names that are not safe on Windows are replaced there', () => {
     assert.deepEqual(pathsOf([from]), [to], JSON.stringify(from))
 })
 
-test('names that some disk takes for one are told apart', () => {
+test('numbers names that are equal after case folding or Unicode normalization', () => {
   assert.deepEqual(pathsOf(['a.txt'], ['A.TXT'], ['a.txt']), ['a.txt', 'A (2).TXT', 'a (3).txt'])
   assert.deepEqual(pathsOf(['caf\u00e9'], ['cafe\u0301']), ['caf\u00e9', 'cafe\u0301 (2)'])
-  // A folder that differs only in case is the same folder; a file of a folder's name is not.
+  // Directories that differ only in case are merged. A file with a directory's name is numbered.
   assert.deepEqual(pathsOf(['Sub', 'x'], ['sub', 'y'], ['SUB']), ['Sub/x', 'Sub/y', 'SUB (2)'])
 })
 
-test('whatever the names are, no path leads out of the folder, on any system, and none is there twice', () => {
+test('random names never produce a duplicate path or escape the directory, on POSIX or Windows', () => {
   const random = new Random(5)
   const parts = [
     '..',
@@ -128,12 +128,12 @@ test('whatever the names are, no path leads out of the folder, on any system, an
   }
 })
 
-test('a torrent that wants to write outside of its folder writes inside of it', async () => {
+test('keeps the files of a torrent with path traversal inside its directory', async () => {
   const top = newFolder()
   const folder = join(top, 'a/b/downloads')
   const contents = named('..', ['..', '..', 'evil'], ['/etc/evil'])
   const disk = new Disk()
-  const heard = ears()
+  const heard = recordStoreEvents()
   const store = await openStore(contents, folder, disk, heard)
   const bytes = new Random(1).bytes(2 * BLOCK)
   for (const piece of [0, 1]) {

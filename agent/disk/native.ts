@@ -1,19 +1,22 @@
-// Functions that the process has and no module of Node offers: the C library's and OpenSSL's. The agent's
-// only door to koffi, which is loaded when somebody asks. Refuses: to know what the calls are for.
+// FFI access to libc and OpenSSL functions that are linked into the process but have no Node API. This is the
+// agent's only use of koffi, which is loaded on demand.
 
 import { createRequire } from 'node:module'
 
 export type Native = {
-  /** By its declaration in C; `async` runs it on a thread of the pool. Throws where there is none. */
+  /**
+   * Binds a function by its C declaration. Its `async` method runs on the thread pool. Throws if the symbol
+   * does not exist.
+   */
   func(declaration: string): {
     (...numbers: number[]): number
     async(...given: [...number[], (error: Error | null, result: number) => void]): void
   }
-  /** Below 2^53 on every such machine. */
+  /** Returns the memory address of `bytes`. It is below 2^53 on all supported platforms. */
   addressOf(bytes: ArrayBufferView): number
 }
 
-/** Null: not Linux, or koffi is not to be had here. */
+/** Returns the FFI interface, or null if the platform is not Linux or koffi cannot be loaded. */
 export function openNative(): Native | null {
   if (process.platform !== 'linux') return null
   try {

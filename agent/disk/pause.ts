@@ -1,17 +1,20 @@
-// A wait that somebody may end.
+// A cancellable sleep.
 
-/** False: ended before its time. Keeps no process alive. */
+/**
+ * Resolves to true after `ms`, or to false if `signal` aborts first. The timer does not keep the process
+ * alive.
+ */
 export function pause(ms: number, signal: AbortSignal): Promise<boolean> {
   if (signal.aborted) return Promise.resolve(false)
   return new Promise((resolve) => {
-    const ended = (): void => {
+    const onAbort = (): void => {
       clearTimeout(timer)
       resolve(false)
     }
     const timer = setTimeout(() => {
-      signal.removeEventListener('abort', ended)
+      signal.removeEventListener('abort', onAbort)
       resolve(true)
     }, ms).unref()
-    signal.addEventListener('abort', ended, { once: true })
+    signal.addEventListener('abort', onAbort, { once: true })
   })
 }

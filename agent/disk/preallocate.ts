@@ -1,5 +1,6 @@
-// Room on its disk for all of a file, before the first byte is written (posix_fallocate(3)): it lies in few
-// extents then, and nobody else fills the disk under it. Refuses: to fill a disk with a file that cannot fit.
+// Reserves a file's full size with posix_fallocate(3) before the first write. This reduces fragmentation and
+// keeps other programs from using up the space. Free space is checked first, so a file that cannot fit does
+// not fill the disk.
 
 import { type FileHandle, statfs } from 'node:fs/promises'
 import { dirname } from 'node:path'
@@ -9,27 +10,30 @@ import { openNative } from './native.ts'
 
 /** The unit of `st_blocks` (stat(2)). */
 const BLOCK_BYTES = 512
-/** What file systems say that cannot do it: their files stay sparse. */
-const CANNOT = ['ENOTSUP', 'EINVAL']
+/** Error codes of file systems that do not support preallocation. Their files stay sparse. */
+const UNSUPPORTED_CODES = ['ENOTSUP', 'EINVAL']
 
-/** What the file holds stays. Throws as the system does, and where it does not fit. */
+/**
+ * Preallocates a file without changing its contents. Throws a file system error, or an error if the file does
+ * not fit.
+ */
 export type Preallocate = (file: FileHandle, path: string, lengthBytes: number) => Promise<void>
 
-/** Null: this system has no such call. */
+/** Returns the preallocation function, or null if the platform does not support it. */
 export function preallocator(): Preallocate | null {
   const call = openNative()?.func('int posix_fallocate(int, int64_t, int64_t)')
   if (call === undefined) return null
   return async (file, path, lengthBytes) => {
     const [has, disk] = await Promise.all([file.stat(), statfs(dirname(path))])
-    const lackedBytes = lengthBytes - has.blocks * BLOCK_BYTES
-    // Some file systems tell no size at all.
-    if (disk.blocks > 0 && lackedBytes > disk.bavail * disk.bsize)
-      throw new Error(`${path} needs ${lackedBytes} bytes more: it goes on once there is room, or skip it`)
+    const neededBytes = lengthBytes - has.blocks * BLOCK_BYTES
+    // Some file systems report no size at all.
+    if (disk.blocks > 0 && neededBytes > disk.bavail * disk.bsize)
+      throw new Error(`${path} needs ${neededBytes} bytes more: it goes on once there is room, or skip it`)
     const errno = await new Promise<number>((resolve, reject) =>
       call.async(file.fd, 0, lengthBytes, (error, result) => (error ? reject(error) : resolve(result))),
     )
     if (errno === 0) return
     const code = getSystemErrorName(-errno)
-    if (!CANNOT.includes(code)) throw failure(code, `${path} cannot be preallocated: ${code}`)
+    if (!UNSUPPORTED_CODES.includes(code)) throw failure(code, `${path} cannot be preallocated: ${code}`)
   }
 }

@@ -4,61 +4,61 @@
 
 import type { FileHandle } from 'node:fs/promises'
 import { setImmediate as turn } from 'node:timers/promises'
-import { check, type Doubt } from './check.ts'
+import { type CheckOptions, check } from './check.ts'
 import { pause } from './pause.ts'
 
 /** Delay before a changed file is checked again. Its disk may come back. */
 const RETRY_MS = 1000
 
-export type Proven = Omit<Doubt, 'pieces' | 'checked'> & {
+export type ReadBackOptions = Omit<CheckOptions, 'pieces' | 'checked'> & {
   has(piece: number): boolean
-  /** This process has hashed it. */
+  /** True if this process has already hashed the piece. */
   hashed(piece: number): boolean
-  /** Also what was hashed is read back. */
+  /** Also read back the pieces that this process has already hashed. */
   readonly all: boolean
-  /** Not what it was when it was written. */
+  /** Called for a piece that fails its hash check when it is read back. */
   wrong(piece: number): void
   /** Another program has changed or removed the file at `path`. The file stays unproven. */
   changed(path: string): void
-  /** Nothing more is to be read back. */
+  /** Called when no files are left to read back. */
   over(): void
 }
 
-export class Proof {
-  /** Whole files that were not read back yet. */
+export class ReadBackCheck {
+  /** Complete files that have not been read back yet. */
   readonly unproven: Set<number>
-  /** Of those that are read now, 0 to 1. */
+  /** Progress of the current read-back, from 0 to 1. */
   share = 0
-  private readonly of: Proven
-  /** By file; null until something is missing. */
+  private readonly of: ReadBackOptions
+  /** Number of missing pieces per file. Computed on first use. */
   private missing: Int32Array | null = null
-  /** Whole since before they are read now. */
+  /** The files in the current read-back that have stayed complete since it started. */
   private reading = new Set<number>()
-  private going: Promise<void> | null = null
+  private running: Promise<void> | null = null
 
-  constructor(of: Proven, unproven: ReadonlySet<number>) {
+  constructor(of: ReadBackOptions, unproven: ReadonlySet<number>) {
     this.of = of
     this.unproven = new Set(unproven)
-    if (this.unproven.size > 0) this.go()
+    if (this.unproven.size > 0) this.start()
   }
 
-  /** A piece that was not there was written. */
+  /** Records a newly written piece, and schedules the check of any file that it completes. */
   written(piece: number): void {
     const missing = this.count()
     for (const file of this.of.files.layout.filesOf(piece))
       if (--missing[file]! === 0 && !this.of.files.aside.has(file)) {
         this.unproven.add(file)
-        this.go()
+        this.start()
       }
   }
 
-  /** Files that were aside, and may be whole already. */
+  /** Schedules the check of files that are no longer skipped, if they are already complete. */
   back(files: readonly number[]): void {
     for (const file of files) if (this.count()[file] === 0) this.unproven.add(file)
-    if (this.unproven.size > 0) this.go()
+    if (this.unproven.size > 0) this.start()
   }
 
-  /** A piece that was there is so no more. */
+  /** Records that a previously verified piece is missing again. */
   lost(piece: number): void {
     const missing = this.count()
     for (const file of this.of.files.layout.filesOf(piece)) {
@@ -68,12 +68,12 @@ export class Proof {
     }
   }
 
-  /** Nothing is read any more; soon, once it was told to end. */
+  /** Resolves when the running check ends, which happens shortly after the signal aborts. */
   async rest(): Promise<void> {
-    await this.going
+    await this.running
   }
 
-  /** Pieces that each file lacks. */
+  /** Returns the number of missing pieces per file. */
   private count(): Int32Array {
     if (this.missing !== null) return this.missing
     const { layout } = this.of.files
@@ -87,9 +87,9 @@ export class Proof {
     return this.missing
   }
 
-  private go(): void {
-    this.going ??= this.prove().finally(() => {
-      this.going = null
+  private start(): void {
+    this.running ??= this.prove().finally(() => {
+      this.running = null
       if (!this.of.signal.aborted) this.of.over()
     })
   }
@@ -97,14 +97,14 @@ export class Proof {
   private async prove(): Promise<void> {
     const { signal, files, wrong } = this.of
     while (this.unproven.size > 0) {
-      // Small files that become whole by one piece are read together.
+      // Yield first, so that small files completed by the same piece are checked together.
       await turn()
       this.reading = new Set(this.unproven)
-      const whole = [...this.reading].sort((a, b) => a - b)
-      let changed = await this.firstChanged(whole, (file) => this.flush(file))
-      const bad = changed === null ? await this.readBack(whole) : []
+      const completeFiles = [...this.reading].sort((a, b) => a - b)
+      let changed = await this.firstChanged(completeFiles, (file) => this.flush(file))
+      const bad = changed === null ? await this.readBack(completeFiles) : []
       if (signal.aborted) return
-      if (bad.length > 0) changed = await this.firstChanged(whole, async () => true)
+      if (bad.length > 0) changed = await this.firstChanged(completeFiles, async () => true)
       if (changed !== null) {
         this.of.changed(files.guard.ledger.pathOf(changed))
         if (!(await pause(RETRY_MS, signal))) return
@@ -115,13 +115,13 @@ export class Proof {
     }
   }
 
-  /** Pieces that are other than they have to be. */
-  private async readBack(whole: readonly number[]): Promise<number[]> {
+  /** Hashes the pieces of the given files and returns those that fail. */
+  private async readBack(completeFiles: readonly number[]): Promise<number[]> {
     const { files } = this.of
     // A co-writer may have overwritten blocks of a piece between their arrival and its hash check.
     const all = this.of.all || files.guard.ledger.coWriters.size > 0
     const pieces = new Set<number>()
-    for (const file of whole) {
+    for (const file of completeFiles) {
       const { first, last } = files.layout.piecesOf(file)!
       for (let piece = first; piece <= last; piece++) if (all || !this.of.hashed(piece)) pieces.add(piece)
     }

@@ -1,4 +1,4 @@
-// A state file is believed only whole and only for its torrent, whatever its bytes are.
+// Tests that resume data is accepted only if it is intact and belongs to the torrent.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -18,13 +18,13 @@ const STATE: Resume = {
   extra: { any: ['json', 1] },
 }
 
-test('what was written is read again', () => {
+test('round-trips resume data and rejects paths that leave the directory', () => {
   assert.deepEqual(readResume(CONTENTS, writeResume(CONTENTS, STATE)), STATE)
   for (const path of ['../x', '/etc/x', 'a/../../x', '..'])
     assert.equal(readResume(CONTENTS, writeResume(CONTENTS, { ...STATE, names: new Map([[2, path]]) })), null)
 })
 
-test('of another torrent, damaged or cut off, it is worth nothing', () => {
+test('rejects data that is corrupt, truncated or from another torrent', () => {
   const bytes = writeResume(CONTENTS, STATE)
   assert.equal(readResume({ ...CONTENTS, infoHashV1: new Uint8Array(20).fill(1) }, bytes), null)
   for (let i = 0; i < bytes.length; i++) {
@@ -35,19 +35,19 @@ test('of another torrent, damaged or cut off, it is worth nothing', () => {
   }
 })
 
-test('wrong content under a right sum never throws, and what is believed fits the torrent', () => {
+test('never throws on corrupt data with a valid checksum, and accepts only data that fits the torrent', () => {
   const random = new Random(4)
-  const right = writeResume(CONTENTS, STATE)
-  let believed = 0
+  const valid = writeResume(CONTENTS, STATE)
+  let accepted = 0
   for (let round = 0; round < 5000; round++) {
-    const bytes = Buffer.from(right)
+    const bytes = Buffer.from(valid)
     for (let i = random.below(4); i >= 0; i--) bytes[12 + random.below(bytes.length - 12)] = random.below(256)
     bytes.writeUInt32BE(crc32(bytes.subarray(12)), 8)
     const read = readResume(CONTENTS, bytes)
     if (read === null) continue
-    believed++
+    accepted++
     assert.equal(read.have.length, STATE.have.length)
     for (const file of [...read.aside, ...read.unproven, ...read.names.keys()]) assert.ok(file < 3)
   }
-  assert.ok(believed > 100)
+  assert.ok(accepted > 100)
 })

@@ -9,23 +9,23 @@
 import { crc32 } from 'node:zlib'
 import { type Bencode, decode, type Encodable, encode } from '../../wire/bencode.ts'
 import { type Contents, pieceBytes } from '../../wire/contents.ts'
-import { fits } from '../torrent/bits.ts'
+import { isValidBitfield } from '../torrent/bits.ts'
 import type { Mark } from './file-state.ts'
 
 export type Resume = {
-  /** High bit first (BEP 3), as `Store.have`. */
+  /** Bitfield of the verified pieces, high bit first (BEP 3). */
   readonly have: Uint8Array
-  /** Blocks that are on disk of pieces begun, high bit first. */
+  /** For each partial piece, a bitfield of its blocks on disk, high bit first. */
   readonly partial: ReadonlyMap<number, Uint8Array>
   /** One for each file and one for the parts file. Null if the file was missing or must be hashed. */
   readonly marks: readonly (Mark | null)[]
-  /** Files not wanted, whose shares of pieces lie in the file of parts. */
+  /** Skipped files. Their bytes in pieces shared with wanted files are stored in the parts file. */
   readonly aside: ReadonlySet<number>
   /** Paths of renamed files, as versions up to 0.4.0 stored them. The ledger has replaced this field. */
   readonly names: ReadonlyMap<number, string>
-  /** Whole files that were not yet read back and compared. */
+  /** Complete files that have not yet been read back and verified. */
   readonly unproven: ReadonlySet<number>
-  /** The owner's own, any JSON. */
+  /** Arbitrary JSON that the store's owner saves with the resume data. */
   readonly extra: unknown
 }
 
@@ -36,8 +36,8 @@ const MARK_BYTES = 32
 /** The hard link count of each file is stored in one byte. */
 const MAX_LINKS = 255
 const BLOCK_BYTES = 16 * 1024
-/** Of a path that has to stay below a folder. */
-const LEADS_OUT = /^[/\\]|(^|[/\\])\.\.([/\\]|$)/
+/** Matches a path that is absolute or contains a `..` component. */
+const ESCAPING_PATH = /^[/\\]|(^|[/\\])\.\.([/\\]|$)/
 const LIMITS = { depth: 4, bytes: 64 * 1024 * 1024, values: 2_000_000 }
 
 export function writeResume(contents: Contents, state: Resume): Uint8Array {
@@ -59,7 +59,7 @@ export function writeResume(contents: Contents, state: Resume): Uint8Array {
   return bytes
 }
 
-/** Null: worth nothing for this torrent. Never throws. */
+/** Decodes resume data. Returns null if it is invalid or belongs to another torrent. Never throws. */
 export function readResume(contents: Contents, bytes: Uint8Array): Resume | null {
   const all = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
   if (all.length < HEAD_BYTES || !all.subarray(0, MAGIC.length).equals(MAGIC)) return null
@@ -73,16 +73,16 @@ export function readResume(contents: Contents, bytes: Uint8Array): Resume | null
 function read(contents: Contents, state: ReadonlyMap<string, Bencode>): Resume | null {
   const [torrent, have, marks] = ['torrent', 'have', 'marks'].map((key) => state.get(key))
   if (!(torrent instanceof Uint8Array) || !identity(contents).equals(torrent)) return null
-  if (!(have instanceof Uint8Array) || !fits(have, contents.piecesCount)) return null
+  if (!(have instanceof Uint8Array) || !isValidBitfield(have, contents.piecesCount)) return null
   if (!(marks instanceof Uint8Array) || marks.length !== (contents.files.length + 1) * MARK_BYTES) return null
   const filesCount = contents.files.length
   const partial = pairs(state.get('partial'), contents.piecesCount, (piece, blocks) => {
     const count = Math.ceil(pieceBytes(contents, piece) / BLOCK_BYTES)
-    return fits(blocks, count) ? Uint8Array.from(blocks) : null
+    return isValidBitfield(blocks, count) ? Uint8Array.from(blocks) : null
   })
   const names = pairs(state.get('names'), filesCount, (_, bytes) => {
     const path = Buffer.from(bytes).toString()
-    return LEADS_OUT.test(path) ? null : path
+    return ESCAPING_PATH.test(path) ? null : path
   })
   const aside = numbers(state.get('aside'), filesCount)
   const unproven = numbers(state.get('unproven'), filesCount)
@@ -100,11 +100,14 @@ function read(contents: Contents, state: ReadonlyMap<string, Bencode>): Resume |
   }
 }
 
-/** Either hash tells the torrent; of a hybrid one, both stand here. */
+/** Returns the torrent's info-hash, or the v1 and v2 hashes concatenated for a hybrid torrent. */
 const identity = (contents: Contents): Buffer =>
   Buffer.concat([contents.infoHashV1 ?? Buffer.alloc(0), contents.infoHashV2 ?? Buffer.alloc(0)])
 
-/** Members of a list of pairs, a number below `below` first; null where any is wrong. */
+/**
+ * Decodes a list of `[index, bytes]` pairs with indexes less than `below`. Returns null if any pair is
+ * invalid.
+ */
 function pairs<T>(
   list: Bencode | undefined,
   below: number,
@@ -132,7 +135,7 @@ function numbers(list: Bencode | undefined, below: number): Set<number> | null {
 const isBelow = (value: Bencode, below: number): value is number =>
   typeof value === 'number' && value >= 0 && value < below
 
-/** Undefined: no JSON. */
+/** Parses JSON. Returns undefined if it is invalid. */
 function json(text: Bencode | undefined): unknown {
   if (!(text instanceof Uint8Array)) return undefined
   try {

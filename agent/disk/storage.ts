@@ -1,83 +1,95 @@
-// A torrent's storage, as its loop uses it: blocks come in through memory and are hashed and written piece by
-// piece, pieces are lent to sockets. A disk that is full or gone is waited for. Refuses: to choose pieces,
-// and to answer for a byte that was not hashed.
+// A torrent's storage, as used by its event loop. Incoming blocks are buffered in memory, then verified and
+// written piece by piece. Only verified pieces are served to peers. If the disk is full or missing,
+// operations wait and retry.
 
 import { LEAF_BYTES } from '../../wire/merkle.ts'
 import { hasBit, setBit } from '../torrent/bits.ts'
-import { Arrivals } from './arrivals.ts'
-import type { Judge } from './digest.ts'
-import type { Disk, Sharer } from './disk.ts'
+import { PieceBuffers } from './arrivals.ts'
+import type { PieceVerifier } from './digest.ts'
+import type { Disk, MemoryConsumer } from './disk.ts'
 import type { Folder } from './folder.ts'
 import type { Part } from './hashing/job.ts'
 import { FileChanged } from './ownership/errors.ts'
 import { pause } from './pause.ts'
-import { Proof } from './proof.ts'
+import { ReadBackCheck } from './proof.ts'
 import type { Resume } from './resume.ts'
-import { Served } from './served.ts'
+import { ReadCache } from './served.ts'
 
-/** Of a disk that refuses. */
+/** Retry interval after a disk error. */
 const RETRY_MS = 1000
-/** From a change to the state that speaks of it. */
+/** Maximum delay between a change and saving the resume data. */
 const SAVE_MS = 30_000
-/** All is there: the state says so soon. */
-const SAVE_WHOLE_MS = 500
+/** Shorter save delay once the download or a read-back check completes. */
+const SAVE_COMPLETE_MS = 500
 
-/** What a torrent hears of its disk; the same as events of `agent/torrent/events.ts`, but for `loaded`. */
+/** Events that the store sends to its torrent. Most of them mirror events in `agent/torrent/events.ts`. */
 export type StoreEvents = {
-  /** The answer to `verify`; where `ok`, the piece is written. `sums`: SHA-1 of each block, 20 bytes each. */
+  /**
+   * The result of `verify`. If `ok`, the piece has been written. `sums` holds a 20-byte hash per block, if
+   * requested or if the piece failed.
+   */
   verified(piece: number, ok: boolean, sums: Uint8Array | null): void
-  /** `lend` may be asked again. */
+  /** A `load` has finished, so `lend` can be retried. */
   loaded(piece: number): void
-  /** A piece that we had is not there any more: its file was changed, cut off, or cannot be read. */
+  /** A verified piece is no longer available because its file is corrupt, truncated or unreadable. */
   lost(piece: number, reason: string): void
-  /** Nothing can be written: full, gone, not allowed. What is under way waits. */
+  /**
+   * Disk access fails, for example because the disk is full, missing or not writable. Pending operations wait
+   * until `ready`.
+   */
   failed(reason: string): void
   ready(): void
   /** Another program has changed or removed `path`. Access to it waits until the store is opened again. */
   changed(path: string): void
-  /** All files that had become whole were read back. */
+  /** All complete files have been read back and checked. */
   proven(): void
-  /** So many pieces may be on their way in at once. */
+  /** Sets the maximum number of pieces that may be downloaded at once. */
   buffers(pieces: number): void
 }
 
 class Closed extends Error {}
 
-/** What was found when the storage was opened, and who judged it. */
-export type Found = Pick<Resume, 'have' | 'partial' | 'unproven' | 'extra'> & {
-  readonly judge: Judge
-  /** Pieces that were hashed to find it out, high bit first. */
+/** The state found when the storage was opened, and the piece verifier. */
+export type InitialStoreState = Pick<Resume, 'have' | 'partial' | 'unproven' | 'extra'> & {
+  readonly judge: PieceVerifier
+  /** Bitfield of the pieces that were hashed while opening, high bit first. */
   readonly hashed: Uint8Array
 }
 
-/** Where the state goes; `extra` is the owner's part of it, asked for at each save. */
-export type StateKeeper = { readonly extra: () => unknown; write(state: Resume): Promise<void> }
+/** Persists the resume data. `extra` is called at each save and returns the owner's part of the data. */
+export type ResumeWriter = { readonly extra: () => unknown; write(state: Resume): Promise<void> }
 
-export class Store implements Sharer {
-  /** Of the pieces that are on disk, high bit first (BEP 3). */
+export class Store implements MemoryConsumer {
+  /** Bitfield of the verified pieces on disk, high bit first (BEP 3). */
   readonly have: Uint8Array
-  /** Blocks of pieces begun that an earlier run left on disk, high bit first. */
+  /** For each partial piece from a previous run, a bitfield of its blocks on disk, high bit first. */
   readonly partial: ReadonlyMap<number, Uint8Array>
-  /** What the owner's `extra` was at the last save. */
+  /** The owner's `extra` value from the resume data that was loaded. */
   readonly extra: unknown
   readonly pieceLengthBytes: number
   private readonly disk: Disk
   private readonly on: StoreEvents
   private readonly files: Folder
-  private readonly keeper: StateKeeper | null
-  private readonly arrivals: Arrivals
-  private readonly served: Served
-  private readonly proof: Proof
+  private readonly resumeWriter: ResumeWriter | null
+  private readonly pieceBuffers: PieceBuffers
+  private readonly readCache: ReadCache
+  private readonly proof: ReadBackCheck
   private readonly closing = new AbortController()
   /** Pieces that this process has hashed. */
   private readonly hashed: Uint8Array
   private missing: number
   private saving: Promise<void> = Promise.resolve()
   private saveAt: { readonly atMs: number; readonly timer: NodeJS.Timeout } | null = null
-  /** Writes that the disk refused and that are tried again. */
-  private refused = 0
+  /** Number of disk operations that have failed and are being retried. */
+  private retrying = 0
 
-  constructor(files: Folder, found: Found, disk: Disk, on: StoreEvents, keeper: StateKeeper | null) {
+  constructor(
+    files: Folder,
+    found: InitialStoreState,
+    disk: Disk,
+    on: StoreEvents,
+    resumeWriter: ResumeWriter | null,
+  ) {
     const { contents } = files.layout
     this.pieceLengthBytes = contents.pieceLengthBytes
     this.have = found.have
@@ -85,27 +97,27 @@ export class Store implements Sharer {
     this.hashed = found.hashed
     this.partial = found.partial
     this.extra = found.extra
-    this.missing = contents.piecesCount - onesIn(found.have)
+    this.missing = contents.piecesCount - countSetBits(found.have)
     this.disk = disk
     this.on = on
     this.files = files
-    this.keeper = keeper
+    this.resumeWriter = resumeWriter
     const read = (piece: number, begin: number, views: readonly Uint8Array[]): Promise<void> =>
       this.read(piece * this.pieceLengthBytes + begin, views)
     const pieceBytes = (piece: number): number => files.layout.pieceBytes(piece)
     const { judge } = found
-    this.arrivals = new Arrivals(disk.slab, {
+    this.pieceBuffers = new PieceBuffers(disk.slab, {
       pieceBytes,
       read,
       digest: judge.digest,
       write: (piece, begin, views) => this.write(piece * this.pieceLengthBytes + begin, views),
-      keep: (piece, chunk, memoryChunk) => this.served.keep(piece, chunk, memoryChunk),
+      keep: (piece, chunk, memoryChunk) => this.readCache.keep(piece, chunk, memoryChunk),
       sum: judge.blockSum,
     })
     const unreadable = (piece: number, error: Error): void => this.lose(piece, error.message)
-    const shelf = { pieceBytes, read, loaded: on.loaded, unreadable }
-    this.served = new Served(disk.slab, shelf, this.pieceLengthBytes)
-    for (const [piece, blocks] of found.partial) this.arrivals.resume(piece, blocks)
+    const cacheBackend = { pieceBytes, read, loaded: on.loaded, unreadable }
+    this.readCache = new ReadCache(disk.slab, cacheBackend, this.pieceLengthBytes)
+    for (const [piece, blocks] of found.partial) this.pieceBuffers.resume(piece, blocks)
     const proven = {
       ...{ files, judge, pool: disk.hashing, signal: this.closing.signal },
       has: (piece: number) => this.has(piece),
@@ -114,37 +126,40 @@ export class Store implements Sharer {
       wrong: (piece: number) => this.lose(piece, 'it reads back as other bytes than were written'),
       changed: on.changed,
       over: () => {
-        this.changed(SAVE_WHOLE_MS)
+        this.changed(SAVE_COMPLETE_MS)
         on.proven()
       },
     }
-    this.proof = new Proof(proven, found.unproven)
+    this.proof = new ReadBackCheck(proven, found.unproven)
     disk.share(this, this.missing > 0)
   }
 
-  /** Of the files that are read back now, since they have become whole, 0 to 1; null: none is. */
+  /** Progress of the read-back check of completed files, from 0 to 1. Null if no check is pending. */
   get proving(): number | null {
     return this.proof.unproven.size === 0 ? null : this.proof.share
   }
 
-  /** Where in `Disk.memory` the byte at `begin` of a piece belongs; -1: no room, until `Disk.onRoom`. */
+  /**
+   * Returns the offset in `Disk.memory` for the piece's byte at `begin`. Returns -1 if memory is full; retry
+   * after `Disk.onRoom`.
+   */
   place(piece: number, begin: number): number {
-    return this.arrivals.place(piece, begin)
+    return this.pieceBuffers.place(piece, begin)
   }
 
-  /** All of a block lies where `place` said. */
+  /** Marks a block as completely received at the offset that `place` returned. */
   filled(piece: number, begin: number): void {
-    this.arrivals.filled(piece, begin)
+    this.pieceBuffers.filled(piece, begin)
   }
 
-  /** A block that was begun will not be finished by who sent it. */
+  /** Discards a partially received block that its sender will not finish. */
   abandoned(piece: number, begin: number): void {
-    this.arrivals.abandoned(piece, begin)
+    this.pieceBuffers.abandoned(piece, begin)
   }
 
-  /** All blocks of the piece are filled: `verified` follows. */
+  /** Verifies a piece whose blocks have all been received. The result arrives as a `verified` event. */
   verify(piece: number, withSums = false): void {
-    this.arrivals.verify(piece, withSums).then(
+    this.pieceBuffers.verify(piece, withSums).then(
       ({ ok, sums }) => {
         if (ok) {
           setBit(this.hashed, piece)
@@ -152,7 +167,7 @@ export class Store implements Sharer {
         }
         if (!this.closing.signal.aborted) this.on.verified(piece, ok, sums)
       },
-      // An answer to nobody, or a disk that read back nothing: then the piece is fetched again.
+      // The store was closed, or reading the piece back failed. In the second case it is downloaded again.
       () => {
         if (!this.closing.signal.aborted) this.on.verified(piece, false, null)
       },
@@ -160,24 +175,28 @@ export class Store implements Sharer {
   }
 
   discard(piece: number): void {
-    this.arrivals.discard(piece)
+    this.pieceBuffers.discard(piece)
   }
 
   /**
-   * Bytes of a piece that we have, to write to a socket and to `Disk.release` then; null: `load` them first.
+   * Returns bytes of a verified piece. Pass them to `Disk.release` after writing them to a socket. Returns
+   * null if they need a `load` first.
    */
   lend(piece: number, begin: number, length: number): Uint8Array | null {
-    return this.served.lend(piece, begin, length)
-  }
-
-  /** `loaded` or `lost` follows. What is asked for in one turn and lies side by side is read at once. */
-  load(piece: number, begin: number, length: number): void {
-    this.served.load(piece, begin, length)
+    return this.readCache.lend(piece, begin, length)
   }
 
   /**
-   * Hashes of the blocks of a piece that is here (BEP 52), 32 bytes each, of its first `lengthBytes`. Rejects
-   * where they cannot be read.
+   * Reads a range into the cache, then emits `loaded` or `lost`. Adjacent requests from the same event loop
+   * iteration are merged.
+   */
+  load(piece: number, begin: number, length: number): void {
+    this.readCache.load(piece, begin, length)
+  }
+
+  /**
+   * Returns the 32-byte leaf hashes (BEP 52) of the first `lengthBytes` of a stored piece. Rejects if its
+   * files cannot be opened.
    */
   leaves(piece: number, lengthBytes: number): Promise<Uint8Array> {
     const work = (parts: readonly Part[]): Promise<Uint8Array> =>
@@ -190,15 +209,16 @@ export class Store implements Sharer {
   }
 
   room(): void {
-    this.served.retry()
+    this.readCache.retry()
   }
 
   /**
-   * These files are not wanted: none is made for them, and what pieces have of them goes aside. Others get
-   * what lies there. Throws as the system does; then it is as it was, or partly so.
+   * Sets the skipped files. They are not created, and their bytes in shared pieces go to the parts file.
+   * Files that are no longer skipped get their bytes from there. After a file system error, the change may be
+   * partly applied.
    */
   async skip(files: ReadonlySet<number>): Promise<void> {
-    const back = await this.files.skip(files, (piece) => this.has(piece) || this.arrivals.knows(piece))
+    const back = await this.files.skip(files, (piece) => this.has(piece) || this.pieceBuffers.knows(piece))
     await this.save()
     if (this.files.aside.size === 0) await this.files.quietly(() => this.files.guard.deletePartsFile())
     this.proof.back(back)
@@ -211,26 +231,27 @@ export class Store implements Sharer {
     return checked
   }
 
-  /**
-   * The state on disk is that of now when it ends. It is saved by itself, too, some time after each change.
-   */
+  /** Saves the current resume data. The store also saves automatically some time after each change. */
   save(): Promise<void> {
     const next = this.saving.catch(() => {}).then(() => this.saveNow())
     this.saving = next
     return next
   }
 
-  /** Ends what waits for a disk; what is being hashed or written comes to its end, and the state is saved. */
+  /**
+   * Cancels operations that are waiting for the disk, lets running hashes and writes finish, and saves the
+   * resume data.
+   */
   async close(): Promise<void> {
     this.closing.abort()
     this.files.guard.stop()
     this.disk.leave(this)
-    await this.arrivals.rest()
+    await this.pieceBuffers.rest()
     await this.proof.rest()
     await this.saveAndRelease().catch(() => {})
     if (this.saveAt !== null) clearTimeout(this.saveAt.timer)
-    this.served.clear(null)
-    this.arrivals.clear()
+    this.readCache.clear(null)
+    this.pieceBuffers.clear()
     await this.files.close()
   }
 
@@ -238,7 +259,7 @@ export class Store implements Sharer {
   private async saveAndRelease(): Promise<void> {
     await this.save()
     const { ledger } = this.files.guard
-    if (this.keeper === null || this.files.dirty.size > 0 || ledger.coWriters.size > 0) return
+    if (this.resumeWriter === null || this.files.dirty.size > 0 || ledger.coWriters.size > 0) return
     for (const file of ledger.files.keys()) ledger.update(file, { dirty: undefined })
     await ledger.commit()
   }
@@ -247,24 +268,24 @@ export class Store implements Sharer {
     return hasBit(this.have, piece)
   }
 
-  private mark(piece: number, there: boolean): void {
-    if (this.has(piece) === there) return
-    if (there) this.proof.written(piece)
+  private mark(piece: number, present: boolean): void {
+    if (this.has(piece) === present) return
+    if (present) this.proof.written(piece)
     else this.proof.lost(piece)
     this.have[piece >> 3]! ^= 0x80 >> (piece & 7)
-    this.missing += there ? -1 : 1
+    this.missing += present ? -1 : 1
     if (!this.closing.signal.aborted) this.disk.share(this, this.missing > 0)
-    this.changed(this.missing === 0 ? SAVE_WHOLE_MS : SAVE_MS)
+    this.changed(this.missing === 0 ? SAVE_COMPLETE_MS : SAVE_MS)
   }
 
   private lose(piece: number, reason: string): void {
-    this.served.clear(piece)
+    this.readCache.clear(piece)
     if (this.closing.signal.aborted || !this.has(piece)) return
     this.mark(piece, false)
     this.on.lost(piece, reason)
   }
 
-  /** Ends when the bytes are written, however long the disk refuses; throws only when the store is closed. */
+  /** Writes the bytes, retrying indefinitely after disk errors. Throws only if the store is closed. */
   private write(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
     return this.persist(
       () => this.files.write(offsetBytes, views),
@@ -294,23 +315,24 @@ export class Store implements Sharer {
         if (error === null) return
         if (!(await waits(error))) throw error
         if (error instanceof FileChanged && !this.closing.signal.aborted) this.on.changed(error.path)
-        if (!waiting && this.refused++ === 0) this.on.failed(describe(error))
+        if (!waiting && this.retrying++ === 0) this.on.failed(describe(error))
         waiting = true
         if (!(await pause(RETRY_MS, this.closing.signal))) throw new Closed('closed while the disk refused')
       }
     } finally {
-      if (waiting && --this.refused === 0 && !this.closing.signal.aborted) this.on.ready()
+      if (waiting && --this.retrying === 0 && !this.closing.signal.aborted) this.on.ready()
     }
   }
 
   private changed(withinMs: number): void {
-    if (this.keeper === null || this.closing.signal.aborted) return
+    if (this.resumeWriter === null || this.closing.signal.aborted) return
     const atMs = performance.now() + withinMs
     if (this.saveAt !== null && this.saveAt.atMs <= atMs) return
     if (this.saveAt !== null) clearTimeout(this.saveAt.timer)
     const timer = setTimeout(() => {
       this.saveAt = null
-      // A disk that refuses is heard of by writes; the former state stands, and is worth less, but not wrong.
+      // Writes already report disk errors. The previous resume data is outdated but still valid, so just
+      // retry later.
       this.save().catch(() => this.changed(SAVE_MS))
     }, withinMs)
     this.saveAt = { atMs, timer: timer.unref() }
@@ -318,10 +340,10 @@ export class Store implements Sharer {
 
   /** Syncs the data, then the ledger, then writes the resume data. */
   private async saveNow(): Promise<void> {
-    if (this.keeper === null) return
-    const { files, arrivals } = this
+    if (this.resumeWriter === null) return
+    const { files, pieceBuffers: arrivals } = this
     const { guard } = files
-    const partial = await arrivals.settle(this.refused === 0).catch(() => arrivals.settle(false))
+    const partial = await arrivals.settle(this.retrying === 0).catch(() => arrivals.settle(false))
     await guard.settle()
     // A file that is written from here on no longer matches its saved mark, so the next start hashes it.
     // The same goes for all files if a co-writer may have added pieces that this torrent lacks.
@@ -340,25 +362,25 @@ export class Store implements Sharer {
     }
     if (files.dirty.size > 0) this.changed(SAVE_MS)
     await guard.ledger.sync()
-    await this.keeper.write({
+    await this.resumeWriter.write({
       have,
       partial,
       marks,
       aside,
       names: new Map(),
       unproven,
-      extra: this.keeper.extra(),
+      extra: this.resumeWriter.extra(),
     })
   }
 }
 
-function onesIn(bits: Uint8Array): number {
+function countSetBits(bits: Uint8Array): number {
   let count = 0
   for (let byte of bits) for (; byte !== 0; byte &= byte - 1) count++
   return count
 }
 
-/** What a person can do about it. */
+/** Returns an actionable message for a disk error. */
 function describe(error: NodeJS.ErrnoException): string {
   if (error.code === 'ENOSPC' || error.code === 'EDQUOT')
     return 'the disk is full: the download goes on by itself once there is room'

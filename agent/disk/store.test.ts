@@ -1,5 +1,5 @@
-// Blocks in, files out, and pieces lent again: over several files, with large pieces, little memory, wrong
-// bytes.
+// Tests writing blocks and reading pieces back, with multiple files, large pieces, little memory and corrupt
+// data.
 
 import assert from 'node:assert/strict'
 import { statSync } from 'node:fs'
@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { Random } from '../../testing/random.ts'
 import { Disk } from './disk.ts'
-import { BLOCK, ears, filesOf, KIB, newFolder, read, send, torrent } from './sim/torrent.ts'
+import { BLOCK, filesOf, KIB, newFolder, read, recordStoreEvents, send, torrent } from './sim/torrent.ts'
 import { openStore } from './store.ts'
 
 for (const [name, lengths, pieceLength, memory] of [
@@ -15,21 +15,21 @@ for (const [name, lengths, pieceLength, memory] of [
   ['odd pieces', [500_000, 123_457], 50_001, 2048 * KIB],
   ['pieces larger than the memory', [9_000_000, 7_000_000], 8192 * KIB, 1024 * KIB],
 ] as const)
-  test(`${name}: what comes in in any order stands in the files, and is lent again`, async () => {
+  test(`${name}: writes blocks received in any order and reads them back`, async () => {
     const random = new Random(1)
     const folder = newFolder()
     const bytes = random.bytes(lengths.reduce<number>((sum, l) => sum + Number(`${l}`.replace('~', '')), 0))
     const contents = torrent(lengths, pieceLength, bytes)
     const disk = new Disk({ memoryBytes: memory, openFilesMost: 2 })
-    const heard = ears()
-    const store = await openStore(contents, folder, disk, heard)
+    const events = recordStoreEvents()
+    const store = await openStore(contents, folder, disk, events)
     for (let piece = 0; piece < contents.piecesCount; piece++) {
       const whole = bytes.subarray(piece * pieceLength, (piece + 1) * pieceLength)
       const begins = Array.from({ length: Math.ceil(whole.length / BLOCK) }, (_, i) => i * BLOCK)
       for (const begin of random.shuffle(begins))
         await send(disk, store, piece, begin, whole.subarray(begin, begin + BLOCK))
       store.verify(piece)
-      assert.deepEqual(await heard.next('verified'), [piece, true, null])
+      assert.deepEqual(await events.next('verified'), [piece, true, null])
     }
     assert.ok(filesOf(folder, contents).equals(bytes))
     for (let i = 0; i < 50; i++) {
@@ -37,20 +37,20 @@ for (const [name, lengths, pieceLength, memory] of [
       const whole = bytes.subarray(piece * pieceLength, (piece + 1) * pieceLength)
       const begin = random.below(whole.length)
       const length = Math.min(BLOCK, whole.length - begin)
-      const got = await read(disk, store, heard, piece, begin, length)
+      const got = await read(disk, store, events, piece, begin, length)
       assert.ok(got.equals(whole.subarray(begin, begin + length)), `piece ${piece} from ${begin}`)
     }
     await store.close()
     await disk.close()
   })
 
-test('a wrong piece leaves no file behind, and says which block was wrong', async () => {
+test('does not write a corrupt piece, and its block hashes identify the bad block', async () => {
   const folder = newFolder()
   const bytes = new Random(2).bytes(64 * KIB)
   const contents = torrent([64 * KIB], 64 * KIB, bytes)
   const disk = new Disk()
-  const heard = ears()
-  const store = await openStore(contents, folder, disk, heard)
+  const events = recordStoreEvents()
+  const store = await openStore(contents, folder, disk, events)
   const tries = [Uint8Array.from(bytes), bytes]
   tries[0]![BLOCK + 5]! ^= 1
   const sums: Uint8Array[] = []
@@ -59,7 +59,7 @@ test('a wrong piece leaves no file behind, and says which block was wrong', asyn
       await send(disk, store, 0, begin, whole.subarray(begin, begin + BLOCK))
     if (i === 1) assert.throws(() => statSync(join(folder, 'torrent/in/0')), /ENOENT/)
     store.verify(0, true)
-    const [piece, ok, some] = await heard.next('verified')
+    const [piece, ok, some] = await events.next('verified')
     assert.deepEqual([piece, ok], [0, i === 1])
     sums.push(some!)
   }
@@ -76,13 +76,13 @@ for (const [name, length, memory] of [
   ['a piece', 256 * KIB, 2048 * KIB],
   ['a piece larger than the memory', 8192 * KIB, 1024 * KIB],
 ] as const)
-  test(`${name}: blocks that come again, as who sent them was banned, count instead of the first ones`, async () => {
+  test(`${name}: blocks downloaded again after a ban replace the original blocks`, async () => {
     const bytes = new Random(3).bytes(length)
     const contents = torrent([length], length, bytes)
     const disk = new Disk({ memoryBytes: memory })
-    const heard = ears()
+    const events = recordStoreEvents()
     const folder = newFolder()
-    const store = await openStore(contents, folder, disk, heard)
+    const store = await openStore(contents, folder, disk, events)
     for (let begin = 0; begin < length; begin += BLOCK)
       await send(
         disk,
@@ -94,13 +94,13 @@ for (const [name, length, memory] of [
     for (let begin = 0; begin < length; begin += 5 * BLOCK)
       await send(disk, store, 0, begin, bytes.subarray(begin, begin + BLOCK))
     store.verify(0)
-    assert.deepEqual(await heard.next('verified'), [0, true, null])
+    assert.deepEqual(await events.next('verified'), [0, true, null])
     assert.ok(filesOf(folder, contents).equals(bytes))
     await store.close()
     await disk.close()
   })
 
-test('pieces that are nothing but padding are here from the start, and no disk is missed for them', async () => {
+test('pieces that consist only of padding are complete from the start, also after a restart', async () => {
   const disk = new Disk()
   for (const [lengths, have] of [
     [[100, `~${3 * BLOCK - 100}`, 100, `~${2 * BLOCK - 100}`], 0b0110_1000],
@@ -109,7 +109,9 @@ test('pieces that are nothing but padding are here from the start, and no disk i
     const folder = newFolder()
     const contents = torrent(lengths, BLOCK, new Random(4).bytes(5 * BLOCK))
     for (let run = 0; run < 2; run++) {
-      const store = await openStore(contents, folder, disk, ears(), { stateFile: join(folder, 'state') })
+      const store = await openStore(contents, folder, disk, recordStoreEvents(), {
+        stateFile: join(folder, 'state'),
+      })
       assert.deepEqual([...store.have], [have])
       await store.close()
     }

@@ -5,7 +5,7 @@ import { dirname } from 'node:path'
 import type { Contents } from '../../wire/contents.ts'
 import { bytesOfBits } from '../torrent/bits.ts'
 import type { PieceRoots } from '../torrent/piece-roots.ts'
-import { judgeOf } from './digest.ts'
+import { createPieceVerifier } from './digest.ts'
 import type { Disk } from './disk.ts'
 import { directoryId, isUnchanged } from './file-state.ts'
 import { Folder } from './folder.ts'
@@ -59,7 +59,7 @@ export async function loadData(contents: Contents, disk: Disk, options: DataOpti
     layout: new Layout(contents),
     ledger,
     disk,
-    judge: judgeOf(contents, options.roots ?? null, disk.company),
+    judge: createPieceVerifier(contents, options.roots ?? null, disk.company),
     // Resume data describes the files at the ledger's paths, so it is worthless without a ledger.
     saved: stateFile !== undefined && ledger.placed ? await loadResume(contents, stateFile) : null,
     async save(state) {

@@ -1,13 +1,16 @@
-// A small file that is replaced whole or not at all, whatever ends the process or the power. Refuses: large
-// ones, and to know what stands in them.
+// Replaces small files atomically, so that a crash or power failure leaves either the old or the new
+// contents.
 
 import { open, rename } from 'node:fs/promises'
 import { dirname } from 'node:path'
 
-/** Of what is the agent's own: keys, and what its user has. */
+/** Owner-only access, because these files contain keys and the user's torrent list. */
 const FILE_MODE = 0o600
 
-/** Resolves once it is on disk under its name. Throws as the system does; then the former one stands. */
+/**
+ * Resolves once the new contents are durable under `path`. After a file system error, the previous file is
+ * intact.
+ */
 export async function replaceFile(path: string, bytes: string | Uint8Array): Promise<void> {
   const part = `${path}.part`
   const file = await open(part, 'w', FILE_MODE)
@@ -21,14 +24,16 @@ export async function replaceFile(path: string, bytes: string | Uint8Array): Pro
   await syncFolder(dirname(path))
 }
 
-/** So that new names in it outlive a power cut. Not every system lets a folder be synced. */
+/**
+ * Syncs a directory so that its new entries survive a power failure. Does nothing where this is unsupported.
+ */
 export async function syncFolder(path: string): Promise<void> {
   const folder = await open(path, 'r').catch(() => null)
   if (folder === null) return
   try {
     await folder.sync()
   } catch {
-    // Such a file system has no use for it.
+    // This file system does not support syncing directories.
   } finally {
     await folder.close()
   }

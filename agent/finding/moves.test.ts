@@ -1,11 +1,11 @@
-// Trackers hear of a machine that has slept or moved, once it has a network.
+// Tests detection of suspend and address changes.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Moves } from './moves.ts'
+import { NetworkChangeDetector } from './moves.ts'
 
-test('another address and a long sleep are noticed, a clock that was set is not', () => {
-  const moves = new Moves()
+test('detects an address change and a long suspend, but not a small clock adjustment', () => {
+  const moves = new NetworkChangeDetector()
   const [home, train] = ['192.168.1.5 2001:db8::5', '10.0.0.9']
   assert.equal(moves.seen(home, 1_000_000, 0), false, 'the start')
   assert.equal(moves.seen(home, 1_010_000, 10_000), false)

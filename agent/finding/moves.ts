@@ -1,49 +1,49 @@
-// Whether this machine has slept, or has another address towards the Internet: whoever was told where it is,
-// knows an old place then, and may have forgotten it. Refuses: to send anything to find out.
+// Detects that this machine has resumed from suspend or changed its outbound address, so that torrents can
+// re-announce. It sends no packets.
 
 import { createSocket } from 'node:dgram'
 
-const LOOK_MS = 10_000
-/** Clocks that are set by hand or network differ by less. */
-const SLEPT_MS = 60_000
-/** Nobody's (RFC 5737, 3849): the system only says from where it would send. */
-const FAR = { 4: '198.51.100.1', 6: '2001:db8::1' } as const
+const POLL_MS = 10_000
+/** A wall clock jump larger than this counts as a suspend. Manual and NTP adjustments are usually smaller. */
+const SUSPEND_THRESHOLD_MS = 60_000
+/** Documentation addresses (RFC 5737, RFC 3849), used only to ask the OS for its source address. */
+const PROBE_ADDRESSES = { 4: '198.51.100.1', 6: '2001:db8::1' } as const
 
-/** Decided without clock or sockets. */
-export class Moves {
-  private place = ''
+/** The detection logic, without clocks or sockets. */
+export class NetworkChangeDetector {
+  private addresses = ''
   private offsetMs: number | null = null
 
   /**
-   * True: whoever knows us should hear from us. `place`: our addresses, '' while there is none. The first
-   * clock goes on while the machine sleeps, the other stands still.
+   * Records an observation and returns true if the agent should re-announce. `addresses` is empty while
+   * offline. `realMs` advances during suspend and `awakeMs` does not.
    */
-  seen(place: string, realMs: number, awakeMs: number): boolean {
+  seen(addresses: string, realMs: number, awakeMs: number): boolean {
     const offsetMs = realMs - awakeMs
-    const slept = this.offsetMs !== null && offsetMs - this.offsetMs > SLEPT_MS
-    // Without a network nobody can hear it: that of the time after is compared with the one before.
-    if (place === '') return false
-    const moved = this.place !== '' && this.place !== place
+    const slept = this.offsetMs !== null && offsetMs - this.offsetMs > SUSPEND_THRESHOLD_MS
+    // While offline, keep the previous state and compare against it once the network is back.
+    if (addresses === '') return false
+    const moved = this.addresses !== '' && this.addresses !== addresses
     this.offsetMs = offsetMs
-    this.place = place
+    this.addresses = addresses
     return moved || slept
   }
 }
 
-/** The function that is returned ends it. */
-export function watchMoves(moved: () => void): () => void {
-  const moves = new Moves()
-  const look = async (): Promise<void> => {
-    const places = await Promise.all([addressTo(4), addressTo(6)])
-    if (moves.seen(places.join(' ').trim(), Date.now(), performance.now())) moved()
+/** Calls `moved` after a suspend or address change. Returns a function that stops watching. */
+export function watchNetworkChanges(moved: () => void): () => void {
+  const moves = new NetworkChangeDetector()
+  const poll = async (): Promise<void> => {
+    const sourceAddresses = await Promise.all([sourceAddress(4), sourceAddress(6)])
+    if (moves.seen(sourceAddresses.join(' ').trim(), Date.now(), performance.now())) moved()
   }
-  void look()
-  const timer = setInterval(() => void look(), LOOK_MS)
+  void poll()
+  const timer = setInterval(() => void poll(), POLL_MS)
   return () => clearInterval(timer)
 }
 
-/** '': there is no way. */
-function addressTo(family: 4 | 6): Promise<string> {
+/** Returns the source address of the default route, or an empty string if there is no route. */
+function sourceAddress(family: 4 | 6): Promise<string> {
   return new Promise((resolve) => {
     const socket = createSocket(`udp${family}`)
     const end = (address: string): void => {
@@ -51,6 +51,6 @@ function addressTo(family: 4 | 6): Promise<string> {
       resolve(address)
     }
     socket.once('error', () => end(''))
-    socket.connect(9, FAR[family], () => end(socket.address().address))
+    socket.connect(9, PROBE_ADDRESSES[family], () => end(socket.address().address))
   })
 }

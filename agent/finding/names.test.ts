@@ -1,14 +1,14 @@
-// Names of trackers: looked up again after a while, and good for a day where name servers are silent.
+// Tests the DNS cache for tracker host names.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { newNames } from './names.ts'
+import { createDnsCache } from './names.ts'
 
-test('what a name leads to is asked anew, and outlives name servers and restarts', async () => {
+test('refreshes cached addresses, and serves saved or stale ones for a day while DNS fails', async () => {
   let nowMs = 0
   let servers: (() => string[]) | null = null
   const saved: Record<string, readonly string[]> = { 'tracker.lan': ['10.0.0.1'] }
-  const names = newNames({
+  const names = createDnsCache({
     now: () => nowMs,
     saved: { ...saved },
     look: async () => {

@@ -1,24 +1,23 @@
-// Host names looked up as the system does it (hosts file, search domains, multicast DNS), kept for a short
-// while. Refuses: to hold up the disk: a look-up occupies one of the few threads that files are read by, for
-// as long as a dead name server is silent, so only two are under way at once.
+// A cache around the system resolver (hosts file, search domains, mDNS). Only two lookups run concurrently,
+// because each blocks a thread of the libuv pool that disk I/O also uses.
 
 import { lookup } from 'node:dns/promises'
 
-/** The system does not say for how long a record is good: nobody means less than this by it. */
-const KEPT_MS = 30_000
-/** A name that was not found is looked up again after so long. */
-const MISSED_KEPT_MS = 60_000
-/** Where name servers are silent, what they said last is good for so long. */
+/** Cache lifetime of a result. The system resolver does not report TTLs, and real ones are rarely shorter. */
+const TTL_MS = 30_000
+/** Cache lifetime of a failed lookup. */
+const NEGATIVE_TTL_MS = 60_000
+/** While lookups fail, the last result is served for this long. */
 const STALE_MS = 24 * 3_600_000
-const AT_ONCE = 2
-/** Names come from torrents; the oldest go first. */
-const NAMES_MOST = 4096
+const MAX_CONCURRENT_LOOKUPS = 2
+/** Cache size. Names come from untrusted torrents, so the oldest are evicted. */
+const MAX_NAMES = 4096
 
-type Known = {
-  /** Of the last look-up that found any. */
+type CacheEntry = {
+  /** Result of the last successful lookup. */
   addresses: readonly string[]
   foundMs: number
-  /** Until then nobody looks again. */
+  /** No new lookup is made before this time. */
   untilMs: number
   asking: Promise<readonly string[]> | null
 }
@@ -29,57 +28,59 @@ const systemLookup: Lookup = async (host) => (await lookup(host, { all: true }))
 
 export type NamesOptions = {
   readonly look?: Lookup
-  /** Milliseconds. */
+  /** Returns the time in milliseconds. */
   readonly now?: () => number
-  /** What names led to in an earlier life: good while name servers are silent. */
+  /** Results from an earlier run, served while lookups fail. */
   readonly saved?: Readonly<Record<string, readonly string[]>>
-  /** A name leads elsewhere than before. */
+  /** Called when a name resolves to different addresses than before. */
   onFound?(host: string, addresses: readonly string[]): void
 }
 
-/** One a process. The function resolves to addresses, maybe none, and never rejects. */
-export function newNames({
+/**
+ * Creates a caching resolver; use one per process. It resolves to a possibly empty list and never rejects.
+ */
+export function createDnsCache({
   look = systemLookup,
   now = () => performance.now(),
   saved = {},
   onFound,
 }: NamesOptions = {}): Lookup {
-  const names = new Map<string, Known>()
+  const names = new Map<string, CacheEntry>()
   for (const [host, addresses] of Object.entries(saved))
     names.set(host, { addresses, foundMs: now(), untilMs: 0, asking: null })
   const waiting: (() => void)[] = []
-  let underWay = 0
-  const turn = async (): Promise<void> => {
-    if (underWay < AT_ONCE) underWay++
+  let inFlight = 0
+  const acquireSlot = async (): Promise<void> => {
+    if (inFlight < MAX_CONCURRENT_LOOKUPS) inFlight++
     else await new Promise<void>((begin) => waiting.push(begin))
   }
-  const ask = async (host: string, known: Known): Promise<readonly string[]> => {
-    await turn()
+  const refresh = async (host: string, entry: CacheEntry): Promise<readonly string[]> => {
+    await acquireSlot()
     try {
       const addresses = await look(host)
-      if (String(addresses) !== String(known.addresses)) onFound?.(host, addresses)
-      known.addresses = addresses
-      known.foundMs = now()
-      known.untilMs = now() + KEPT_MS
+      if (String(addresses) !== String(entry.addresses)) onFound?.(host, addresses)
+      entry.addresses = addresses
+      entry.foundMs = now()
+      entry.untilMs = now() + TTL_MS
     } catch {
-      if (now() - known.foundMs > STALE_MS) known.addresses = []
-      known.untilMs = now() + MISSED_KEPT_MS
+      if (now() - entry.foundMs > STALE_MS) entry.addresses = []
+      entry.untilMs = now() + NEGATIVE_TTL_MS
     } finally {
-      known.asking = null
+      entry.asking = null
       const next = waiting.shift()
-      if (next === undefined) underWay--
+      if (next === undefined) inFlight--
       else next()
     }
-    return known.addresses
+    return entry.addresses
   }
   return (host) => {
-    let known = names.get(host)
-    if (known === undefined) {
-      known = { addresses: [], foundMs: Number.NEGATIVE_INFINITY, untilMs: 0, asking: null }
-      names.set(host, known)
-      if (names.size > NAMES_MOST) names.delete(names.keys().next().value!)
+    let entry = names.get(host)
+    if (entry === undefined) {
+      entry = { addresses: [], foundMs: Number.NEGATIVE_INFINITY, untilMs: 0, asking: null }
+      names.set(host, entry)
+      if (names.size > MAX_NAMES) names.delete(names.keys().next().value!)
     }
-    if (known.asking === null && now() < known.untilMs) return Promise.resolve(known.addresses)
-    return (known.asking ??= ask(host, known))
+    if (entry.asking === null && now() < entry.untilMs) return Promise.resolve(entry.addresses)
+    return (entry.asking ??= refresh(host, entry))
   }
 }

@@ -8,46 +8,54 @@
 import { networkInterfaces } from 'node:os'
 import { parseIPv4, parseIPv6 } from '@skep/wire/ip.ts'
 import { type Scope, scopeOf, scopeOfBytes, within } from '@skep/wire/scope.ts'
-import { type Lookup, newNames } from './names.ts'
+import { createDnsCache, type Lookup } from './names.ts'
 
 const bytesOf = (address: string): Uint8Array | null => parseIPv4(address) ?? parseIPv6(address)
 
-const NEARNESS: Readonly<Record<Scope, number>> = {
+const LOCALITY: Readonly<Record<Scope, number>> = {
   ...{ global: 0, private: 1, 'link-local': 2, loopback: 3, multicast: 4, never: 4 },
 }
 
 /**
- * Whether a tracker or peer at `teller` may name a peer at `peer`: nobody tells of what is nearer to us than
- * he is himself. So who is on the local network names its neighbours, and who is on the Internet cannot make
- * us knock at them.
+ * True if a tracker or peer at `source` may refer us to `peer`. The peer's scope must not be more local than
+ * the source's. A LAN host can therefore name its neighbors, but an Internet host cannot make us connect to
+ * them.
  */
-export const mayTellOf = (teller: string, peer: string): boolean => {
-  const nearness = NEARNESS[scopeOf(peer)]
-  return nearness <= NEARNESS[scopeOf(teller.split('%')[0]!)] && nearness < NEARNESS.multicast
+export const mayReferTo = (source: string, peer: string): boolean => {
+  const locality = LOCALITY[scopeOf(peer)]
+  return locality <= LOCALITY[scopeOf(source.split('%')[0]!)] && locality < LOCALITY.multicast
 }
 
-/** A host as it stands in a URL, without brackets, and its port. */
-export type Place = { readonly host: string; readonly port: number }
+/** A URL's host, without brackets, and its port. */
+export type HostPort = { readonly host: string; readonly port: number }
 
-/** What a name leads to: addresses that may be dialled, in the resolver's order; or why there is none. */
+/** The allowed addresses of a host in resolver order, or the reason why there are none. */
 export type Resolved =
   | { readonly ok: true; readonly addresses: readonly string[] }
   | { readonly ok: false; readonly reason: string }
 
 export type Reach = {
-  /** URLs that the user typed, as for --tracker: their hosts and ports may be dialled wherever they lead. */
+  /**
+   * Allows the hosts and ports of URLs that the user configured, such as with `--tracker`, whatever they
+   * resolve to.
+   */
   name(urls: readonly string[]): void
-  isNamed(place: Place): boolean
-  /** Null: it may be dialled; else why not, as the end of a sentence that begins with the address. */
-  refusal(address: string, place: Place): string | null
-  /** Looks the host up and judges what it leads to: these addresses are to be dialled, not the name. */
-  resolve(place: Place): Promise<Resolved>
+  isNamed(hostPort: HostPort): boolean
+  /**
+   * Returns null if the address may be dialed. Otherwise returns the reason, phrased to follow the address
+   * ("is a ...").
+   */
+  refusal(address: string, hostPort: HostPort): string | null
+  /** Resolves the host and filters its addresses. Callers must dial these addresses, not the name. */
+  resolve(hostPort: HostPort): Promise<Resolved>
 }
 
 const PORTS: Readonly<Record<string, number>> = { 'http:': 80, 'https:': 443, 'ws:': 80, 'wss:': 443 }
 
-/** Where a URL leads; null: it is none, or names no port and has no usual one. */
-export function placeOf(url: string): Place | null {
+/**
+ * Returns a URL's host and port, or null if the URL is invalid or has neither an explicit nor a default port.
+ */
+export function hostPortOf(url: string): HostPort | null {
   const parsed = URL.parse(url)
   if (parsed === null || parsed.hostname === '') return null
   const port = parsed.port === '' ? (PORTS[parsed.protocol] ?? 0) : Number(parsed.port)
@@ -57,25 +65,25 @@ export function placeOf(url: string): Place | null {
 
 export type Network = { readonly prefix: Uint8Array; readonly bits: number }
 
-/** Interfaces come and go; to ask for them costs as much as an announce. */
-const NETWORKS_KEPT_MS = 2000
-let seen: { readonly networks: readonly Network[]; readonly atMs: number } | null = null
+/** Cache lifetime of the interface list. Listing interfaces costs as much as an announce. */
+const NETWORKS_TTL_MS = 2000
+let cached: { readonly networks: readonly Network[]; readonly atMs: number } | null = null
 
-/** Of the interfaces that lead out of this machine. */
+/** Returns the networks of this machine's non-loopback interfaces. */
 function ownNetworks(): readonly Network[] {
   const nowMs = performance.now()
-  if (seen !== null && nowMs - seen.atMs < NETWORKS_KEPT_MS) return seen.networks
+  if (cached !== null && nowMs - cached.atMs < NETWORKS_TTL_MS) return cached.networks
   const networks = Object.values(networkInterfaces())
     .flatMap((addresses) => addresses ?? [])
     .filter(({ internal, cidr }) => !internal && cidr !== null)
     .map(({ address, cidr }) => ({ prefix: bytesOf(address)!, bits: Number(cidr!.split('/')[1]) }))
-  seen = { networks, atMs: nowMs }
+  cached = { networks, atMs: nowMs }
   return networks
 }
 
-/** On a network that this machine is on, or on this machine; only it can say anything from loopback. */
+/** True if the address is loopback or on a network that this machine is attached to. */
 export function isNeighbour(address: string, networks: readonly Network[] = ownNetworks()): boolean {
-  // An address with a zone was heard on one of our links.
+  // An address with a zone ID was received on one of our links.
   const [plain, zone] = address.split('%') as [string, string?]
   const bytes = bytesOf(plain)
   if (bytes === null) return false
@@ -86,27 +94,28 @@ export function isNeighbour(address: string, networks: readonly Network[] = ownN
   )
 }
 
-/** Addresses that are taken of one name. */
-const ADDRESSES_MOST = 16
+/** Maximum number of addresses used per name. */
+const MAX_ADDRESSES = 16
 
-/** `named`: as for `Reach.name`. The other two are for tests. */
+/** Creates the policy. `named` is passed to `Reach.name`. The other parameters are for tests. */
 export function newReach(
   named: readonly string[],
   networks: () => readonly Network[] = ownNetworks,
-  names: Lookup = newNames(),
+  names: Lookup = createDnsCache(),
 ): Reach {
-  const places = new Set<string>()
+  const allowedHostPorts = new Set<string>()
   const name = (urls: readonly string[]): void => {
-    for (const place of urls.map(placeOf)) if (place !== null) places.add(`${place.host} ${place.port}`)
+    for (const hostPort of urls.map(hostPortOf))
+      if (hostPort !== null) allowedHostPorts.add(`${hostPort.host} ${hostPort.port}`)
   }
   name(named)
-  const isNamed = ({ host, port }: Place): boolean => places.has(`${host.toLowerCase()} ${port}`)
-  const refusal = (address: string, place: Place): string | null => {
+  const isNamed = ({ host, port }: HostPort): boolean => allowedHostPorts.has(`${host.toLowerCase()} ${port}`)
+  const refusal = (address: string, hostPort: HostPort): string | null => {
     const bytes = bytesOf(address)
     const scope = scopeOf(address)
     if (scope === 'global') return null
     if (bytes === null || scope === 'never') return 'is not a valid unicast address'
-    if (isNamed(place)) return null
+    if (isNamed(hostPort)) return null
     if (scope === 'private' && isNeighbour(address, networks())) return null
     return `is a ${scope} address; allow it with --tracker`
   }
@@ -114,14 +123,14 @@ export function newReach(
     name,
     isNamed,
     refusal,
-    async resolve(place) {
-      const found = bytesOf(place.host) === null ? await names(place.host) : [place.host]
-      const addresses = new Set(found.filter((address) => refusal(address, place) === null))
-      if (addresses.size > 0) return { ok: true, addresses: [...addresses].slice(0, ADDRESSES_MOST) }
+    async resolve(hostPort) {
+      const found = bytesOf(hostPort.host) === null ? await names(hostPort.host) : [hostPort.host]
+      const addresses = new Set(found.filter((address) => refusal(address, hostPort) === null))
+      if (addresses.size > 0) return { ok: true, addresses: [...addresses].slice(0, MAX_ADDRESSES) }
       const [first] = found
-      const leads = first === place.host ? '' : `resolves to ${first}, which `
-      const reason = first === undefined ? 'cannot be resolved' : `${leads}${refusal(first, place)}`
-      return { ok: false, reason: `${place.host} ${reason}` }
+      const leads = first === hostPort.host ? '' : `resolves to ${first}, which `
+      const reason = first === undefined ? 'cannot be resolved' : `${leads}${refusal(first, hostPort)}`
+      return { ok: false, reason: `${hostPort.host} ${reason}` }
     },
   }
 }

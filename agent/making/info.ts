@@ -1,6 +1,5 @@
-// A torrent that is made here, as bytes (BEP 3, 12, 19, 27, 47, 52): in the form that libtorrent and
-// mktorrent give it, so that the same files have the same info_hash wherever they are published. Refuses: to
-// read files.
+// Encodes a new .torrent file (BEP 3, 12, 19, 27, 47 and 52) from precomputed hashes. The layout matches
+// libtorrent and mktorrent, so the same files get the same info-hash with any of these tools.
 
 import { type Encodable, encode, latin1 } from '../../wire/bencode.ts'
 import { type ContentFile, type Contents, type Hash, METAINFO_LIMITS } from '../../wire/contents.ts'
@@ -9,8 +8,8 @@ import type { Sources } from './files.ts'
 
 export type Version = 'v1' | 'v2' | 'hybrid'
 
-/** What people say of a torrent beside its files. */
-export type Words = {
+/** The fields of a torrent other than its files. */
+export type TorrentFields = {
   readonly name: string
   readonly private: boolean
   /** Announce URLs (BEP 12). */
@@ -18,36 +17,41 @@ export type Words = {
   readonly webSeeds: readonly string[]
   readonly comment: string | undefined
   readonly createdBy: string | undefined
-  /** Seconds since 1970. */
+  /** Unix time in seconds. */
   readonly createdAt: number | undefined
 }
 
 const SHA1_BYTES = 20
-const PIECE_MOST_BYTES = 256 * 1024 * 1024
-const AUTOMATIC_MOST_BYTES = 16 * 1024 * 1024
+const MAX_PIECE_BYTES = 256 * 1024 * 1024
+const MAX_DEFAULT_PIECE_BYTES = 16 * 1024 * 1024
 
 /**
- * As libtorrent chooses it: the list of hashes grows with the square root of the size, from pieces of 16 KiB
- * up to 2.7 MB to those of 16 MiB from 704 GB on.
+ * Returns the default piece length, chosen as in libtorrent. The hash list grows with the square root of the
+ * size: pieces are 16 KiB up to 2.7 MB, and 16 MiB from 704 GB.
  */
 export function pieceLengthFor(sizeBytes: number): number {
   let length = LEAF_BYTES
-  while (length < AUTOMATIC_MOST_BYTES && sizeBytes > Math.round((length / 10) ** 2)) length *= 2
+  while (length < MAX_DEFAULT_PIECE_BYTES && sizeBytes > Math.round((length / 10) ** 2)) length *= 2
   return length
 }
 
-/** Null: it will do. */
-export function faultOfPieceLength(lengthBytes: number, sizeBytes: number): string | null {
-  if (lengthBytes < LEAF_BYTES || lengthBytes > PIECE_MOST_BYTES || !Number.isInteger(Math.log2(lengthBytes)))
+/** Returns why a piece length is invalid for a torrent of this size, or null if it is valid. */
+export function pieceLengthError(lengthBytes: number, sizeBytes: number): string | null {
+  if (lengthBytes < LEAF_BYTES || lengthBytes > MAX_PIECE_BYTES || !Number.isInteger(Math.log2(lengthBytes)))
     return `invalid piece length of ${lengthBytes} bytes: expected a power of two from 16 KiB to 256 MiB`
-  const [pieces, most] = [
+  const [pieces, maxPieces] = [
     Math.ceil(sizeBytes / lengthBytes),
     Math.floor(METAINFO_LIMITS.bytes / (SHA1_BYTES + NODE_BYTES) / 2),
   ]
-  return pieces > most ? `${pieces} pieces exceed the limit of ${most}; use a larger piece length` : null
+  return pieces > maxPieces
+    ? `${pieces} pieces exceed the limit of ${maxPieces}; use a larger piece length`
+    : null
 }
 
-/** The run of bytes that is hashed: with padding behind each file (BEP 47) where there is a version 2. */
+/**
+ * Lays out the files as the byte stream to hash. For v2 and hybrid torrents, padding (BEP 47) aligns each
+ * file to a piece boundary.
+ */
 export function layOut(
   { files, folder }: Sources,
   name: string,
@@ -68,7 +72,7 @@ export function layOut(
   return {
     ...{ name, folder, files: laid, lengthBytes, pieceLengthBytes, private: false },
     piecesCount: Math.ceil(lengthBytes / pieceLengthBytes),
-    // Not known, and for none of those who read by it.
+    // Placeholders. These values are not known yet, and hashing does not use them.
     ...{
       infoHashV1: new Uint8Array(SHA1_BYTES),
       infoHashV2: null,
@@ -78,18 +82,26 @@ export function layOut(
   }
 }
 
-/** What was hashed: SHA-1 of each piece, roots over the blocks of each piece, one after the other. */
-export type Sums = { readonly sha1: Uint8Array | null; readonly roots: Uint8Array | null }
+/**
+ * The concatenated SHA-1 hashes and the concatenated Merkle roots of all pieces. Each is null if the torrent
+ * version does not use it.
+ */
+export type PieceHashes = { readonly sha1: Uint8Array | null; readonly roots: Uint8Array | null }
 
-/** The .torrent file. */
-export function torrentOf(contents: Contents, { sha1, roots }: Sums, words: Words, hash: Hash): Uint8Array {
-  const { tiers, webSeeds, comment, createdBy, createdAt } = words
+/** Returns the encoded .torrent file. */
+export function torrentOf(
+  contents: Contents,
+  { sha1, roots }: PieceHashes,
+  fields: TorrentFields,
+  hash: Hash,
+): Uint8Array {
+  const { tiers, webSeeds, comment, createdBy, createdAt } = fields
   const layers = new Map<string, Uint8Array>()
   const urls = tiers.flat()
   const info = {
-    name: words.name,
+    name: fields.name,
     'piece length': contents.pieceLengthBytes,
-    private: words.private ? 1 : undefined,
+    private: fields.private ? 1 : undefined,
     ...(sha1 === null ? {} : { pieces: sha1, ...listOf(contents) }),
     ...(roots === null ? {} : { 'meta version': 2, 'file tree': treeOf(contents, roots, layers, hash) }),
   }
@@ -109,13 +121,20 @@ const attributesOf = ({ executable, padding }: ContentFile): string | undefined 
   padding ? 'p' : executable ? 'x' : undefined
 
 function listOf({ files, folder }: Contents): Record<string, Encodable | undefined> {
-  const said = files.map((file) => ({ attr: attributesOf(file), length: file.lengthBytes, path: file.path }))
-  return folder ? { files: said } : { attr: said[0]!.attr, length: said[0]!.length }
+  const encoded = files.map((file) => ({
+    attr: attributesOf(file),
+    length: file.lengthBytes,
+    path: file.path,
+  }))
+  return folder ? { files: encoded } : { attr: encoded[0]!.attr, length: encoded[0]!.length }
 }
 
 type Tree = Map<string, Encodable>
 
-/** Fills `layers`, which stand beside the info dictionary. */
+/**
+ * Builds the v2 file tree. Also fills `layers` with the piece layers, which are stored outside the info
+ * dictionary.
+ */
 function treeOf(contents: Contents, roots: Uint8Array, layers: Map<string, Uint8Array>, hash: Hash): Tree {
   const tree: Tree = new Map()
   for (const file of contents.files) {
@@ -128,16 +147,16 @@ function treeOf(contents: Contents, roots: Uint8Array, layers: Map<string, Uint8
       folder = inner
     }
     const root = rootOf(contents, file, roots, layers, hash)
-    const said = { attr: attributesOf(file), length: file.lengthBytes, 'pieces root': root }
-    folder.set(keyOf(path.at(-1)!), { '': said })
+    const encoded = { attr: attributesOf(file), length: file.lengthBytes, 'pieces root': root }
+    folder.set(keyOf(path.at(-1)!), { '': encoded })
   }
   return tree
 }
 
-/** Keys are bytes, one a character. */
+/** Converts a name to a bencode key: its UTF-8 bytes, one per character. */
 const keyOf = (name: string): string => latin1(new TextEncoder().encode(name))
 
-/** Undefined: of an empty file. */
+/** Returns a file's pieces root, or undefined for an empty file. */
 function rootOf(
   { pieceLengthBytes }: Contents,
   { offsetBytes, lengthBytes }: ContentFile,
@@ -150,7 +169,7 @@ function rootOf(
   const count = Math.ceil(lengthBytes / pieceLengthBytes)
   const nodes = roots.slice(first * NODE_BYTES, (first + count) * NODE_BYTES)
   if (count === 1) return nodes
-  // The last piece's tree has as many leaves as the others'.
+  // Pad the last piece's tree to the same number of leaves as the others.
   const rest = widthOf(Math.ceil((lengthBytes - (count - 1) * pieceLengthBytes) / LEAF_BYTES))
   const last = nodes.subarray((count - 1) * NODE_BYTES)
   last.set(merkleRoot(last, pieceLengthBytes / LEAF_BYTES / rest, hash, heightOf(rest)))

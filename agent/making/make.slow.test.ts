@@ -1,4 +1,5 @@
-// The same folder by libtorrent, by mktorrent and by us: one info-hash for each version, whatever is in it.
+// Tests that libtorrent, mktorrent and Skep compute the same info-hash for random directories, in each
+// torrent version.
 
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
@@ -28,7 +29,10 @@ for flags in (lt.create_torrent.v2_only, 0):
     print(hashes.v1, hashes.v2)
 `
 
-/** Names that both orders agree on: see findings/libtorrent-hybrid-file-order.sh. */
+/**
+ * Creates random files with names that sort the same in v1 and v2 order. See
+ * findings/libtorrent-hybrid-file-order.sh.
+ */
 function fill(folder: string, random: Random): void {
   for (let i = 0; i <= random.below(9); i++) {
     const depth = random.below(3)
@@ -40,7 +44,7 @@ function fill(folder: string, random: Random): void {
   writeFileSync(join(folder, 'never-empty'), 'x')
 }
 
-test('info-hashes are those of libtorrent and mktorrent', async (t: TestContext) => {
+test('produces the same info-hashes as libtorrent and mktorrent', async (t: TestContext) => {
   const home = mkdtempSync(join(tmpdir(), 'skep-same-'))
   const hashing = new HashPool()
   t.after(async () => {
@@ -58,13 +62,13 @@ test('info-hashes are those of libtorrent and mktorrent', async (t: TestContext)
     const path = join(home, `folder${i}`)
     mkdirSync(path)
     fill(path, random)
-    const said = spawnSync('python3', ['-c', LIBTORRENT, path], { env, encoding: 'utf8' })
+    const output = spawnSync('python3', ['-c', LIBTORRENT, path], { env, encoding: 'utf8' })
     const [v2, hybrid] = [await made(path, 'v2'), await made(path, 'hybrid')]
     const ours = [`${'0'.repeat(40)} ${v2.infoHashV2!.toHex()}`]
     ours.push(`${hybrid.infoHashV1!.toHex()} ${hybrid.infoHashV2!.toHex()}`)
-    assert.deepEqual(said.stdout.trim().split('\n'), ours, `${path}: ${said.stderr}`)
+    assert.deepEqual(output.stdout.trim().split('\n'), ours, `${path}: ${output.stderr}`)
 
-    // It says nothing of who may execute what.
+    // mktorrent does not record the executable flag.
     spawnSync('chmod', ['-R', '-x+X', path])
     const file = join(home, `${i}.torrent`)
     const other = spawnSync('mktorrent', ['-l', '16', '-o', file, path])

@@ -1,4 +1,5 @@
-// Torrents of files on a disk: the same hashes as other makers', and what is no part of them.
+// Tests torrent creation: info-hashes match those of other tools, and unsuitable files are skipped or
+// rejected.
 
 import assert from 'node:assert/strict'
 import { chmodSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -6,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { after, test } from 'node:test'
 import { HashPool } from '../disk/hashing/pool.ts'
-import { type Made, type Making, makeTorrent } from './make.ts'
+import { type CreatedTorrent, type MakeTorrentOptions, makeTorrent } from './make.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'skep-making-'))
 const hashing = new HashPool()
@@ -28,15 +29,15 @@ write('made/c.run', 16_384)
 write('made/é', 1)
 chmodSync(join(folder, 'made/c.run'), 0o755)
 
-async function made(making: Partial<Making> = {}): Promise<Made> {
+async function made(options: Partial<MakeTorrentOptions> = {}): Promise<CreatedTorrent> {
   const path = join(folder, 'made')
-  const done = await makeTorrent({ path, version: 'v1', pieceLengthBytes: 32_768, hashing, ...making })
+  const done = await makeTorrent({ path, version: 'v1', pieceLengthBytes: 32_768, hashing, ...options })
   assert(done.ok, JSON.stringify(done))
   return done
 }
 
-test("the same files have libtorrent's and mktorrent's hashes here", async () => {
-  const hashes = async (version: Making['version']): Promise<unknown> => {
+test('matches the info-hashes that libtorrent and mktorrent compute for the same files', async () => {
+  const hashes = async (version: MakeTorrentOptions['version']): Promise<unknown> => {
     const { infoHashV1, infoHashV2 } = (await made({ version })).metainfo
     return [infoHashV1?.toHex(), infoHashV2?.toHex()]
   }
@@ -46,12 +47,12 @@ test("the same files have libtorrent's and mktorrent's hashes here", async () =>
     'e0b2764b84c43698755d5f84e29586a2bf0ce010',
     '9900395ed689f82d093d9a2e769d7576c22c1fc8a1b0326a1e297be5db07a8b0',
   ])
-  // mktorrent says nothing of who may execute what.
+  // mktorrent does not record the executable flag.
   chmodSync(join(folder, 'made/c.run'), 0o644)
   assert.deepEqual(await hashes('v1'), ['6128379fbbc722cc4859db61d1d156833cb9152a', undefined])
 })
 
-test('hidden files, those of systems and links are left out, unless they are asked for', async () => {
+test('skips links, and includes hidden and system files only on request', async () => {
   write('mixed/kept', 5)
   write('mixed/.hidden', 5)
   write('mixed/.folder/in-it', 5)
@@ -65,7 +66,7 @@ test('hidden files, those of systems and links are left out, unless they are ask
   assert.deepEqual(await names(true), [1, '.folder/in-it', '.hidden', 'Thumbs.db', 'kept'])
 })
 
-test('what a torrent says beside its files; files under other names are found again', async () => {
+test('stores the name, trackers and web seeds, and maps a renamed torrent to its source files', async () => {
   const tiers = [['http://a.example/announce', 'http://b.example/announce'], ['udp://c.example:1']]
   const shares: number[] = []
   const {
@@ -90,10 +91,10 @@ test('what a torrent says beside its files; files under other names are found ag
   )
 })
 
-test('what no torrent can be made of is said in words', async () => {
+test('returns a readable reason for invalid input', async () => {
   write('nothing/empty', 0)
   write('blank/ /a', 1)
-  for (const [making, reason] of [
+  for (const [options, reason] of [
     [{ path: join(folder, 'not-there') }, /no such file/],
     [{ path: join(folder, 'nothing') }, /no data to publish/],
     [{ pieceLengthBytes: 20_000 }, /power of two/],
@@ -101,12 +102,12 @@ test('what no torrent can be made of is said in words', async () => {
     [{ name: 'two\nlines' }, /some clients reject/],
     [{ name: 'a/b' }, /contains "\/"/],
   ] as const) {
-    const done = await makeTorrent({ path: join(folder, 'made'), version: 'v1', hashing, ...making })
+    const done = await makeTorrent({ path: join(folder, 'made'), version: 'v1', hashing, ...options })
     assert(!done.ok && reason.test(done.reason), JSON.stringify(done))
   }
 })
 
-test('a file that changes while it is read makes no torrent', async () => {
+test('fails if a file changes while it is being hashed', async () => {
   write('changing/a', 100_000)
   write('changing/b', 100_000)
   const path = join(folder, 'changing')

@@ -1,37 +1,38 @@
-// A block on its way in: from the socket's buffer straight to its place in the torrent's memory, in one copy.
-// Who may write there is asked anew for each chunk, since somebody else may have finished the block
-// meanwhile. Refuses: bytes that nobody asked for; they are read over.
+// Receives one block by copying it from the socket buffer directly into the torrent's piece memory.
+// Permission to write is rechecked for each chunk, because another peer may have completed the block
+// meanwhile. Unrequested blocks are discarded.
 
 import type { PeerNumber } from '../torrent/events.ts'
 
-/** What a torrent offers for what its peers send. */
-export type Places = {
-  /** Where `place` points to. */
+/** The piece memory that a torrent provides for incoming blocks. */
+export type BlockSink = {
+  /** The buffer that the offsets returned by `place` refer to. */
   readonly memory: Buffer
   /**
-   * 0: not asked of that peer; 1: straight into its place; 2: aside, as somebody else may be writing there.
+   * Returns how to receive a block. 0: discard it, since it was not requested from this peer. 1: write it in
+   * place. 2: buffer it first, since another peer may be writing the same block.
    */
   expects(peer: PeerNumber, piece: number, begin: number, length: number): 0 | 1 | 2
-  /** Where the byte at `begin` of the piece belongs; -1: no room now. */
+  /** Returns the offset in `memory` for byte `begin` of the piece, or -1 if no memory is available. */
   place(piece: number, begin: number): number
   filled(piece: number, begin: number): void
   abandoned(piece: number, begin: number): void
 }
 
-export class Arriving {
+export class IncomingBlock {
   piece = 0
   begin = 0
   length = 0
   private done = 0
-  /** 0: read over; 1 and 2 as `expects` said at first. */
-  private way: 0 | 1 | 2 = 0
-  private aside: Buffer | null = null
+  /** The result of `expects` when the block began. 0 means discard. */
+  private mode: 0 | 1 | 2 = 0
+  private staging: Buffer | null = null
   private readonly peer: PeerNumber
-  private readonly places: Places
+  private readonly sink: BlockSink
 
-  constructor(peer: PeerNumber, places: Places) {
+  constructor(peer: PeerNumber, sink: BlockSink) {
     this.peer = peer
-    this.places = places
+    this.sink = sink
   }
 
   begins(piece: number, begin: number, length: number): void {
@@ -39,47 +40,50 @@ export class Arriving {
     this.begin = begin
     this.length = length
     this.done = 0
-    this.way = this.asked()
+    this.mode = this.expectedMode()
   }
 
-  private asked(): 0 | 1 | 2 {
-    return this.places.expects(this.peer, this.piece, this.begin, this.length)
+  private expectedMode(): 0 | 1 | 2 {
+    return this.sink.expects(this.peer, this.piece, this.begin, this.length)
   }
 
-  /** False: there is no room for these bytes now. They must be brought again. */
+  /**
+   * Consumes a chunk. Returns false if no memory is available, in which case the caller must offer the same
+   * bytes again.
+   */
   take(bytes: Buffer, from: number, to: number): boolean {
-    if (this.done > 0 && this.way !== 0 && this.asked() !== this.way) this.way = 0
-    if (this.way === 1) {
-      const at = this.places.place(this.piece, this.begin + this.done)
+    if (this.done > 0 && this.mode !== 0 && this.expectedMode() !== this.mode) this.mode = 0
+    if (this.mode === 1) {
+      const at = this.sink.place(this.piece, this.begin + this.done)
       if (at < 0) return false
-      bytes.copy(this.places.memory, at, from, to)
-    } else if (this.way === 2) {
-      if (this.aside === null || this.aside.length < this.length)
-        this.aside = Buffer.allocUnsafeSlow(this.length)
-      bytes.copy(this.aside, this.done, from, to)
+      bytes.copy(this.sink.memory, at, from, to)
+    } else if (this.mode === 2) {
+      if (this.staging === null || this.staging.length < this.length)
+        this.staging = Buffer.allocUnsafeSlow(this.length)
+      bytes.copy(this.staging, this.done, from, to)
     }
     this.done += to - from
     return true
   }
 
-  /** Whether the block lies in its place now. */
+  /** Finishes the block. Returns true if it was stored in piece memory. */
   ends(): boolean {
-    const way = this.way
-    this.way = 0
-    if (way === 0) return false
-    if (way === 2) {
-      if (this.asked() !== 2) return false
-      const at = this.places.place(this.piece, this.begin)
+    const mode = this.mode
+    this.mode = 0
+    if (mode === 0) return false
+    if (mode === 2) {
+      if (this.expectedMode() !== 2) return false
+      const at = this.sink.place(this.piece, this.begin)
       if (at < 0) return false
-      this.aside!.copy(this.places.memory, at, 0, this.length)
+      this.staging!.copy(this.sink.memory, at, 0, this.length)
     }
-    this.places.filled(this.piece, this.begin)
+    this.sink.filled(this.piece, this.begin)
     return true
   }
 
-  /** The connection is gone. */
+  /** Releases a partly written block when the connection closes. */
   abandon(): void {
-    if (this.way === 1 && this.done > 0) this.places.abandoned(this.piece, this.begin)
-    this.way = 0
+    if (this.mode === 1 && this.done > 0) this.sink.abandoned(this.piece, this.begin)
+    this.mode = 0
   }
 }

@@ -1,64 +1,64 @@
-// Blocks that wait for their turn, to be sent or to be asked for: a ring of numbers, so that nothing is
-// allocated for a block. Refuses: more than it was made for.
+// A bounded FIFO of block requests (piece, begin, length). It is a ring buffer of integers, to avoid an
+// allocation per block.
 
-/** Numbers for a block: piece, begin, length. */
-const NUMBERS = 3
+/** Integers per entry: piece, begin, length. */
+const FIELDS = 3
 
 export class BlockQueue {
-  private ring = new Uint32Array(16 * NUMBERS)
+  private ring = new Uint32Array(16 * FIELDS)
   private first = 0
-  /** Places in use, those of blocks that were taken out of the middle included. */
+  /** Slots in use, including holes left by `remove`. */
   private used = 0
-  private readonly most: number
-  /** Blocks in it. */
+  private readonly capacity: number
+  /** Number of blocks in the queue. */
   count = 0
 
-  constructor(most: number) {
-    this.most = most
+  constructor(capacity: number) {
+    this.capacity = capacity
   }
 
-  /** False: it is full. */
+  /** Appends a block. Returns false if the queue is full. */
   push(piece: number, begin: number, length: number): boolean {
-    if (this.used === this.most) return false
-    if (this.used * NUMBERS === this.ring.length) this.grow()
-    this.put((this.first + this.used) % (this.ring.length / NUMBERS), piece, begin, length)
+    if (this.used === this.capacity) return false
+    if (this.used * FIELDS === this.ring.length) this.grow()
+    this.put((this.first + this.used) % (this.ring.length / FIELDS), piece, begin, length)
     this.used++
     this.count++
     return true
   }
 
-  private put(place: number, piece: number, begin: number, length: number): void {
-    const at = place * NUMBERS
+  private put(slot: number, piece: number, begin: number, length: number): void {
+    const at = slot * FIELDS
     this.ring[at] = piece
     this.ring[at + 1] = begin
     this.ring[at + 2] = length
   }
 
   private grow(): void {
-    const places = this.ring.length / NUMBERS
-    const larger = new Uint32Array(Math.min(places * 2, this.most) * NUMBERS)
+    const slots = this.ring.length / FIELDS
+    const larger = new Uint32Array(Math.min(slots * 2, this.capacity) * FIELDS)
     for (let i = 0; i < this.used; i++) {
-      const at = ((this.first + i) % places) * NUMBERS
-      larger.set(this.ring.subarray(at, at + NUMBERS), i * NUMBERS)
+      const at = ((this.first + i) % slots) * FIELDS
+      larger.set(this.ring.subarray(at, at + FIELDS), i * FIELDS)
     }
     this.ring = larger
     this.first = 0
   }
 
-  /** Of the first block, which is there while `count` is above 0. */
+  /** Piece index of the first block. Valid only while `count` is above 0. */
   get piece(): number {
-    return this.ring[this.first * NUMBERS]!
+    return this.ring[this.first * FIELDS]!
   }
 
   get begin(): number {
-    return this.ring[this.first * NUMBERS + 1]!
+    return this.ring[this.first * FIELDS + 1]!
   }
 
   get length(): number {
-    return this.ring[this.first * NUMBERS + 2]!
+    return this.ring[this.first * FIELDS + 2]!
   }
 
-  /** The first block is done with. */
+  /** Removes the first block. */
   shift(): void {
     this.count--
     this.drop()
@@ -66,19 +66,19 @@ export class BlockQueue {
   }
 
   private drop(): void {
-    this.first = (this.first + 1) % (this.ring.length / NUMBERS)
+    this.first = (this.first + 1) % (this.ring.length / FIELDS)
     this.used--
   }
 
-  /** Takes this block out, wherever it is; false: it is not there. */
+  /** Removes a block from any position. Returns false if it is not queued. */
   remove(piece: number, begin: number, length: number): boolean {
-    const places = this.ring.length / NUMBERS
+    const slots = this.ring.length / FIELDS
     for (let i = 0; i < this.used; i++) {
-      const at = ((this.first + i) % places) * NUMBERS
+      const at = ((this.first + i) % slots) * FIELDS
       if (this.ring[at] !== piece || this.ring[at + 1] !== begin || this.ring[at + 2] !== length) continue
       if (i === 0) this.shift()
       else {
-        // A hole: no block has a length of 0.
+        // Length 0 marks a hole.
         this.ring[at + 2] = 0
         this.count--
       }
@@ -93,12 +93,12 @@ export class BlockQueue {
     this.count = 0
   }
 
-  /** Calls `look` with each block in its order until it returns false. */
-  each(look: (piece: number, begin: number, length: number) => boolean): void {
-    const places = this.ring.length / NUMBERS
+  /** Calls `visit` for each block in order, until it returns false. */
+  each(visit: (piece: number, begin: number, length: number) => boolean): void {
+    const slots = this.ring.length / FIELDS
     for (let i = 0; i < this.used; i++) {
-      const at = ((this.first + i) % places) * NUMBERS
-      if (this.ring[at + 2] !== 0 && !look(this.ring[at]!, this.ring[at + 1]!, this.ring[at + 2]!)) return
+      const at = ((this.first + i) % slots) * FIELDS
+      if (this.ring[at + 2] !== 0 && !visit(this.ring[at]!, this.ring[at + 1]!, this.ring[at + 2]!)) return
     }
   }
 }

@@ -1,6 +1,5 @@
-// What is said to a peer beside pieces, by the extension protocol (BEP 10): who this agent is, and what the
-// torrent holds, for those who have only a magnet link (BEP 9). Refuses: to send one peer the same parts
-// again and again, or faster than it reads.
+// Sends extension protocol messages (BEP 10): the extended handshake, and metadata for peers that have only a
+// magnet link (BEP 9). Metadata requests are rejected if a peer asks too often or reads too slowly.
 
 import type { Contents } from '@skep/wire/contents.ts'
 import {
@@ -13,26 +12,27 @@ import {
 import { MESSAGE } from '@skep/wire/peer-wire.ts'
 import { mayUse } from '../torrent/ways.ts'
 import type { PeerConnection } from './peer-connection.ts'
-import { REQUESTS_MOST } from './serving.ts'
+import { MAX_QUEUED_REQUESTS } from './serving.ts'
 
-/** Who this agent is, to all peers alike. */
-export type Self = {
+/** This agent's identity, the same for all peers. */
+export type LocalIdentity = {
   /** 20 bytes. */
   readonly peerId: Uint8Array
-  /** Program and version. */
+  /** Client name and version. */
   readonly client: string
-  /** What its user calls it; empty: nothing. */
+  /** User-assigned agent name, or empty. */
   readonly name: string
-  /** Where peers reach it; 0: nowhere. */
+  /** Listen port, or 0 if the agent is not listening. */
   port: number
 }
 
 /**
- * Says it, or says it again after a change. `contents` null: they are not known yet. `uploadOnly`: BEP 21.
+ * Sends the extended handshake, initially or after a change. `contents` is null while the metadata is
+ * unknown. `uploadOnly` is defined in BEP 21.
  */
-export function introduce(
+export function sendExtendedHandshake(
   to: PeerConnection,
-  { client, name, port }: Self,
+  { client, name, port }: LocalIdentity,
   contents: Contents | null,
   uploadOnly: boolean,
 ): void {
@@ -40,27 +40,28 @@ export function introduce(
   const body = encodeExtendedHandshake({
     ...{ client, name, port, uploadOnly },
     metadata: EXTENDED.metadata,
-    // BEP 27: the peers of a private torrent are its trackers' to name.
+    // PEX is disabled for private torrents (BEP 27).
     pex: mayUse('pex', contents?.private ?? false) ? EXTENDED.pex : 0,
-    requestsMost: REQUESTS_MOST,
+    requestsMost: MAX_QUEUED_REQUESTS,
     yourAddress: to.messenger.address,
     metadataBytes: contents?.infoBytes.length ?? 0,
   })
   to.tellLong(MESSAGE.extended, body)
 }
 
-/** A peer is sent each part so many times. */
-const SAME_MOST = 2
-/** Not taken by the peer yet: it asks faster than it reads. */
-const WAITING_MOST_BYTES = 256 * 1024
+/** A peer may download the metadata this many times. */
+const MAX_METADATA_COPIES = 2
+/** Metadata requests are rejected while this many bytes are buffered for the peer. */
+const MAX_BUFFERED_BYTES = 256 * 1024
 
-/** Sends a part of the info dictionary, or says that it will not. */
-export function tellInfo(to: PeerConnection, { infoBytes }: Contents, part: number): void {
+/** Responds to a metadata request with the piece or a reject message. */
+export function sendMetadataPiece(to: PeerConnection, { infoBytes }: Contents, part: number): void {
   const number = to.said?.metadata ?? 0
   if (number === 0) return
   const parts = Math.ceil(infoBytes.length / METADATA_PART_BYTES)
   const begin = part * METADATA_PART_BYTES
-  const willing = part < parts && to.waitingBytes < WAITING_MOST_BYTES && to.partsTold < SAME_MOST * parts
+  const willing =
+    part < parts && to.waitingBytes < MAX_BUFFERED_BYTES && to.partsTold < MAX_METADATA_COPIES * parts
   if (willing) to.partsTold++
   const bytes = infoBytes.subarray(begin, begin + METADATA_PART_BYTES)
   const message: MetadataMessage = willing

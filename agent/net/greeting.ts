@@ -1,5 +1,5 @@
-// The handshake of one connection (BEP 3), in the order that its side has: who dials speaks first, who
-// listens answers for a torrent that it has. Refuses: other protocols, unknown torrents, and our own voice.
+// The BitTorrent handshake (BEP 3). The initiator sends first, and the receiver responds if it has the
+// torrent. Rejects other protocols, unknown torrents and connections to ourselves.
 
 import {
   beginsHandshake,
@@ -8,37 +8,37 @@ import {
   HANDSHAKE_BYTES,
   type Handshake,
 } from '@skep/wire/peer-wire.ts'
-import type { Hearer, Messenger } from './messenger.ts'
+import type { PeerTransport, TransportListener } from './messenger.ts'
 
-export type Met<T> = {
-  /** Of a torrent that is here, our own handshake for it; null: none of ours. */
+export type HandshakeCallbacks<T> = {
+  /** Returns the torrent and our handshake for it, or null if the infohash is unknown. */
   answer(infoHash: Uint8Array): { readonly handshake: Handshake; readonly torrent: T } | null
-  /** Both have spoken. Whoever hears from now on is to be set before this returns. */
-  met(messenger: Messenger, said: Handshake, torrent: T): void
-  /** `hungUp`: the peer did, without a word. */
+  /** Called when the handshake is complete. It must set the transport's next listener before it returns. */
+  met(messenger: PeerTransport, remote: Handshake, torrent: T): void
+  /** `hungUp` is true if the peer closed the connection without sending anything. */
   failed(reason: string, hungUp: boolean): void
 }
 
-/** Of a hybrid torrent two, that of version 2 last. */
-type Named = { readonly infoHashes: readonly Uint8Array[] }
+/** A hybrid torrent has two infohashes, with the v2 hash last. */
+type HasInfoHashes = { readonly infoHashes: readonly Uint8Array[] }
 
-export class Greeting<T extends Named> implements Hearer {
-  private readonly messenger: Messenger
-  private readonly torrents: Met<T>
+export class PeerHandshake<T extends HasInfoHashes> implements TransportListener {
+  private readonly messenger: PeerTransport
+  private readonly torrents: HandshakeCallbacks<T>
   private readonly start = Buffer.allocUnsafe(HANDSHAKE_BYTES)
   private startBytes = 0
-  private over = false
-  /** For which we dialled; null: the peer did, and names it. */
+  private finished = false
+  /** The torrent of an outgoing connection, or null for an incoming one. */
   private readonly dialled: T | null
 
-  /** `infoHash`: of the torrent that we dial for; null: the peer dialled, and says it. */
-  constructor(messenger: Messenger, infoHash: Uint8Array | null, torrents: Met<T>) {
+  /** `infoHash` is the torrent of an outgoing connection, or null for an incoming one. */
+  constructor(messenger: PeerTransport, infoHash: Uint8Array | null, torrents: HandshakeCallbacks<T>) {
     this.messenger = messenger
     this.torrents = torrents
     messenger.hears = this
-    const mine = infoHash === null ? null : torrents.answer(infoHash)
-    this.dialled = mine?.torrent ?? null
-    if (mine !== null) messenger.write(encodeHandshake(mine.handshake))
+    const local = infoHash === null ? null : torrents.answer(infoHash)
+    this.dialled = local?.torrent ?? null
+    if (local !== null) messenger.write(encodeHandshake(local.handshake))
     else if (infoHash !== null) this.end('the torrent was removed')
   }
 
@@ -46,58 +46,69 @@ export class Greeting<T extends Named> implements Hearer {
     const end = Math.min(to, from + HANDSHAKE_BYTES - this.startBytes)
     bytes.copy(this.start, this.startBytes, from, end)
     this.startBytes += end - from
-    if (this.startBytes < HANDSHAKE_BYTES || this.over) return
-    const said = decodeHandshake(this.start)
-    const mine = said === null ? null : this.torrents.answer(said.infoHash)
-    if (said === null) this.end('not a BitTorrent handshake')
-    else if (mine === null || (this.dialled ?? mine.torrent) !== mine.torrent) this.end('unknown info-hash')
-    else if (Buffer.compare(said.peerId, mine.handshake.peerId) === 0) this.end('connected to self')
+    if (this.startBytes < HANDSHAKE_BYTES || this.finished) return
+    const remote = decodeHandshake(this.start)
+    const local = remote === null ? null : this.torrents.answer(remote.infoHash)
+    if (remote === null) this.end('not a BitTorrent handshake')
+    else if (local === null || (this.dialled ?? local.torrent) !== local.torrent)
+      this.end('unknown info-hash')
+    else if (Buffer.compare(remote.peerId, local.handshake.peerId) === 0) this.end('connected to self')
     else {
-      this.over = true
-      // The upgrade of BEP 52. It is no must there, but libtorrent hangs up without it where a tracker has
-      // named us in the swarm of version 2 since it dialled.
-      const infoHash = said.v2 ? mine.torrent.infoHashes.at(-1)! : said.infoHash
-      if (this.messenger.incoming) this.messenger.write(encodeHandshake({ ...mine.handshake, infoHash }))
-      this.torrents.met(this.messenger, said, mine.torrent)
+      this.finished = true
+      // Upgrade to v2 (BEP 52). This is optional, but without it libtorrent disconnects if a tracker has
+      // listed us in the v2 swarm since it connected.
+      const infoHash = remote.v2 ? local.torrent.infoHashes.at(-1)! : remote.infoHash
+      if (this.messenger.incoming) this.messenger.write(encodeHandshake({ ...local.handshake, infoHash }))
+      this.torrents.met(this.messenger, remote, local.torrent)
       if (end < to) this.messenger.hears.bytes(bytes, end, to)
     }
   }
 
   closed(reason: string): void {
-    if (this.over) return
-    this.over = true
+    if (this.finished) return
+    this.finished = true
     this.torrents.failed(reason, this.startBytes === 0)
   }
 
   private end(reason: string): void {
-    if (this.over) return
-    this.over = true
+    if (this.finished) return
+    this.finished = true
     this.messenger.close()
     this.torrents.failed(reason, false)
   }
 }
 
-/** Waits for as many bytes as tell a plain handshake from an encrypted one. */
-export class FirstWords implements Hearer {
-  private heard: Buffer = Buffer.alloc(0)
-  private readonly known: (plain: boolean) => void
-  private readonly messenger: Messenger
+/**
+ * Buffers the first bytes of an incoming connection to distinguish a plaintext handshake from an encrypted
+ * one.
+ */
+export class ProtocolDetector implements TransportListener {
+  private buffered: Buffer = Buffer.alloc(0)
+  private readonly onDetected: (plain: boolean) => void
+  private readonly messenger: PeerTransport
   readonly closed: (reason: string) => void
 
-  /** `known` sets who hears it from now on, and that one is told all there was; or it ends the connection. */
-  constructor(messenger: Messenger, known: (plain: boolean) => void, closed: (reason: string) => void) {
+  /**
+   * The detection callback must either set the next listener, which then gets the buffered bytes, or close
+   * the connection.
+   */
+  constructor(
+    messenger: PeerTransport,
+    onDetected: (plain: boolean) => void,
+    closed: (reason: string) => void,
+  ) {
     this.messenger = messenger
-    this.known = known
+    this.onDetected = onDetected
     this.closed = closed
     messenger.hears = this
   }
 
   bytes(bytes: Buffer, from: number, to: number): void {
-    this.heard = Buffer.concat([this.heard, bytes.subarray(from, to)])
-    const { heard, messenger } = this
+    this.buffered = Buffer.concat([this.buffered, bytes.subarray(from, to)])
+    const { buffered: heard, messenger } = this
     const plain = beginsHandshake(heard)
     if (plain && heard.length < HANDSHAKE_BYTES) return
-    this.known(plain)
+    this.onDetected(plain)
     if (messenger.hears !== this) messenger.hears.bytes(heard, 0, heard.length)
   }
 }

@@ -1,31 +1,32 @@
-// A stream of bytes to one peer, whatever carries it. TCP does now (tcp.ts), encrypted or not
-// (encryption/messenger.ts); what else can carry bytes in order needs nothing more than this. Refuses: to
-// know what the bytes say.
+// The transport interface: an ordered byte stream to one peer. It is implemented by TCP (tcp.ts) and by the
+// MSE wrapper (encryption/messenger.ts).
 
-export type Messenger = {
+export type PeerTransport = {
   readonly address: string
   readonly port: number
   readonly incoming: boolean
   readonly encrypted: boolean
-  /** Who hears it; handed on when the handshake is over. */
-  hears: Hearer
-  /** Written, and not yet taken by the system. */
+  /** The listener for incoming data. It is replaced when a handshake completes. */
+  hears: TransportListener
+  /** Bytes written but not yet accepted by the OS. */
   readonly waitingBytes: number
-  /** Writes until `send` leave together, in one system call where that is possible. */
+  /** Corks the stream. Writes are held until `send` and go out in one system call if possible. */
   gather(): void
   send(): void
-  /** `bytes` belong to the messenger until `taken` is called; without `taken`, for good. */
+  /**
+   * Writes `bytes`. The caller must not modify them until `taken` is called, or ever if `taken` is omitted.
+   */
   write(bytes: Uint8Array, taken?: () => void): void
-  /** Reads nothing more until `resume`: the peer's own sending comes to a halt. */
+  /** Stops reading until `resume`, which applies backpressure to the peer. */
   pause(): void
   resume(): void
-  /** At once; what has not been taken is lost. `closed` follows. */
+  /** Closes immediately and discards unsent data. The listener's `closed` is called afterwards. */
   close(): void
 }
 
-export type Hearer = {
-  /** `bytes` are lent for the call, and may be written to. */
+export type TransportListener = {
+  /** Receives data. `bytes` is valid only during the call and may be modified. */
   bytes(bytes: Buffer, from: number, to: number): void
-  /** Once, last of all. */
+  /** Called once, after all other calls. */
   closed(reason: string): void
 }

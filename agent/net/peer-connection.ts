@@ -1,216 +1,229 @@
-// One peer, from behind the handshake: what it says becomes events of its torrent, what the torrent wants
-// said is gathered and leaves once a turn. Refuses: to decide anything; to go on with who breaks the
-// protocol.
+// A peer connection after the handshake. Incoming messages become torrent events, and outgoing messages are
+// batched and flushed once per event loop iteration. All policy is left to the torrent. A protocol violation
+// closes the connection.
 
 import { decodeExtendedHandshake, EXTENDED, type ExtendedHandshake } from '@skep/wire/extensions.ts'
 import {
   encodeLong,
   encodeShort,
   type Handshake,
+  MAX_SHORT_MESSAGE_BYTES,
   MESSAGE,
   PeerDecoder,
   type PeerMessages,
-  SHORT_MOST_BYTES,
 } from '@skep/wire/peer-wire.ts'
 import type { PeerNumber, TorrentEvent } from '../torrent/events.ts'
-import { Arriving, type Places } from './arriving.ts'
+import { type BlockSink, IncomingBlock } from './arriving.ts'
 import { BlockQueue } from './block-queue.ts'
-import type { Hearer, Messenger } from './messenger.ts'
+import type { PeerTransport, TransportListener } from './messenger.ts'
 import type { Allowance } from './rate.ts'
-import { type Lender, REQUESTS_MOST, Serving } from './serving.ts'
-import { type Sender, SOON_MS, type Turns } from './turns.ts'
+import { type BlockSource, MAX_QUEUED_REQUESTS, UploadQueue } from './serving.ts'
+import { type Sender, type SendScheduler, YIELD_MS } from './turns.ts'
 
-/** A peer that says nothing for so long is gone (BEP 3: two minutes). */
-const SILENCE_SECONDS = 120
-/** So that the other side hears from us in time. */
+/** A peer that sends nothing for this long is disconnected (BEP 3: two minutes). */
+const IDLE_TIMEOUT_SECONDS = 120
+/** Keep-alive interval, safely below the peer's timeout. */
 const KEEP_ALIVE_SECONDS = 90
 const OUT_BYTES = 256
-/** Larger than that, the memory of what was said is not kept. */
-const OUT_KEPT_BYTES = 4096
-/** Said and not taken: a peer that does not read is let go. Blocks wait elsewhere. */
-const UNREAD_MOST_BYTES = 4 * 1024 * 1024
+/** An output buffer larger than this is not reused. */
+const MAX_REUSED_OUT_BYTES = 4096
+/**
+ * A peer is disconnected if a flush finds more than this many bytes unsent. Queued blocks are not counted.
+ */
+const MAX_BUFFERED_BYTES = 4 * 1024 * 1024
 const KEEP_ALIVE = new Uint8Array(4)
 
-/** The torrent that a peer is connected for. */
-export type Home = Places &
-  Lender & {
+/** The torrent that owns a peer connection. */
+export type PeerOwner = BlockSink &
+  BlockSource & {
     hear(event: TorrentEvent): void
-    /** A message of the extension protocol other than the handshake; `number` is one of `EXTENDED`. */
+    /** Handles an extension message other than the handshake. `number` is one of `EXTENDED`. */
     extended(peer: PeerConnection, number: number, body: Uint8Array): void
-    /** A request for hashes, an answer or a refusal (BEP 52), by its kind. */
+    /** Handles a hash request, hashes or hash reject message (BEP 52). */
     hashes(peer: PeerConnection, kind: number, body: Uint8Array): void
-    /** A port of its DHT node (BEP 5). */
+    /** Handles a `port` message with the peer's DHT port (BEP 5). */
     dhtPort(peer: PeerConnection, port: number): void
     closed(peer: PeerConnection, reason: string): void
   }
 
 export type Allowances = { readonly down: Allowance; readonly up: Allowance }
 
-/** Messages without more than a piece, as events. */
-const PLAIN: readonly ('choke' | 'unchoke' | 'interested' | 'not-interested')[] = [
+/** Event kinds of the messages without a payload, indexed by message ID. */
+const SIMPLE_EVENTS: readonly ('choke' | 'unchoke' | 'interested' | 'not-interested')[] = [
   'choke',
   'unchoke',
   'interested',
   'not-interested',
 ]
 
-export class PeerConnection implements PeerMessages, Hearer, Sender {
+export class PeerConnection implements PeerMessages, TransportListener, Sender {
   readonly number: PeerNumber
-  readonly messenger: Messenger
+  readonly messenger: PeerTransport
   readonly handshake: Handshake
-  /** What it said of itself (BEP 10); null: nothing yet. */
+  /** The peer's extended handshake (BEP 10), or null if none has arrived. */
   said: ExtendedHandshake | null = null
-  /** Parts of the info dictionary that it was sent. */
+  /** Number of metadata pieces sent to the peer. */
   partsTold = 0
   listed = false
   transferred = false
-  private home: Home
-  private readonly turns: Turns
+  private owner: PeerOwner
+  private readonly scheduler: SendScheduler
   private allowances: Allowances
   private readonly decoder: PeerDecoder
-  private arriving: Arriving
-  private serving: Serving
-  /** Requests of ours that a limit holds back. */
-  private readonly held = new BlockQueue(REQUESTS_MOST)
+  private incomingBlock: IncomingBlock
+  private uploads: UploadQueue
+  /** Our requests that the download rate limit is holding back. */
+  private readonly held = new BlockQueue(MAX_QUEUED_REQUESTS)
   private out: Buffer | null = null
   private outBytes = 0
-  /** Bytes that came while there was no room for them. */
-  private kept: Buffer | null = null
-  private gone = false
-  private silentSeconds = 0
-  private quietSeconds = 0
-  // Used again and again: an event is not kept by who hears it.
+  /** Input that is waiting for piece memory to become available. */
+  private pendingInput: Buffer | null = null
+  private isClosed = false
+  private secondsSinceReceive = 0
+  private secondsSinceSend = 0
+  // These event objects are reused, so handlers must not retain them.
   private readonly block: Extract<TorrentEvent, { kind: 'block' }>
   private readonly request: Extract<TorrentEvent, { kind: 'request' | 'cancel' | 'reject' }>
 
   constructor(
     number: PeerNumber,
-    messenger: Messenger,
+    messenger: PeerTransport,
     handshake: Handshake,
-    home: Home,
-    turns: Turns,
+    owner: PeerOwner,
+    scheduler: SendScheduler,
     allowances: Allowances,
     piecesCount: number | null,
   ) {
     this.number = number
     this.messenger = messenger
     this.handshake = handshake
-    this.home = home
-    this.turns = turns
+    this.owner = owner
+    this.scheduler = scheduler
     this.allowances = allowances
     this.decoder = new PeerDecoder(this, piecesCount)
-    this.arriving = new Arriving(number, home)
-    this.serving = this.newServing()
+    this.incomingBlock = new IncomingBlock(number, owner)
+    this.uploads = this.newUploadQueue()
     this.block = { kind: 'block', peer: number, piece: 0, begin: 0, length: 0 }
     this.request = { kind: 'request', peer: number, piece: 0, begin: 0, length: 0 }
     messenger.hears = this
   }
 
-  private newServing(): Serving {
-    return new Serving(this.messenger, this.home, this.allowances.up, (blocks, bytes) => {
-      this.turns.add(this)
-      if (!this.gone) this.home.hear({ kind: 'served', peer: this.number, blocks, bytes })
+  private newUploadQueue(): UploadQueue {
+    return new UploadQueue(this.messenger, this.owner, this.allowances.up, (blocks, bytes) => {
+      this.scheduler.add(this)
+      if (!this.isClosed) this.owner.hear({ kind: 'served', peer: this.number, blocks, bytes })
     })
   }
 
-  /** What the torrent holds is known now, and somebody else hears this peer. Nothing was asked or served. */
-  moveTo(home: Home, allowances: Allowances, piecesCount: number): void {
-    this.home = home
+  /**
+   * Hands the connection to a new owner once the metadata is known. No blocks may have been requested or
+   * served yet.
+   */
+  moveTo(owner: PeerOwner, allowances: Allowances, piecesCount: number): void {
+    this.owner = owner
     this.allowances = allowances
-    this.arriving = new Arriving(this.number, home)
-    this.serving = this.newServing()
+    this.incomingBlock = new IncomingBlock(this.number, owner)
+    this.uploads = this.newUploadQueue()
     this.decoder.knowPieces(piecesCount)
   }
 
-  // What arrives.
+  // Incoming messages.
 
   bytes(bytes: Buffer, from: number, to: number): void {
-    this.silentSeconds = 0
+    this.secondsSinceReceive = 0
     const end = this.decoder.feed(bytes, from, to)
     if (this.decoder.fault !== null) this.close(this.decoder.fault)
     else if (end < to) {
-      this.kept = Buffer.from(bytes.subarray(end, to))
+      this.pendingInput = Buffer.from(bytes.subarray(end, to))
       this.messenger.pause()
     }
   }
 
-  /** There may be room again for what had none. */
+  /** Retries the pending input after piece memory was freed. */
   room(): void {
-    const kept = this.kept
-    if (kept === null) return
-    this.kept = null
-    this.bytes(kept, 0, kept.length)
-    if (this.kept === null && !this.gone) this.messenger.resume()
+    const pendingInput = this.pendingInput
+    if (pendingInput === null) return
+    this.pendingInput = null
+    this.bytes(pendingInput, 0, pendingInput.length)
+    if (this.pendingInput === null && !this.isClosed) this.messenger.resume()
   }
 
   blockBegins(piece: number, begin: number, length: number): void {
-    this.arriving.begins(piece, begin, length)
+    this.incomingBlock.begins(piece, begin, length)
   }
 
   blockBytes(bytes: Uint8Array, from: number, to: number): boolean {
-    return this.arriving.take(bytes as Buffer, from, to)
+    return this.incomingBlock.take(bytes as Buffer, from, to)
   }
 
   blockEnds(): void {
-    const { piece, begin, length } = this.arriving
-    if (!this.arriving.ends()) {
-      this.home.hear({ kind: 'unasked', peer: this.number, bytes: length })
+    const { piece, begin, length } = this.incomingBlock
+    if (!this.incomingBlock.ends()) {
+      this.owner.hear({ kind: 'unasked', peer: this.number, bytes: length })
       return
     }
     this.block.piece = piece
     this.block.begin = begin
     this.block.length = length
-    this.home.hear(this.block)
+    this.owner.hear(this.block)
   }
 
   short(kind: number, first: number, second: number, third: number): void {
-    const plain = PLAIN[kind]
-    if (kind === MESSAGE.request) this.told('request', first, second, third)
-    else if (kind === MESSAGE.have) this.home.hear({ kind: 'have', peer: this.number, piece: first })
+    const plain = SIMPLE_EVENTS[kind]
+    if (kind === MESSAGE.request) this.emitRequestEvent('request', first, second, third)
+    else if (kind === MESSAGE.have) this.owner.hear({ kind: 'have', peer: this.number, piece: first })
     else if (kind === MESSAGE.choke) this.choked()
-    else if (plain !== undefined) this.home.hear({ kind: plain, peer: this.number })
-    else if (kind === MESSAGE.cancel) this.told('cancel', first, second, third)
-    else if (kind === MESSAGE.port) this.home.dhtPort(this, first)
+    else if (plain !== undefined) this.owner.hear({ kind: plain, peer: this.number })
+    else if (kind === MESSAGE.cancel) this.emitRequestEvent('cancel', first, second, third)
+    else if (kind === MESSAGE.port) this.owner.dhtPort(this, first)
     else if (!this.handshake.fast) this.close('sent a Fast Extension message without negotiating it')
-    else if (kind === MESSAGE.reject) this.told('reject', first, second, third)
-    else if (kind === MESSAGE.haveAll) this.home.hear({ kind: 'have-all', peer: this.number })
-    else if (kind === MESSAGE.haveNone) this.home.hear({ kind: 'have-none', peer: this.number })
+    else if (kind === MESSAGE.reject) this.emitRequestEvent('reject', first, second, third)
+    else if (kind === MESSAGE.haveAll) this.owner.hear({ kind: 'have-all', peer: this.number })
+    else if (kind === MESSAGE.haveNone) this.owner.hear({ kind: 'have-none', peer: this.number })
     else {
       const hint = kind === MESSAGE.suggest ? 'suggest' : 'allowed-fast'
-      this.home.hear({ kind: hint, peer: this.number, piece: first })
+      this.owner.hear({ kind: hint, peer: this.number, piece: first })
     }
   }
 
-  private told(kind: 'request' | 'cancel' | 'reject', piece: number, begin: number, length: number): void {
+  private emitRequestEvent(
+    kind: 'request' | 'cancel' | 'reject',
+    piece: number,
+    begin: number,
+    length: number,
+  ): void {
     this.request.kind = kind
     this.request.piece = piece
     this.request.begin = begin
     this.request.length = length
-    this.home.hear(this.request)
+    this.owner.hear(this.request)
   }
 
-  /** With the fast extension each request is refused by itself (BEP 6), those that never left by us. */
+  /**
+   * With the fast extension, a choke does not cancel requests implicitly (BEP 6). Synthesize rejects for
+   * those that were never sent.
+   */
   private choked(): void {
     const held: [number, number, number][] = []
     if (this.handshake.fast) this.held.each((piece, begin, length) => held.push([piece, begin, length]) > 0)
     this.held.clear()
-    this.home.hear({ kind: 'choke', peer: this.number })
-    for (const [piece, begin, length] of held) this.told('reject', piece, begin, length)
+    this.owner.hear({ kind: 'choke', peer: this.number })
+    for (const [piece, begin, length] of held) this.emitRequestEvent('reject', piece, begin, length)
   }
 
   long(kind: number, body: Uint8Array): void {
-    if (kind === MESSAGE.bitfield) this.home.hear({ kind: 'bitfield', peer: this.number, bits: body })
+    if (kind === MESSAGE.bitfield) this.owner.hear({ kind: 'bitfield', peer: this.number, bits: body })
     else if (kind === MESSAGE.extended && this.handshake.extended) {
-      if (body[0] === EXTENDED.handshake) this.introduced(body.subarray(1))
-      else this.home.extended(this, body[0]!, body.subarray(1))
-    } else if (kind >= MESSAGE.hashRequest) this.home.hashes(this, kind, body)
+      if (body[0] === EXTENDED.handshake) this.onExtendedHandshake(body.subarray(1))
+      else this.owner.extended(this, body[0]!, body.subarray(1))
+    } else if (kind >= MESSAGE.hashRequest) this.owner.hashes(this, kind, body)
   }
 
-  private introduced(body: Uint8Array): void {
+  private onExtendedHandshake(body: Uint8Array): void {
     const said = decodeExtendedHandshake(body)
     if (said === null) return
     this.said = said
-    this.home.hear({
+    this.owner.hear({
       kind: 'extended-handshake',
       peer: this.number,
       requestsMost: said.requestsMost,
@@ -221,33 +234,36 @@ export class PeerConnection implements PeerMessages, Hearer, Sender {
     })
   }
 
-  // What is said.
+  // Outgoing messages.
 
   tell(kind: number, first = 0, second = 0, third = 0): void {
-    const out = this.roomFor(SHORT_MOST_BYTES)
+    const out = this.reserve(MAX_SHORT_MESSAGE_BYTES)
     this.outBytes = encodeShort(out, this.outBytes, kind, first, second, third)
-    this.turns.add(this)
+    this.scheduler.add(this)
   }
 
-  /** Leaves with the next message, or within a second: a message by itself costs as much as a block. */
+  /**
+   * Queues a message without a flush. It goes out with the next message or within a second, since a write of
+   * its own costs as much as a block.
+   */
   mention(kind: number, first: number): void {
-    const out = this.roomFor(SHORT_MOST_BYTES)
+    const out = this.reserve(MAX_SHORT_MESSAGE_BYTES)
     this.outBytes = encodeShort(out, this.outBytes, kind, first, 0, 0)
   }
 
   tellLong(kind: number, body: Uint8Array): void {
     const message = encodeLong(kind, body)
-    this.roomFor(message.length).set(message, this.outBytes)
+    this.reserve(message.length).set(message, this.outBytes)
     this.outBytes += message.length
-    this.turns.add(this)
+    this.scheduler.add(this)
   }
 
-  /** Said, and not yet taken by the system. */
+  /** Bytes queued but not yet accepted by the OS. */
   get waitingBytes(): number {
     return this.outBytes + this.messenger.waitingBytes
   }
 
-  private roomFor(bytes: number): Buffer {
+  private reserve(bytes: number): Buffer {
     if (this.out === null || this.out.length < this.outBytes + bytes) {
       const larger = Buffer.allocUnsafeSlow(Math.max(OUT_BYTES, 2 * (this.outBytes + bytes)))
       this.out?.copy(larger, 0, 0, this.outBytes)
@@ -256,11 +272,11 @@ export class PeerConnection implements PeerMessages, Hearer, Sender {
     return this.out
   }
 
-  /** Asks for a block, now or when the limits let it. */
+  /** Requests a block, immediately or once the rate limit allows it. */
   ask(piece: number, begin: number, length: number): void {
     if (this.held.count === 0 && !this.allowances.down.limited)
       this.tell(MESSAGE.request, piece, begin, length)
-    else if (this.held.push(piece, begin, length)) this.turns.add(this)
+    else if (this.held.push(piece, begin, length)) this.scheduler.add(this)
     else this.tell(MESSAGE.request, piece, begin, length)
   }
 
@@ -269,65 +285,70 @@ export class PeerConnection implements PeerMessages, Hearer, Sender {
   }
 
   serve(piece: number, begin: number, length: number): void {
-    if (this.serving.add(piece, begin, length)) this.turns.add(this)
-    else this.refuse(piece, begin, length)
+    if (this.uploads.add(piece, begin, length)) this.scheduler.add(this)
+    else this.rejectRequest(piece, begin, length)
   }
 
   withdraw(piece: number, begin: number, length: number): void {
-    if (this.serving.withdraw(piece, begin, length)) this.refuse(piece, begin, length)
+    if (this.uploads.withdraw(piece, begin, length)) this.rejectRequest(piece, begin, length)
   }
 
-  /** Chokes it; what it was to be sent is forgotten. */
+  /** Chokes the peer and drops its queued requests. */
   choke(): void {
     this.tell(MESSAGE.choke)
-    this.serving.clear((piece, begin, length) => {
+    this.uploads.clear((piece, begin, length) => {
       if (this.handshake.fast) this.tell(MESSAGE.reject, piece, begin, length)
     })
   }
 
-  private refuse(piece: number, begin: number, length: number): void {
+  private rejectRequest(piece: number, begin: number, length: number): void {
     if (this.handshake.fast) this.tell(MESSAGE.reject, piece, begin, length)
-    this.home.hear({ kind: 'served', peer: this.number, blocks: 1, bytes: 0 })
+    this.owner.hear({ kind: 'served', peer: this.number, blocks: 1, bytes: 0 })
   }
 
-  /** A piece that we had is gone: who asked for it is refused. */
+  /** Rejects the peer's queued requests for a piece that we no longer have. */
   lost(piece: number): void {
-    for (const { begin, length } of this.serving.waitingOf(piece)) this.withdraw(piece, begin, length)
+    for (const { begin, length } of this.uploads.waitingOf(piece)) this.withdraw(piece, begin, length)
     this.loaded(piece)
   }
 
-  /** The disk has brought a piece into memory. */
+  /** Resumes uploading once the awaited piece has been read from disk. */
   loaded(piece: number): void {
-    if (this.serving.awaits !== piece) return
-    this.serving.awaits = -1
-    this.turns.add(this)
+    if (this.uploads.awaits !== piece) return
+    this.uploads.awaits = -1
+    this.scheduler.add(this)
   }
 
   say(): void {
-    if (this.outBytes === 0 || this.gone) return
-    if (this.waitingBytes > UNREAD_MOST_BYTES) {
+    if (this.outBytes === 0 || this.isClosed) return
+    if (this.waitingBytes > MAX_BUFFERED_BYTES) {
       this.close('send buffer limit exceeded')
       return
     }
     const out = this.out!
     this.messenger.write(out.subarray(0, this.outBytes))
     this.outBytes = 0
-    this.quietSeconds = 0
-    // What the system has taken at once may be written over.
-    if (this.messenger.waitingBytes > 0 || out.length > OUT_KEPT_BYTES) this.out = null
+    this.secondsSinceSend = 0
+    // The buffer can be reused only if the OS accepted all of it.
+    if (this.messenger.waitingBytes > 0 || out.length > MAX_REUSED_OUT_BYTES) this.out = null
   }
 
   transfer(nowMs: number): number {
     this.transferred = false
-    if (this.gone) return 0
-    const before = this.serving.waiting
-    const asking = this.release(nowMs)
-    const sending = this.serving.transfer(nowMs)
-    if (this.serving.waiting < before) this.transferred = true
-    return asking === 0 || sending === 0 ? asking + sending : Math.min(asking, sending)
+    if (this.isClosed) return 0
+    const before = this.uploads.waiting
+    const requestWaitMs = this.release(nowMs)
+    const uploadWaitMs = this.uploads.transfer(nowMs)
+    if (this.uploads.waiting < before) this.transferred = true
+    return requestWaitMs === 0 || uploadWaitMs === 0
+      ? requestWaitMs + uploadWaitMs
+      : Math.min(requestWaitMs, uploadWaitMs)
   }
 
-  /** Asks for what was held back, as far as the limits go. */
+  /**
+   * Sends held requests as far as the rate limit allows. Returns the time to wait in milliseconds, or 0 if
+   * none are left.
+   */
   private release(nowMs: number): number {
     const { down } = this.allowances
     while (this.held.count > 0) {
@@ -338,42 +359,42 @@ export class PeerConnection implements PeerMessages, Hearer, Sender {
       down.spend(length)
       this.held.shift()
       this.transferred = true
-      // One a turn, so that all who wait have theirs.
-      if (down.limited && this.held.count > 0) return Math.max(SOON_MS, down.waitMs(nowMs))
+      // Send one request per round, so that rate-limited peers share the bandwidth.
+      if (down.limited && this.held.count > 0) return Math.max(YIELD_MS, down.waitMs(nowMs))
     }
     return 0
   }
 
-  /** Once a second. */
+  /** Handles timeouts and keep-alives. Must be called once per second. */
   tick(): void {
-    this.silentSeconds++
-    this.quietSeconds++
-    if (this.outBytes > 0) this.turns.add(this)
-    if (this.silentSeconds > SILENCE_SECONDS && this.kept === null)
-      this.close(`no message for ${SILENCE_SECONDS} seconds`)
-    else if (this.quietSeconds >= KEEP_ALIVE_SECONDS) {
+    this.secondsSinceReceive++
+    this.secondsSinceSend++
+    if (this.outBytes > 0) this.scheduler.add(this)
+    if (this.secondsSinceReceive > IDLE_TIMEOUT_SECONDS && this.pendingInput === null)
+      this.close(`no message for ${IDLE_TIMEOUT_SECONDS} seconds`)
+    else if (this.secondsSinceSend >= KEEP_ALIVE_SECONDS) {
       this.messenger.write(KEEP_ALIVE)
-      this.quietSeconds = 0
+      this.secondsSinceSend = 0
     }
   }
 
   close(reason: string): void {
-    if (this.gone) return
+    if (this.isClosed) return
     this.end(reason)
     this.messenger.close()
   }
 
-  /** By the peer, or by the network. */
+  /** Called when the peer or the network closes the connection. */
   closed(reason: string): void {
-    if (!this.gone) this.end(reason)
+    if (!this.isClosed) this.end(reason)
   }
 
   private end(reason: string): void {
-    this.gone = true
+    this.isClosed = true
     this.decoder.stop()
-    this.arriving.abandon()
-    this.turns.remove(this)
-    this.kept = null
-    this.home.closed(this, reason)
+    this.incomingBlock.abandon()
+    this.scheduler.remove(this)
+    this.pendingInput = null
+    this.owner.closed(this, reason)
   }
 }

@@ -1,4 +1,4 @@
-// Limits of rate hold over ten seconds, whatever the blocks are and however late timers come.
+// Tests that rate limits are accurate over ten seconds, even with late timers.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -8,7 +8,7 @@ import { Allowance, Bucket } from './rate.ts'
 const SECONDS = 10
 const BLOCK_BYTES = 16 * 1024
 
-/** Bytes a second that go through in ten seconds of a clock whose timers are up to `lateMs` late. */
+/** Returns the average bytes per second over ten seconds, with timers up to `lateMs` late. */
 function spent(allowance: Allowance, lateMs: number): number {
   const random = new Random(1)
   let bytes = 0
@@ -29,17 +29,17 @@ function limited(perSecond: number): Bucket {
 }
 
 for (const perSecond of [300_000, 5_000_000, 100_000_000])
-  test(`${perSecond} bytes a second are within 3 %, with timers that are late`, () => {
+  test(`a limit of ${perSecond} bytes per second is met within 3 % with late timers`, () => {
     const off = spent(new Allowance(new Bucket(), limited(perSecond)), 30) / perSecond - 1
     assert.ok(Math.abs(off) < 0.03, `${(100 * off).toFixed(1)} %`)
   })
 
-test('of several limits the lowest holds', () => {
+test('the lowest of several limits applies', () => {
   const rate = spent(new Allowance(limited(2_000_000), limited(400_000), limited(1_000_000)), 10)
   assert.ok(Math.abs(rate / 400_000 - 1) < 0.03)
 })
 
-test('what was not used is not made up for later', () => {
+test('idle time does not accumulate into a large burst', () => {
   const bucket = limited(1_000_000)
   assert.equal(bucket.waitMs(3_600_000), 0)
   bucket.spend(1_000_000)

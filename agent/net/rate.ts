@@ -1,48 +1,50 @@
-// Limits of bytes a second, as buckets that fill with time. What is spent may be more than there is: the debt
-// is waited for, so that blocks need not be cut and the mean is exact. Refuses: clocks; the time is an
-// argument.
+// Token buckets for bandwidth limits. A bucket may go into debt, which is then waited off, so blocks need not
+// be split and the average rate is exact. The time is an argument.
 
-/** What is not used is kept for so long: it makes up for timers that come late, and for no more than that. */
-const KEPT_SECONDS = 0.2
+/** Bucket capacity, in seconds of traffic. It only needs to compensate for late timers. */
+const BURST_SECONDS = 0.2
 
-/** A limit, shared by all who spend from it. */
+/** A token bucket that several connections may share. */
 export class Bucket {
-  /** Bytes; null: no limit. */
+  /** Bytes per second, or null for no limit. */
   private perSecond: number | null = null
-  private level = 0
+  private tokens = 0
   private atMs = 0
 
   get limited(): boolean {
     return this.perSecond !== null
   }
 
-  /** From now on; what was owed at the old rate is owed no more than a moment at the new one. */
+  /** Sets the rate. Existing debt is capped at 0.2 s of the new rate. */
   limit(perSecond: number | null, nowMs: number): void {
     if (this.perSecond !== null) this.fill(nowMs)
     this.perSecond = perSecond
-    this.level = perSecond === null ? 0 : Math.max(this.level, -perSecond * KEPT_SECONDS)
+    this.tokens = perSecond === null ? 0 : Math.max(this.tokens, -perSecond * BURST_SECONDS)
     this.atMs = nowMs
   }
 
-  /** How long to wait until something may be spent: 0 if now, Infinity where the limit is 0. */
+  /**
+   * Returns the milliseconds until spending is allowed: 0 for now, or Infinity if the bucket is in debt and
+   * the limit is 0.
+   */
   waitMs(nowMs: number): number {
     if (this.perSecond === null) return 0
     this.fill(nowMs)
-    return this.level >= 0 ? 0 : (-this.level * 1000) / this.perSecond
+    return this.tokens >= 0 ? 0 : (-this.tokens * 1000) / this.perSecond
   }
 
   spend(bytes: number): void {
-    if (this.perSecond !== null) this.level -= bytes
+    if (this.perSecond !== null) this.tokens -= bytes
   }
 
   private fill(nowMs: number): void {
     const perSecond = this.perSecond!
-    this.level = Math.min(perSecond * KEPT_SECONDS, this.level + ((nowMs - this.atMs) / 1000) * perSecond)
+    this.tokens = Math.min(perSecond * BURST_SECONDS, this.tokens + ((nowMs - this.atMs) / 1000) * perSecond)
     this.atMs = nowMs
   }
 }
 
-/** All limits that one peer's bytes of one direction are under: its own, its torrent's, everybody's. */
+/** All limits that apply to one peer in one direction: per peer, per torrent and global. */
 export class Allowance {
   private readonly buckets: readonly Bucket[]
 

@@ -1,53 +1,56 @@
-// What a peer asked for and is sent: blocks lent by the disk's memory, each behind its head, as many at once
-// as the peer takes in a moment. Refuses: to copy them; to lend a slow peer more than it takes.
+// The upload queue of one peer. Blocks are borrowed from the disk cache and written without copying, each
+// after its message header. The batch size adapts to the peer's speed, so a slow peer pins little memory.
 
 import { BLOCK_HEAD_BYTES, encodeBlockHead } from '@skep/wire/peer-wire.ts'
 import { BlockQueue } from './block-queue.ts'
-import type { Messenger } from './messenger.ts'
+import type { PeerTransport } from './messenger.ts'
 import type { Allowance } from './rate.ts'
 
-/** What a torrent lends to be sent. */
-export type Lender = {
-  /** Null: it is not in memory; `load` brings it there, and `Serving.loaded` is to be called then. */
+/** The torrent's source of blocks to upload. */
+export type BlockSource = {
+  /**
+   * Borrows a block from the cache. Returns null if it is not in memory. In that case call `load` and wait
+   * for the connection's `loaded`.
+   */
   lend(piece: number, begin: number, length: number): Uint8Array | null
   load(piece: number, begin: number, length: number): void
   release(bytes: Uint8Array): void
 }
 
-/** Requests of one peer that wait here (BEP 10, `reqq`). */
-export const REQUESTS_MOST = 1000
-/** Lent to one peer at once: a fast one takes the most within a moment, a slow one gets few. */
-const BATCH_LEAST_BYTES = 32 * 1024
-const BATCH_MOST_BYTES = 512 * 1024
+/** Maximum number of queued requests per peer (`reqq`, BEP 10). */
+export const MAX_QUEUED_REQUESTS = 1000
+/** Bounds of the batch size. Fast peers get large batches and slow peers small ones. */
+const MIN_BATCH_BYTES = 32 * 1024
+const MAX_BATCH_BYTES = 512 * 1024
 const BATCH_BLOCKS = 64
-/** A batch that the system took within this time may be larger next time. */
+/** The batch size doubles if the OS accepted the last batch within this time. */
 const QUICK_MS = 20
 const SLOW_MS = 200
-/** Read from the disk in advance of a peer. */
-const AHEAD_BYTES = 1024 * 1024
+/** Disk read-ahead per peer. */
+const READ_AHEAD_BYTES = 1024 * 1024
 
-export class Serving {
-  private readonly queue = new BlockQueue(REQUESTS_MOST)
-  private readonly messenger: Messenger
-  private readonly lender: Lender
+export class UploadQueue {
+  private readonly queue = new BlockQueue(MAX_QUEUED_REQUESTS)
+  private readonly messenger: PeerTransport
+  private readonly source: BlockSource
   private readonly allowance: Allowance
   private readonly served: (blocks: number, bytes: number) => void
   private readonly lent: Uint8Array[] = []
   private lentBytes = 0
-  private heads: Buffer | null = null
-  private batchBytes = BATCH_LEAST_BYTES
+  private headers: Buffer | null = null
+  private batchBytes = MIN_BATCH_BYTES
   private sentMs = 0
-  /** The piece that the disk is asked for; -1: none. */
+  /** The piece being read from disk, or -1 if none. */
   awaits = -1
 
   constructor(
-    messenger: Messenger,
-    lender: Lender,
+    messenger: PeerTransport,
+    source: BlockSource,
     allowance: Allowance,
     served: (blocks: number, bytes: number) => void,
   ) {
     this.messenger = messenger
-    this.lender = lender
+    this.source = source
     this.allowance = allowance
     this.served = served
   }
@@ -56,12 +59,12 @@ export class Serving {
     return this.queue.count
   }
 
-  /** False: too many wait already. */
+  /** Queues a request. Returns false if the queue is full. */
   add(piece: number, begin: number, length: number): boolean {
     return this.queue.push(piece, begin, length)
   }
 
-  /** False: it has left already, or is leaving. */
+  /** Cancels a request. Returns false if it is no longer queued. */
   withdraw(piece: number, begin: number, length: number): boolean {
     return this.queue.remove(piece, begin, length)
   }
@@ -72,7 +75,7 @@ export class Serving {
     return found
   }
 
-  /** Forgets all that waits, calling `each` with it. */
+  /** Empties the queue, calling `each` for every request. */
   clear(each: (piece: number, begin: number, length: number) => void): void {
     this.queue.each((piece, begin, length) => {
       each(piece, begin, length)
@@ -81,13 +84,16 @@ export class Serving {
     this.queue.clear()
   }
 
-  /** Sends the next batch if the last one was taken. Returns how long a limit makes it wait; 0: none does. */
+  /**
+   * Sends the next batch once the previous one has been written. Returns the rate limit's wait in
+   * milliseconds, or 0 if it does not apply.
+   */
   transfer(nowMs: number): number {
     if (this.queue.count === 0 || this.lent.length > 0 || this.awaits >= 0) return 0
     const wait = this.allowance.waitMs(nowMs)
     if (wait > 0) return wait
-    const most = this.allowance.limited ? 1 : this.batchBytes
-    while (this.queue.count > 0 && this.lentBytes < most && this.lent.length < BATCH_BLOCKS)
+    const maxBytes = this.allowance.limited ? 1 : this.batchBytes
+    while (this.queue.count > 0 && this.lentBytes < maxBytes && this.lent.length < BATCH_BLOCKS)
       if (!this.lendNext()) break
     if (this.lent.length === 0) this.readAhead()
     else {
@@ -100,10 +106,10 @@ export class Serving {
 
   private lendNext(): boolean {
     const { piece, begin, length } = this.queue
-    const bytes = this.lender.lend(piece, begin, length)
+    const bytes = this.source.lend(piece, begin, length)
     if (bytes === null) return false
-    this.heads ??= Buffer.allocUnsafeSlow(BATCH_BLOCKS * BLOCK_HEAD_BYTES)
-    encodeBlockHead(this.heads, this.lent.length * BLOCK_HEAD_BYTES, piece, begin, length)
+    this.headers ??= Buffer.allocUnsafeSlow(BATCH_BLOCKS * BLOCK_HEAD_BYTES)
+    encodeBlockHead(this.headers, this.lent.length * BLOCK_HEAD_BYTES, piece, begin, length)
     this.lent.push(bytes)
     this.lentBytes += length
     this.queue.shift()
@@ -111,23 +117,23 @@ export class Serving {
   }
 
   private write(): void {
-    const [heads, last] = [this.heads!, this.lent.length - 1]
+    const [headers, last] = [this.headers!, this.lent.length - 1]
     this.messenger.gather()
     for (let i = 0; i <= last; i++) {
-      this.messenger.write(heads.subarray(i * BLOCK_HEAD_BYTES, (i + 1) * BLOCK_HEAD_BYTES))
-      this.messenger.write(this.lent[i]!, i === last ? this.taken : undefined)
+      this.messenger.write(headers.subarray(i * BLOCK_HEAD_BYTES, (i + 1) * BLOCK_HEAD_BYTES))
+      this.messenger.write(this.lent[i]!, i === last ? this.onWritten : undefined)
     }
     this.messenger.send()
   }
 
-  private readonly taken = (): void => {
+  private readonly onWritten = (): void => {
     const [blocks, bytes] = [this.lent.length, this.lentBytes]
-    for (const block of this.lent) this.lender.release(block)
+    for (const block of this.lent) this.source.release(block)
     this.lent.length = 0
     this.lentBytes = 0
     const took = performance.now() - this.sentMs
-    if (took < QUICK_MS) this.batchBytes = Math.min(BATCH_MOST_BYTES, this.batchBytes * 2)
-    else if (took > SLOW_MS) this.batchBytes = Math.max(BATCH_LEAST_BYTES, this.batchBytes / 2)
+    if (took < QUICK_MS) this.batchBytes = Math.min(MAX_BATCH_BYTES, this.batchBytes * 2)
+    else if (took > SLOW_MS) this.batchBytes = Math.max(MIN_BATCH_BYTES, this.batchBytes / 2)
     this.served(blocks, bytes)
   }
 
@@ -135,9 +141,9 @@ export class Serving {
     this.awaits = this.queue.piece
     let ahead = 0
     this.queue.each((piece, begin, length) => {
-      this.lender.load(piece, begin, length)
+      this.source.load(piece, begin, length)
       ahead += length
-      return ahead < AHEAD_BYTES
+      return ahead < READ_AHEAD_BYTES
     })
   }
 }

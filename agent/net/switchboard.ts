@@ -1,161 +1,168 @@
-// Who is connected with whom: one listener for all torrents of the process, and all that they dial, within
-// limits of connections. What has come to a handshake is handed to its torrent. Refuses: more than the
-// limits; further dials wait, and those who call from outside are sent away.
+// The connection manager. It owns the process's one peer listener and all outgoing connections, and passes a
+// connection to its torrent after the handshake. At the connection limits, outgoing connections wait and
+// incoming ones are closed.
 
 import type { Server } from 'node:net'
 import type { Handshake } from '@skep/wire/peer-wire.ts'
 import type { Candidate } from '../torrent/events.ts'
-import { Accepting, Proposing } from './encryption/agreeing.ts'
-import { nameOf } from './encryption/keys.ts'
-import { FirstWords, Greeting, type Met } from './greeting.ts'
-import type { Messenger } from './messenger.ts'
+import { MseInitiator, MseReceiver } from './encryption/agreeing.ts'
+import { obfuscatedInfoHash } from './encryption/keys.ts'
+import { type HandshakeCallbacks, PeerHandshake, ProtocolDetector } from './greeting.ts'
+import type { PeerTransport } from './messenger.ts'
 import { dialTcp, listenTcp } from './tcp.ts'
 
-/** A torrent, as far as it can be called. */
-export type Party = {
-  /** 20 bytes each: version 1's, and version 2's cut to that length (BEP 52). The first is dialled for. */
+/** A torrent as the connection manager sees it. */
+export type ConnectableTorrent = {
+  /**
+   * 20 bytes each: the v1 infohash and the truncated v2 infohash (BEP 52). Outgoing connections use the
+   * first.
+   */
   readonly infoHashes: readonly Uint8Array[]
-  /** What we say of ourselves to its peers. */
+  /** Our handshake for this torrent. */
   readonly handshake: Handshake
-  /** Whether a connection with that address is wanted at all. */
+  /** True if the torrent accepts a connection with this address. */
   admits(address: string): boolean
-  met(messenger: Messenger, said: Handshake): void
+  met(messenger: PeerTransport, remoteHandshake: Handshake): void
   unreachable(candidate: Candidate): void
 }
 
 /**
- * Message stream encryption. `allow`: with who begins with it, and with who hangs up on a plain handshake.
- * `prefer`: whoever we dial is first tried with it. `require`: nobody is spoken to without it.
+ * Policy for Message Stream Encryption.
+ * - `allow`: accept it, and use it for a retry if a peer closes a plaintext handshake.
+ * - `prefer`: try it first on outgoing connections.
+ * - `require`: never use plaintext.
  */
 export type Encryption = 'allow' | 'prefer' | 'require'
 
-export type SwitchboardLimits = {
-  /** Connections of all torrents, half-open ones included. */
+export type ConnectionLimits = {
+  /** Maximum number of connections across all torrents, including half-open ones. */
   readonly connectionsMost: number
-  /** Dialled, and not yet at a handshake. */
+  /** Maximum number of outgoing connections that have not completed the handshake. */
   readonly halfOpenMost: number
-  /** Have called, and not yet come to a handshake; those who have waited longest go first. */
+  /**
+   * Maximum number of incoming connections that have not completed the handshake. The oldest is closed first.
+   */
   readonly callersMost: number
-  /** Of them, from one address. */
+  /** The same limit per IP address. */
   readonly callersMostOfAddress: number
 }
 
-const LIMITS: SwitchboardLimits = {
+const LIMITS: ConnectionLimits = {
   connectionsMost: 1000,
   halfOpenMost: 50,
   callersMost: 100,
   callersMostOfAddress: 8,
 }
-/** Of all connections, what is left for those that we dial, however many call. */
-const DIALLED_SHARE = 0.1
+/** Share of the connection limit that is reserved for outgoing connections. */
+const OUTGOING_SHARE = 0.1
 const CONNECT_TIMEOUT_MS = 10_000
-/** From the connection to the last byte of the peer's handshake. */
+/** Time from connecting to the end of the peer's handshake. */
 const HANDSHAKE_TIMEOUT_MS = 10_000
-/** Candidates that wait for their turn; more are called unreachable, and may be tried again. */
-const WAITING_MOST = 2000
+/** Maximum number of queued dials. Further candidates are reported as unreachable and may be retried. */
+const MAX_QUEUED_DIALS = 2000
 
 const keyOf = (infoHash: Uint8Array): string => Buffer.from(infoHash).toString('latin1')
 
-type Caller = { readonly messenger: Messenger; readonly late: NodeJS.Timeout }
+type PendingIncoming = { readonly messenger: PeerTransport; readonly late: NodeJS.Timeout }
 
-export class Switchboard {
-  private readonly limits: SwitchboardLimits
+export class ConnectionManager {
+  private readonly limits: ConnectionLimits
   private readonly encryption: Encryption
-  private readonly parties = new Map<string, Party>()
-  /** Info_hashes by the name that encrypted handshakes have for them. */
-  private readonly hidden = new Map<string, Uint8Array>()
-  private readonly waiting: { party: Party; candidate: Candidate }[] = []
-  private readonly messengers = new Set<Messenger>()
-  private readonly callers = new Set<Caller>()
+  private readonly torrents = new Map<string, ConnectableTorrent>()
+  /** Maps the obfuscated hashes used in MSE handshakes to infohashes. */
+  private readonly byObfuscatedHash = new Map<string, Uint8Array>()
+  private readonly waiting: { party: ConnectableTorrent; candidate: Candidate }[] = []
+  private readonly transports = new Set<PeerTransport>()
+  private readonly pendingIncoming = new Set<PendingIncoming>()
   private halfOpen = 0
   private server: Server | null = null
-  /** For metrics: sent away because of a limit. */
+  /** Number of incoming connections rejected by a limit, for metrics. */
   refused = 0
 
-  constructor(limits: Partial<SwitchboardLimits> = {}, encryption: Encryption = 'allow') {
+  constructor(limits: Partial<ConnectionLimits> = {}, encryption: Encryption = 'allow') {
     this.limits = { ...LIMITS, ...limits }
     this.encryption = encryption
   }
 
-  /** Resolves to the port; rejects where it is taken. */
+  /** Resolves to the bound port, or rejects if binding fails. */
   async listen(host: string, port: number): Promise<number> {
-    this.server = await listenTcp(host, port, (messenger) => this.called(messenger))
+    this.server = await listenTcp(host, port, (messenger) => this.onIncoming(messenger))
     return (this.server.address() as { port: number }).port
   }
 
   get connections(): number {
-    return this.messengers.size
+    return this.transports.size
   }
 
-  join(party: Party): void {
+  join(party: ConnectableTorrent): void {
     for (const infoHash of party.infoHashes) {
-      this.parties.set(keyOf(infoHash), party)
-      this.hidden.set(keyOf(nameOf(infoHash)), infoHash)
+      this.torrents.set(keyOf(infoHash), party)
+      this.byObfuscatedHash.set(keyOf(obfuscatedInfoHash(infoHash)), infoHash)
     }
   }
 
-  /** No new connections for it; those that it has are its own to close. */
-  leave(party: Party): void {
+  /** Stops new connections for a torrent. The torrent must close its existing ones. */
+  leave(party: ConnectableTorrent): void {
     for (const infoHash of party.infoHashes) {
-      if (this.parties.get(keyOf(infoHash)) !== party) continue
-      this.parties.delete(keyOf(infoHash))
-      this.hidden.delete(keyOf(nameOf(infoHash)))
+      if (this.torrents.get(keyOf(infoHash)) !== party) continue
+      this.torrents.delete(keyOf(infoHash))
+      this.byObfuscatedHash.delete(keyOf(obfuscatedInfoHash(infoHash)))
     }
   }
 
-  dial(party: Party, candidate: Candidate): void {
-    if (this.waiting.length >= WAITING_MOST) party.unreachable(candidate)
+  dial(party: ConnectableTorrent, candidate: Candidate): void {
+    if (this.waiting.length >= MAX_QUEUED_DIALS) party.unreachable(candidate)
     else {
       this.waiting.push({ party, candidate })
       this.dialNext()
     }
   }
 
-  /** The connection is over: others may have its place. */
-  release(messenger: Messenger): void {
-    if (this.messengers.delete(messenger)) this.dialNext()
+  /** Frees the slot of a closed connection. */
+  release(messenger: PeerTransport): void {
+    if (this.transports.delete(messenger)) this.dialNext()
   }
 
   stop(): void {
     this.waiting.length = 0
     this.server?.close()
-    for (const messenger of [...this.messengers]) messenger.close()
+    for (const messenger of [...this.transports]) messenger.close()
   }
 
   private dialNext(): void {
     while (
       this.waiting.length > 0 &&
       this.halfOpen < this.limits.halfOpenMost &&
-      this.messengers.size < this.limits.connectionsMost
+      this.transports.size < this.limits.connectionsMost
     ) {
       const { party, candidate } = this.waiting.shift()!
-      if (this.parties.get(keyOf(party.infoHashes[0]!)) !== party) continue
-      if (party.admits(candidate.address)) this.call(party, candidate, this.encryption !== 'allow')
+      if (this.torrents.get(keyOf(party.infoHashes[0]!)) !== party) continue
+      if (party.admits(candidate.address)) this.connect(party, candidate, this.encryption !== 'allow')
       else party.unreachable(candidate)
     }
   }
 
-  private call(party: Party, candidate: Candidate, encrypted: boolean): void {
+  private connect(party: ConnectableTorrent, candidate: Candidate, encrypted: boolean): void {
     this.halfOpen++
     let late: NodeJS.Timeout | undefined
-    let silent = false
+    let timedOut = false
     const failed = (hungUp: boolean): void => {
       clearTimeout(late)
       this.halfOpen--
-      // The other way is tried once, where the peer seems not to like this one.
+      // If the peer closed the connection, retry once with the other encryption mode.
       const first = encrypted === (this.encryption === 'prefer')
-      const again = hungUp && !silent && first && this.encryption !== 'require'
-      if (again) this.call(party, candidate, !encrypted)
+      const retry = hungUp && !timedOut && first && this.encryption !== 'require'
+      if (retry) this.connect(party, candidate, !encrypted)
       this.release(tcp)
-      if (!again) party.unreachable(candidate)
+      if (!retry) party.unreachable(candidate)
     }
-    const met: Met<Party> = {
-      answer: (infoHash) => this.answer(infoHash),
-      met: (messenger, said, torrent) => {
+    const met: HandshakeCallbacks<ConnectableTorrent> = {
+      answer: (infoHash) => this.lookup(infoHash),
+      met: (messenger, remoteHandshake, torrent) => {
         clearTimeout(late)
         this.halfOpen--
         this.replace(tcp, messenger)
-        torrent.met(messenger, said)
+        torrent.met(messenger, remoteHandshake)
         this.dialNext()
       },
       failed: (_, hungUp) => failed(hungUp),
@@ -163,86 +170,92 @@ export class Switchboard {
     const unanswered = { bytes: () => {}, closed: () => failed(false) }
     const tcp = dialTcp(candidate.address, candidate.port, CONNECT_TIMEOUT_MS, unanswered, () => {
       late = setTimeout(() => {
-        silent = true
+        timedOut = true
         tcp.close()
       }, HANDSHAKE_TIMEOUT_MS)
       const infoHash = party.infoHashes[0]!
-      if (!encrypted) new Greeting(tcp, infoHash, met)
+      if (!encrypted) new PeerHandshake(tcp, infoHash, met)
       else
-        new Proposing(tcp, infoHash, this.encryption === 'require', {
-          agreed: (messenger, first) => begin(new Greeting(messenger, infoHash, met), first),
+        new MseInitiator(tcp, infoHash, this.encryption === 'require', {
+          agreed: (messenger, first) => feedInitialBytes(new PeerHandshake(messenger, infoHash, met), first),
           failed: () => failed(true),
         })
     })
-    this.messengers.add(tcp)
+    this.transports.add(tcp)
   }
 
-  private called(messenger: Messenger): void {
+  private onIncoming(messenger: PeerTransport): void {
     const { connectionsMost } = this.limits
-    if (this.messengers.size >= connectionsMost * (1 - DIALLED_SHARE) || !this.mayCall(messenger.address)) {
+    if (
+      this.transports.size >= connectionsMost * (1 - OUTGOING_SHARE) ||
+      !this.admitIncoming(messenger.address)
+    ) {
       this.refused++
       messenger.close()
       return
     }
-    this.messengers.add(messenger)
+    this.transports.add(messenger)
     const caller = { messenger, late: setTimeout(() => messenger.close(), HANDSHAKE_TIMEOUT_MS) }
-    this.callers.add(caller)
+    this.pendingIncoming.add(caller)
     const over = (): void => {
       clearTimeout(caller.late)
-      this.callers.delete(caller)
+      this.pendingIncoming.delete(caller)
     }
     const failed = (): void => {
       over()
       this.release(messenger)
     }
-    const met: Met<Party> = {
-      answer: (infoHash) => this.answer(infoHash),
-      met: (through, said, torrent) => {
+    const met: HandshakeCallbacks<ConnectableTorrent> = {
+      answer: (infoHash) => this.lookup(infoHash),
+      met: (through, remoteHandshake, torrent) => {
         over()
         this.replace(messenger, through)
-        torrent.met(through, said)
+        torrent.met(through, remoteHandshake)
       },
       failed,
     }
-    const known = (plain: boolean): void => {
+    const onDetected = (plain: boolean): void => {
       if (!plain)
-        new Accepting(
+        new MseReceiver(
           messenger,
-          (name) => this.hidden.get(keyOf(name)) ?? null,
+          (name) => this.byObfuscatedHash.get(keyOf(name)) ?? null,
           this.encryption === 'require',
           {
-            agreed: (through, first) => begin(new Greeting(through, null, met), first),
+            agreed: (through, first) => feedInitialBytes(new PeerHandshake(through, null, met), first),
             failed,
           },
         )
-      else if (this.encryption !== 'require') new Greeting(messenger, null, met)
+      else if (this.encryption !== 'require') new PeerHandshake(messenger, null, met)
       else messenger.close()
     }
-    new FirstWords(messenger, known, failed)
+    new ProtocolDetector(messenger, onDetected, failed)
   }
 
-  /** Whether there is room for one more who has not said yet what it wants. */
-  private mayCall(address: string): boolean {
+  /**
+   * True if another incoming handshake from this address is allowed. Closes the oldest pending one at the
+   * total limit.
+   */
+  private admitIncoming(address: string): boolean {
     let same = 0
-    for (const { messenger } of this.callers) same += Number(messenger.address === address)
+    for (const { messenger } of this.pendingIncoming) same += Number(messenger.address === address)
     if (same >= this.limits.callersMostOfAddress) return false
-    const [oldest] = this.callers
-    if (this.callers.size >= this.limits.callersMost) oldest!.messenger.close()
+    const [oldest] = this.pendingIncoming
+    if (this.pendingIncoming.size >= this.limits.callersMost) oldest!.messenger.close()
     return true
   }
 
-  /** What goes on through another messenger is the same connection. */
-  private replace(before: Messenger, after: Messenger): void {
-    this.messengers.delete(before)
-    this.messengers.add(after)
+  /** Tracks the encrypted wrapper in place of its underlying transport. */
+  private replace(before: PeerTransport, after: PeerTransport): void {
+    this.transports.delete(before)
+    this.transports.add(after)
   }
 
-  private answer(infoHash: Uint8Array): { handshake: Handshake; torrent: Party } | null {
-    const torrent = this.parties.get(keyOf(infoHash))
+  private lookup(infoHash: Uint8Array): { handshake: Handshake; torrent: ConnectableTorrent } | null {
+    const torrent = this.torrents.get(keyOf(infoHash))
     return torrent === undefined ? null : { handshake: torrent.handshake, torrent }
   }
 }
 
-function begin(greeting: Greeting<Party>, first: Buffer): void {
-  if (first.length > 0) greeting.bytes(first, 0, first.length)
+function feedInitialBytes(peerHandshake: PeerHandshake<ConnectableTorrent>, first: Buffer): void {
+  if (first.length > 0) peerHandshake.bytes(first, 0, first.length)
 }

@@ -1,44 +1,46 @@
-// TCP as a messenger. Every socket of the process reads into one buffer, and whoever hears copies what it
-// keeps: a quarter of the CPU of chunks that are allocated for each read, and no memory for idle peers.
-// Refuses: to wait longer than it was told for a connection.
+// The TCP transport. All sockets read into one shared buffer, and listeners copy what they need. This uses a
+// quarter of the CPU of allocating a chunk per read, and no memory for idle peers.
 
 import { createServer, connect as dial, type Server, Socket } from 'node:net'
-import type { Hearer, Messenger } from './messenger.ts'
+import type { PeerTransport, TransportListener } from './messenger.ts'
 
-/** Fits into a core's own cache beside what it is copied to: twice as much costs three times the CPU. */
+/**
+ * Size of the shared buffer. It fits in a core's cache together with the copy's destination. Twice the size
+ * costs three times the CPU.
+ */
 const READ_BYTES = 256 * 1024
 /**
- * Of one socket in a turn of the event loop. Node would read 32 times, while the threads that hash and write
- * wait for the next turn to be given more.
+ * Maximum number of full reads per socket and event loop iteration. Node would do 32, which starves the
+ * hashing and disk threads until the next iteration.
  */
-const READS_MOST = 4
-let reading: Buffer | null = null
+const MAX_READS_PER_TICK = 4
+let sharedReadBuffer: Buffer | null = null
 
-/** IPv4 peers of a socket for both families look like this. */
+/** Prefix of IPv4-mapped addresses on a dual-stack socket. */
 const MAPPED = /^::ffff:(?=\d+\.)/i
 
-class TcpMessenger implements Messenger {
+class TcpTransport implements PeerTransport {
   address: string
   port: number
   readonly incoming: boolean
   readonly encrypted = false
-  hears: Hearer
+  hears: TransportListener
   private readonly socket: Socket
-  /** That filled the buffer, one after the other. */
+  /** Number of consecutive reads that filled the buffer. */
   private reads = 0
   private paused = false
-  private fault = 'the peer closed the connection'
+  private closeReason = 'the peer closed the connection'
 
-  constructor(socket: Socket, address: string, port: number, incoming: boolean, hears: Hearer) {
+  constructor(socket: Socket, address: string, port: number, incoming: boolean, listener: TransportListener) {
     this.socket = socket
     this.address = address
     this.port = port
     this.incoming = incoming
-    this.hears = hears
+    this.hears = listener
     socket.on('error', (error: NodeJS.ErrnoException) => {
-      this.fault = error.code ?? error.message
+      this.closeReason = error.code ?? error.message
     })
-    socket.on('close', () => this.hears.closed(this.fault))
+    socket.on('close', () => this.hears.closed(this.closeReason))
   }
 
   get waitingBytes(): number {
@@ -57,17 +59,17 @@ class TcpMessenger implements Messenger {
     this.socket.write(bytes, taken)
   }
 
-  /** Hands on what was read. */
+  /** Passes received bytes to the listener. */
   read(buffer: Buffer, count: number): void {
     this.hears.bytes(buffer, 0, count)
     if (count < READ_BYTES) this.reads = 0
-    else if (++this.reads === READS_MOST) {
+    else if (++this.reads === MAX_READS_PER_TICK) {
       this.socket.pause()
-      setImmediate(this.readOn)
+      setImmediate(this.resumeReading)
     }
   }
 
-  private readonly readOn = (): void => {
+  private readonly resumeReading = (): void => {
     this.reads = 0
     if (!this.paused) this.socket.resume()
   }
@@ -83,15 +85,15 @@ class TcpMessenger implements Messenger {
   }
 
   close(): void {
-    this.fault = 'closed locally'
+    this.closeReason = 'closed locally'
     this.socket.destroy()
   }
 }
 
-/** What a socket needs to read into the common buffer; `of` is known only after the socket. */
-function common(of: { messenger: TcpMessenger | null }) {
-  reading ??= Buffer.allocUnsafeSlow(READ_BYTES)
-  const buffer = reading
+/** Returns the `onread` option for the shared buffer. `of` is filled in after the socket is created. */
+function sharedOnRead(of: { messenger: TcpTransport | null }) {
+  sharedReadBuffer ??= Buffer.allocUnsafeSlow(READ_BYTES)
+  const buffer = sharedReadBuffer
   const callback = (count: number): boolean => {
     of.messenger?.read(buffer, count)
     return true
@@ -99,41 +101,44 @@ function common(of: { messenger: TcpMessenger | null }) {
   return { buffer, callback }
 }
 
-/** Dials; `opened` is called once there is a connection, and otherwise `hears.closed` with the reason. */
+/**
+ * Connects to a peer. Calls `opened` on success, or the listener's `closed` with the reason on failure or
+ * timeout.
+ */
 export function dialTcp(
   address: string,
   port: number,
   timeoutMs: number,
-  hears: Hearer,
+  listener: TransportListener,
   opened: () => void,
-): Messenger {
-  const of: { messenger: TcpMessenger | null } = { messenger: null }
-  const socket = dial({ host: address, port, noDelay: true, onread: common(of) })
-  const messenger = new TcpMessenger(socket, address, port, false, hears)
+): PeerTransport {
+  const of: { messenger: TcpTransport | null } = { messenger: null }
+  const socket = dial({ host: address, port, noDelay: true, onread: sharedOnRead(of) })
+  const messenger = new TcpTransport(socket, address, port, false, listener)
   of.messenger = messenger
-  const late = setTimeout(() => socket.destroy(new Error('no response')), timeoutMs)
+  const timeout = setTimeout(() => socket.destroy(new Error('no response')), timeoutMs)
   socket.once('connect', () => {
-    clearTimeout(late)
+    clearTimeout(timeout)
     opened()
   })
-  socket.once('close', () => clearTimeout(late))
+  socket.once('close', () => clearTimeout(timeout))
   return messenger
 }
 
-/** Listens on `host` (both families where it is `::`); rejects where the port is taken. */
+/** Listens on `host`, dual-stack if it is `::`. Rejects if binding fails. */
 export function listenTcp(
   host: string,
   port: number,
-  accept: (messenger: Messenger) => void,
+  accept: (messenger: PeerTransport) => void,
 ): Promise<Server> {
   const server = createServer({ pauseOnConnect: true, noDelay: true }, (accepted) => {
     const address = accepted.remoteAddress?.replace(MAPPED, '')
     const remotePort = accepted.remotePort
     if (address === undefined || remotePort === undefined) accepted.destroy()
     else {
-      const of: { messenger: TcpMessenger | null } = { messenger: null }
-      const socket = withCommonBuffer(accepted, of)
-      of.messenger = new TcpMessenger(socket, address, remotePort, true, NOBODY)
+      const of: { messenger: TcpTransport | null } = { messenger: null }
+      const socket = withSharedBuffer(accepted, of)
+      of.messenger = new TcpTransport(socket, address, remotePort, true, NOOP_LISTENER)
       accept(of.messenger)
       socket.resume()
     }
@@ -142,23 +147,22 @@ export function listenTcp(
     server.once('error', reject)
     server.listen({ host, port }, () => {
       server.off('error', reject)
-      // Without file descriptors a connection is not taken; the next ones may be.
+      // Ignore accept errors, such as running out of file descriptors. Later connections may succeed.
       server.on('error', () => {})
       resolve(server)
     })
   })
 }
 
-const NOBODY: Hearer = { bytes: () => {}, closed: () => {} }
+const NOOP_LISTENER: TransportListener = { bytes: () => {}, closed: () => {} }
 
 type WithHandle = { _handle?: object | null }
 
 /**
- * Node lets only those who dial choose where a socket reads to. So an accepted connection is given to a
- * second socket, which may; where Node no longer has its handle in that place, the first
- * one reads as it always did.
+ * Node supports `onread` only when a socket is constructed, so this moves the accepted connection's handle to
+ * a new socket. If the private `_handle` is unavailable, it falls back to ordinary `data` events.
  */
-function withCommonBuffer(accepted: Socket, of: { messenger: TcpMessenger | null }): Socket {
+function withSharedBuffer(accepted: Socket, of: { messenger: TcpTransport | null }): Socket {
   const handle = (accepted as WithHandle)._handle
   if (handle === undefined || handle === null) {
     accepted.on('data', (chunk: Buffer) => of.messenger?.hears.bytes(chunk, 0, chunk.length))
@@ -166,5 +170,5 @@ function withCommonBuffer(accepted: Socket, of: { messenger: TcpMessenger | null
   }
   ;(accepted as WithHandle)._handle = null
   accepted.destroy()
-  return new Socket({ handle, onread: common(of) } as ConstructorParameters<typeof Socket>[0])
+  return new Socket({ handle, onread: sharedOnRead(of) } as ConstructorParameters<typeof Socket>[0])
 }

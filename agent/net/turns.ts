@@ -1,84 +1,82 @@
-// When connections send: once at the end of each turn of the event loop, with all that was said in it. Who
-// has to wait for a limit of rate goes on as soon as that lets it, in a row where who was served goes to the
-// end. Refuses: to know what is sent.
+// Schedules writes. Each connection is flushed once, after the current event loop callback. Connections that
+// a rate limit blocks resume in round-robin order when the limit allows.
 
-/** Timers that are finer than this cost more than they hold. */
-const LEAST_MS = 5
-/** A limit may be raised or lifted meanwhile. */
-const MOST_MS = 250
-/** A wait for no more than the others' turns. */
-export const SOON_MS = 0.001
+/** Minimum timer delay. Finer timers cost more than they gain. */
+const MIN_WAIT_MS = 5
+/** Maximum timer delay, so that a changed limit takes effect soon. */
+const MAX_WAIT_MS = 250
+/** A wait that only yields to the other connections. */
+export const YIELD_MS = 0.001
 
 export type Sender = {
-  /** Sends the messages that no limit is about. */
+  /** Flushes the messages that are not rate-limited. */
   say(): void
   /**
-   * Goes on with what is under limits. Returns for how many milliseconds the rest must wait; 0: not for a
-   * limit.
+   * Sends rate-limited traffic. Returns the milliseconds to wait for the limit, or 0 if no limit is blocking.
    */
   transfer(nowMs: number): number
-  /** Whether the last `transfer` sent anything. */
+  /** True if the last `transfer` sent anything. */
   readonly transferred: boolean
-  /** It is in the list of this turn. */
+  /** True while the sender is scheduled for the next flush. */
   listed: boolean
 }
 
-export class Turns {
-  private ending: Sender[] = []
+export class SendScheduler {
+  private scheduled: Sender[] = []
   private readonly limited = new Set<Sender>()
   private timer: NodeJS.Timeout | null = null
 
-  /** At the end of this turn `sender` sends. */
+  /** Schedules `sender` for the next flush. */
   add(sender: Sender): void {
     if (sender.listed) return
     sender.listed = true
-    if (this.ending.push(sender) === 1) process.nextTick(this.end)
+    if (this.scheduled.push(sender) === 1) process.nextTick(this.flush)
   }
 
-  /** It is gone. */
+  /** Forgets a closed connection. */
   remove(sender: Sender): void {
     this.limited.delete(sender)
   }
 
-  private readonly end = (): void => {
-    const ending = this.ending
-    this.ending = []
+  private readonly flush = (): void => {
+    const scheduled = this.scheduled
+    this.scheduled = []
     const nowMs = performance.now()
-    let least = Number.POSITIVE_INFINITY
-    for (const sender of ending) {
+    let minWait = Number.POSITIVE_INFINITY
+    for (const sender of scheduled) {
       sender.listed = false
       sender.say()
       if (this.limited.has(sender)) continue
       const wait = sender.transfer(nowMs)
       if (wait === 0) continue
       this.limited.add(sender)
-      least = Math.min(least, wait)
+      minWait = Math.min(minWait, wait)
     }
-    this.goOnAfter(least)
+    this.runLimited(minWait)
   }
 
-  /** In rounds, in which each sends a little, until the limits hold all of them back. */
-  private goOnAfter(waitMs: number): void {
-    let least = waitMs
+  /** Serves the rate-limited senders round-robin until all are blocked, then sets a timer. */
+  private runLimited(waitMs: number): void {
+    let minWait = waitMs
     const nowMs = performance.now()
-    for (let moves = true; moves && least <= SOON_MS; ) {
-      moves = false
-      least = Number.POSITIVE_INFINITY
+    for (let progressed = true; progressed && minWait <= YIELD_MS; ) {
+      progressed = false
+      minWait = Number.POSITIVE_INFINITY
       for (const sender of [...this.limited]) {
         const wait = sender.transfer(nowMs)
-        moves ||= sender.transferred
+        progressed ||= sender.transferred
         if (wait === 0 || sender.transferred) this.limited.delete(sender)
         if (wait === 0) continue
         this.limited.add(sender)
-        least = Math.min(least, wait)
+        minWait = Math.min(minWait, wait)
       }
     }
-    if (this.limited.size > 0 && least < Number.POSITIVE_INFINITY)
-      this.timer ??= setTimeout(this.wake, Math.min(MOST_MS, Math.max(LEAST_MS, least)))
+    if (this.limited.size > 0 && minWait < Number.POSITIVE_INFINITY)
+      this.timer ??= setTimeout(this.wake, Math.min(MAX_WAIT_MS, Math.max(MIN_WAIT_MS, minWait)))
   }
 
   private readonly wake = (): void => {
     this.timer = null
-    this.goOnAfter(SOON_MS)
+    this.runLimited(YIELD_MS)
   }
 }

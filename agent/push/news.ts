@@ -1,17 +1,17 @@
-// Looks at all torrents every now and then for what is worth a notification. Refuses: to tell of a torrent
-// again and again whose disk comes and goes.
+// Detects torrent state changes that deserve a notification by comparing successive snapshots. Repeated
+// failures of one torrent, such as from a flapping disk, are suppressed.
 
 import type { TorrentRow } from '@skep/wire/control.ts'
 import { type Notice, noticeOf } from '@skep/wire/notice.ts'
 
-/** A torrent that fails again within this time is not told of, milliseconds. */
-const QUIET_MS = 30 * 60_000
+/** Minimum interval between failure notifications for one torrent, in milliseconds. */
+const FAILURE_COOLDOWN_MS = 30 * 60_000
 
-export class News {
+export class NotificationDetector {
   private rows: ReadonlyMap<string, TorrentRow> | null = null
   private readonly failedAt = new Map<string, number>()
 
-  /** Since the last look; at the first there are none. */
+  /** Returns the notifications since the previous call. The first call returns none. */
   look(torrents: Iterable<TorrentRow>, nowMs: number): Notice[] {
     const before = this.rows
     const rows = new Map<string, TorrentRow>()
@@ -21,17 +21,17 @@ export class News {
       const known = before?.get(row.infoHash)
       if (before === null || known === row) continue
       const notice = noticeOf(known, row)
-      if (notice !== null && !this.isStale(notice, nowMs)) found.push(notice)
+      if (notice !== null && !this.isSuppressed(notice, nowMs)) found.push(notice)
     }
     this.rows = rows
     for (const infoHash of this.failedAt.keys()) if (!rows.has(infoHash)) this.failedAt.delete(infoHash)
     return found
   }
 
-  private isStale(notice: Notice, nowMs: number): boolean {
+  private isSuppressed(notice: Notice, nowMs: number): boolean {
     if (notice.kind !== 'failed') return false
     const last = this.failedAt.get(notice.infoHash)
-    if (last !== undefined && nowMs - last < QUIET_MS) return true
+    if (last !== undefined && nowMs - last < FAILURE_COOLDOWN_MS) return true
     this.failedAt.set(notice.infoHash, nowMs)
     return false
   }

@@ -1,54 +1,54 @@
-// Notifications of this agent, as they lie in its data folder, and the clock that looks for news. Refuses: to
-// begin anew where the file cannot be read: browsers would be subscribed with a key that nobody has.
+// Loads the Web Push state from the data directory and starts polling torrents for notifications. An
+// unreadable file is an error and is not replaced, because existing subscriptions depend on its key.
 
 import { join } from 'node:path'
 import { UsageError } from '@skep/cli/command.ts'
 import type { Logger } from '@skep/cli/log.ts'
 import type { TorrentRow } from '@skep/wire/control.ts'
 import { pushRefusal } from '@skep/wire/push.ts'
-import { Refusal } from '../control/refusal.ts'
-import { readWhole, writeWhole } from '../files.ts'
-import { News } from './news.ts'
-import { type KeptPushes, Pushes } from './pushes.ts'
+import { CommandError } from '../control/refusal.ts'
+import { readFileIfExists, writeFileAtomic } from '../files.ts'
+import { NotificationDetector } from './news.ts'
+import { PushNotifier, type StoredPushState } from './pushes.ts'
 
 const FILE = 'push.json'
-/** Between two looks at the torrents, milliseconds. */
-const LOOK_MS = 2000
+/** Polling interval in milliseconds. */
+const POLL_MS = 2000
 
-export type OpenPushes = {
+export type OpenPushOptions = {
   readonly dataDir: string
   readonly name: string | null
-  /** `mailto:` or `https:`. */
+  /** VAPID contact: a `mailto:` or `https:` URL. */
   readonly contact: string
-  /** URLs of push services that may lie on private networks. */
+  /** URLs of push services that are allowed on private networks. */
   readonly services: readonly string[]
   readonly torrents: () => Iterable<TorrentRow>
   readonly log: Logger
   readonly ends: (() => unknown)[]
 }
 
-/** Rejects: UsageError. */
-export async function openPushes(options: OpenPushes): Promise<Pushes> {
+/** Starts Web Push notifications. Rejects with `UsageError` if the state file is invalid. */
+export async function openPushes(options: OpenPushOptions): Promise<PushNotifier> {
   const { dataDir, name, contact, services, torrents, log, ends } = options
   const path = join(dataDir, FILE)
-  const text = await readWhole(path)
-  const pushes = new Pushes({
+  const text = await readFileIfExists(path)
+  const pushes = new PushNotifier({
     known: text === null ? null : readPushes(String(text), path),
-    save: (kept) =>
-      writeWhole(path, `${JSON.stringify(kept, null, 1)}\n`).catch(({ message }: Error) => {
-        throw new Refusal('impossible', `cannot save the push subscriptions: ${message}`)
+    save: (state) =>
+      writeFileAtomic(path, `${JSON.stringify(state, null, 1)}\n`).catch(({ message }: Error) => {
+        throw new CommandError('impossible', `cannot save the push subscriptions: ${message}`)
       }),
     ...{ contact, from: name },
     refusal: pushRefusal(services),
     note: (reason) => log.warn({ reason }, 'cannot send a notification'),
   })
-  const news = new News()
-  // Also while nobody is told: whoever allows notifications hears of what ends a moment later.
-  const look = (): void => {
-    for (const notice of news.look(torrents(), Date.now())) pushes.tell(notice)
+  const detector = new NotificationDetector()
+  // Poll even without subscribers, so that a new subscriber gets the very next event.
+  const poll = (): void => {
+    for (const notice of detector.look(torrents(), Date.now())) pushes.tell(notice)
   }
-  look()
-  const timer = setInterval(look, LOOK_MS)
+  poll()
+  const timer = setInterval(poll, POLL_MS)
   ends.push(() => {
     clearInterval(timer)
     pushes.stop()
@@ -56,13 +56,13 @@ export async function openPushes(options: OpenPushes): Promise<Pushes> {
   return pushes
 }
 
-/** Throws: UsageError. */
-function readPushes(text: string, path: string): KeptPushes {
+/** Parses the state file. Throws `UsageError` if it is invalid. */
+function readPushes(text: string, path: string): StoredPushState {
   try {
-    const { keys, browsers } = JSON.parse(text) as Partial<KeptPushes>
+    const { keys, browsers } = JSON.parse(text) as Partial<StoredPushState>
     if (typeof keys?.privateKey === 'string' && Array.isArray(browsers)) return { keys, browsers }
   } catch {
-    // Said below.
+    // Reported below.
   }
   throw new UsageError(`${path} cannot be read; fix it, or delete it and enable notifications again`)
 }

@@ -1,51 +1,50 @@
-// Browsers that want notifications of this agent, and what they are sent. The key by which push services know
-// the agent is made at the first question for it and lies beside them in a file for the agent's user alone.
-// Refuses: more browsers than a limit, to hold more than some messages for a push service that is down, and
-// to go on telling a device that was revoked.
+// Manages Web Push subscriptions and sends notifications to them. The VAPID key is created on first use and
+// stored with the subscriptions in a file that only the agent's user can read. Subscriptions and pending
+// retries are limited, and a revoked device loses its subscription.
 
 import { createHash } from 'node:crypto'
 import {
   newPushKeys,
-  type Pushed,
   type PushKeys,
   type PushOptions,
-  type PushPlace,
+  type PushResult,
+  type PushSubscriptionInfo,
   push,
 } from '@skep/cli/push.ts'
 import type { Notice } from '@skep/wire/notice.ts'
-import type { Pushing } from '../control/agent.ts'
-import { Refusal } from '../control/refusal.ts'
+import type { PushApi } from '../control/agent.ts'
+import { CommandError } from '../control/refusal.ts'
 
-const BROWSERS_MOST = 200
-/** That wait for another try. */
-const WAITING_MOST = 200
-/** Where a push service is not to be had, it is asked again after so long each time, milliseconds. */
-const AGAIN_MS = [10_000, 60_000, 600_000] as const
+const MAX_SUBSCRIPTIONS = 200
+/** Maximum number of notifications waiting for a retry. */
+const MAX_PENDING_RETRIES = 200
+/** Delays between retries while a push service is unavailable, in milliseconds. */
+const RETRY_DELAYS_MS = [10_000, 60_000, 600_000] as const
 
-export type KeptBrowser = PushPlace & {
-  /** By whose token it came; null: the agent's own user's. */
+export type StoredSubscription = PushSubscriptionInfo & {
+  /** The device that subscribed, or null for the local user. */
   readonly device: string | null
 }
 
-export type KeptPushes = { readonly keys: PushKeys; readonly browsers: readonly KeptBrowser[] }
+export type StoredPushState = { readonly keys: PushKeys; readonly browsers: readonly StoredSubscription[] }
 
-export type PushesOptions = Omit<PushOptions, 'keys'> & {
-  /** Null: nobody has asked yet. */
-  readonly known: KeptPushes | null
-  /** Resolves once it is on disk; rejects with `Refusal`. */
-  readonly save: (kept: KeptPushes) => Promise<void>
-  /** What the agent is called, for who has several. */
+export type PushNotifierOptions = Omit<PushOptions, 'keys'> & {
+  /** The persisted state, or null if there is none yet. */
+  readonly known: StoredPushState | null
+  /** Persists the state. Resolves once it is on disk, or rejects with a command error. */
+  readonly save: (kept: StoredPushState) => Promise<void>
+  /** The agent's name, included in notifications to tell several agents apart. */
   readonly from: string | null
   readonly note: (text: string) => void
 }
 
-export class Pushes implements Pushing {
-  private readonly o: PushesOptions
+export class PushNotifier implements PushApi {
+  private readonly o: PushNotifierOptions
   private keys: PushKeys | null
-  private browsers: readonly KeptBrowser[]
-  private readonly waiting = new Set<NodeJS.Timeout>()
+  private browsers: readonly StoredSubscription[]
+  private readonly retryTimers = new Set<NodeJS.Timeout>()
 
-  constructor(options: PushesOptions) {
+  constructor(options: PushNotifierOptions) {
     this.o = options
     this.keys = options.known?.keys ?? null
     this.browsers = options.known?.browsers ?? []
@@ -59,71 +58,77 @@ export class Pushes implements Pushing {
     return this.keys.publicKey
   }
 
-  async begin(place: PushPlace, device: string | null): Promise<void> {
-    // A device has one browser: what it said before is of no use any more.
+  async begin(subscription: PushSubscriptionInfo, device: string | null): Promise<void> {
+    // A device has one subscription, so a new one replaces the old.
     const others = this.browsers.filter(
-      (known) => known.endpoint !== place.endpoint && (device === null || known.device !== device),
+      (known) => known.endpoint !== subscription.endpoint && (device === null || known.device !== device),
     )
-    if (others.length >= BROWSERS_MOST)
-      throw new Refusal(
+    if (others.length >= MAX_SUBSCRIPTIONS)
+      throw new CommandError(
         'busy',
-        `${BROWSERS_MOST} browsers are subscribed, which is the limit; disable notifications on one first`,
+        `${MAX_SUBSCRIPTIONS} browsers are subscribed, which is the limit; disable notifications on one first`,
       )
-    this.browsers = [...others, { ...place, device }]
+    this.browsers = [...others, { ...subscription, device }]
     await this.key()
     await this.save()
   }
 
   async end(endpoint: string): Promise<void> {
-    await this.keep((known) => known.endpoint !== endpoint)
+    await this.retain((known) => known.endpoint !== endpoint)
   }
 
-  /** Its token opens nothing any more, and it hears no more. Never rejects. */
+  /** Removes a revoked device's subscription. Save errors are ignored. */
   revoked(device: string): void {
-    void this.keep((known) => known.device !== device).catch(() => {})
+    void this.retain((known) => known.device !== device).catch(() => {})
   }
 
   async test(endpoint: string): Promise<void> {
     const browser = this.browsers.find((known) => known.endpoint === endpoint)
-    if (browser === undefined) throw new Refusal('unknown', 'this browser is not subscribed to notifications')
+    if (browser === undefined)
+      throw new CommandError('unknown', 'this browser is not subscribed to notifications')
     const pushed = await this.send(browser, { kind: 'test' })
     if (pushed.kind === 'gone')
-      throw new Refusal('impossible', 'the push subscription of this browser has expired')
-    if (pushed.kind !== 'sent') throw new Refusal('impossible', pushed.reason)
+      throw new CommandError('impossible', 'the push subscription of this browser has expired')
+    if (pushed.kind !== 'sent') throw new CommandError('impossible', pushed.reason)
   }
 
-  /** All of them; those that cannot be reached some times more. */
-  tell(notice: Notice): void {
-    for (const browser of this.browsers) void this.insist(browser, notice, 0)
+  /** Sends a notification to all subscriptions, retrying temporary failures. */
+  tell(notification: Notice): void {
+    for (const browser of this.browsers) void this.sendWithRetry(browser, notification, 0)
   }
 
   stop(): void {
-    for (const timer of this.waiting) clearTimeout(timer)
+    for (const timer of this.retryTimers) clearTimeout(timer)
   }
 
-  private async insist(browser: KeptBrowser, notice: Notice, tries: number): Promise<void> {
-    const pushed = await this.send(browser, notice)
+  private async sendWithRetry(
+    browser: StoredSubscription,
+    notification: Notice,
+    tries: number,
+  ): Promise<void> {
+    const pushed = await this.send(browser, notification)
     if (pushed.kind === 'failed') this.o.note(pushed.reason)
     if (pushed.kind !== 'later') return
-    const afterMs = AGAIN_MS[tries]
-    if (afterMs === undefined || this.waiting.size >= WAITING_MOST) return this.o.note(pushed.reason)
+    const afterMs = RETRY_DELAYS_MS[tries]
+    if (afterMs === undefined || this.retryTimers.size >= MAX_PENDING_RETRIES)
+      return this.o.note(pushed.reason)
     const timer = setTimeout(() => {
-      this.waiting.delete(timer)
-      if (this.browsers.includes(browser)) void this.insist(browser, notice, tries + 1)
+      this.retryTimers.delete(timer)
+      if (this.browsers.includes(browser)) void this.sendWithRetry(browser, notification, tries + 1)
     }, afterMs)
     timer.unref()
-    this.waiting.add(timer)
+    this.retryTimers.add(timer)
   }
 
-  private async send(browser: KeptBrowser, notice: Notice): Promise<Pushed> {
+  private async send(browser: StoredSubscription, notification: Notice): Promise<PushResult> {
     const { from } = this.o
-    const text = JSON.stringify(from === null ? notice : { ...notice, from })
-    const pushed = await push(browser, text, topicOf(notice), { ...this.o, keys: this.keys! })
+    const text = JSON.stringify(from === null ? notification : { ...notification, from })
+    const pushed = await push(browser, text, topicOf(notification), { ...this.o, keys: this.keys! })
     if (pushed.kind === 'gone') await this.end(browser.endpoint).catch(() => {})
     return pushed
   }
 
-  private async keep(which: (known: KeptBrowser) => boolean): Promise<void> {
+  private async retain(which: (known: StoredSubscription) => boolean): Promise<void> {
     const left = this.browsers.filter(which)
     if (left.length === this.browsers.length) return
     this.browsers = left
@@ -135,9 +140,12 @@ export class Pushes implements Pushing {
   }
 }
 
-/** A torrent's later news replace those that did not arrive yet; push services learn nothing of it. */
-const topicOf = (notice: Notice): string =>
+/**
+ * Returns the push topic, so that a torrent's newer notification replaces an undelivered one. It is hashed to
+ * hide the infohash from the push service.
+ */
+const topicOf = (notification: Notice): string =>
   createHash('sha256')
-    .update('infoHash' in notice ? notice.infoHash : notice.kind)
+    .update('infoHash' in notification ? notification.infoHash : notification.kind)
     .digest('base64url')
     .slice(0, 32)

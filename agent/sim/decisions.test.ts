@@ -1,4 +1,4 @@
-// What a torrent does about each thing that may happen to it, seen by what its peers get and send.
+// Tests how a torrent reacts to individual events, by observing the traffic in a small simulated swarm.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -11,7 +11,7 @@ const PIECES = 64
 const PIECE_BYTES = 256 * 1024
 const ALL = new Uint8Array(PIECES / 8).fill(255)
 
-/** `isPrivate`: peers meet nobody but those that they are told of. */
+/** Creates a simulation. A private torrent disables PEX, so peers connect only where the test says. */
 function newWorld(isPrivate = false): { world: World; join: (more?: Partial<MemberOptions>) => Member } {
   const world = new World(new Random(7), PIECES, PIECE_BYTES)
   Object.assign(world.contents, { private: isPrivate })
@@ -30,28 +30,28 @@ function newWorld(isPrivate = false): { world: World; join: (more?: Partial<Memb
   return { world, join }
 }
 
-const gains = (world: World, member: Member, ms: number): number => {
+const bytesDownloadedIn = (world: World, member: Member, ms: number): number => {
   const before = member.torrent.downBytes
   world.clock.advance(ms)
   return member.torrent.downBytes - before
 }
 
-test('a pause ends all traffic within a round trip, and resume goes on', () => {
+test('pausing stops all downloads within a round trip, and resuming completes the torrent', () => {
   const { world, join } = newWorld()
   const [seeder, leecher] = [join({ have: ALL }), join()]
   world.connect(leecher, seeder)
   world.clock.advance(3000)
   leecher.hear({ kind: 'pause' })
-  // There and back, and the block that is leaving right now.
+  // One round trip, plus the block that is being sent.
   world.clock.advance(40 + 10)
-  assert.equal(gains(world, leecher, 5000), 0)
+  assert.equal(bytesDownloadedIn(world, leecher, 5000), 0)
   assert.ok(leecher.wasted <= 50 / ((16384 * 1000) / 2e6) + 1, `${leecher.wasted} blocks came in vain`)
   leecher.hear({ kind: 'resume' })
   world.clock.advance(10_000)
   assert.equal(leecher.torrent.complete, true)
 })
 
-test('what a silent peer was asked for comes from another within a second of the timeout', () => {
+test('snubs an unresponsive peer within a second of the timeout and gets its blocks elsewhere', () => {
   const { world, join } = newWorld()
   const [silent, seeder, leecher] = [join({ have: ALL }), join({ have: ALL }), join()]
   world.connect(leecher, silent)
@@ -68,7 +68,7 @@ test('what a silent peer was asked for comes from another within a second of the
   assert.equal(leecher.torrent.complete, true)
 })
 
-test('what a lost peer was asked for is asked of another at once', () => {
+test("requests a disconnected peer's blocks from another peer immediately", () => {
   const { world, join } = newWorld()
   const [first, second, leecher] = [join({ have: ALL }), join({ have: ALL }), join()]
   world.connect(leecher, first)
@@ -81,31 +81,31 @@ test('what a lost peer was asked for is asked of another at once', () => {
   assert.ok(leecher.torrent.wastedBytes < 0.02 * world.contents.lengthBytes)
 })
 
-test('who alone sent a wrong piece is banned at once, and not one wrong byte is kept', () => {
+test('bans the sole sender of a corrupt piece and keeps none of its data', () => {
   const { world, join } = newWorld()
-  const [liar, leecher] = [join({ have: ALL, lies: () => true }), join()]
-  leecher.hear({ kind: 'found', source: 'tracker', peers: [{ address: liar.address, port: 6881 }] })
+  const [corrupter, leecher] = [join({ have: ALL, lies: () => true }), join()]
+  leecher.hear({ kind: 'found', source: 'tracker', peers: [{ address: corrupter.address, port: 6881 }] })
   world.clock.advance(60_000)
   assert.equal(leecher.torrent.counts.banned, 1)
   assert.equal(leecher.torrent.havePieces, 0)
   assert.ok(leecher.torrent.wastedBytes <= 3 * PIECE_BYTES)
 })
 
-test('of several who sent parts of wrong pieces, the liars are found out and the honest stay', () => {
+test('smart ban identifies the corrupting peer among several contributors and keeps the honest ones', () => {
   const { world, join } = newWorld()
-  // One block in 16 is wrong: by its pieces alone it would look like all others.
+  // One block in 16 is corrupt, so piece hashes alone cannot identify the sender.
   const lies = (piece: number, begin: number): boolean => (piece * 16 + begin / 16384) % 16 === 3
-  const liar = join({ have: ALL, lies, upBytesPerSecond: 4e6 })
+  const corrupter = join({ have: ALL, lies, upBytesPerSecond: 4e6 })
   const honest = [join({ have: ALL }), join({ have: ALL }), join({ have: ALL })]
   const leecher = join()
-  for (const one of [liar, ...honest]) world.connect(leecher, one)
+  for (const one of [corrupter, ...honest]) world.connect(leecher, one)
   world.clock.advance(30_000)
   assert.equal(leecher.torrent.complete, true)
-  assert.equal(leecher.torrent.candidates.isBanned(liar.address), true)
+  assert.equal(leecher.torrent.candidates.isBanned(corrupter.address), true)
   for (const { address } of honest) assert.equal(leecher.torrent.candidates.isBanned(address), false)
 })
 
-test('a piece that the disk has lost is fetched again', () => {
+test('downloads a piece again after it is lost on disk', () => {
   const { world, join } = newWorld()
   const [seeder, leecher] = [join({ have: ALL }), join()]
   leecher.hear({ kind: 'found', source: 'tracker', peers: [{ address: seeder.address, port: 6881 }] })
@@ -118,18 +118,18 @@ test('a piece that the disk has lost is fetched again', () => {
   assert.deepEqual(world.faults, [])
 })
 
-test('what somebody reads comes first, and then the pieces behind it', () => {
+test('prioritizes the pieces that a reader is waiting for', () => {
   const { world, join } = newWorld()
   const [seeder, leecher] = [join({ have: ALL }), join()]
   world.connect(leecher, seeder)
   world.clock.advance(1000)
   leecher.hear({ kind: 'read', reader: 1, first: 40, last: 49 })
-  // What was asked for before, and ten pieces.
+  // Time for the outstanding requests plus ten pieces.
   world.clock.advance(((10 + 16) * PIECE_BYTES * 1000) / 2e6)
   for (let piece = 40; piece < 50; piece++) assert.ok(hasBit(leecher.torrent.have, piece), `piece ${piece}`)
 })
 
-test('the user’s word on a peer wins over what it gives', () => {
+test('user-assigned peer ranks override the choking algorithm', () => {
   const { world, join } = newWorld(true)
   const settings = { uploadSlots: 2 }
   const seeder = join({ have: ALL, settings, upBytesPerSecond: 1e6 })
@@ -147,7 +147,7 @@ test('the user’s word on a peer wins over what it gives', () => {
   assert.equal(seeder.torrent.peers.size, 5)
 })
 
-test('who knows one peer soon knows all, but nobody in a private torrent', () => {
+test('PEX spreads peers from a single contact, except in a private torrent', () => {
   for (const isPrivate of [false, true]) {
     const { world, join } = newWorld(isPrivate)
     const [hub, ...others] = Array.from({ length: 8 }, () => join()) as [Member, ...Member[]]
@@ -158,7 +158,7 @@ test('who knows one peer soon knows all, but nobody in a private torrent', () =>
   }
 })
 
-test('a crowd from one address that gives nothing does not keep an honest peer out', () => {
+test('many idle connections from one address do not lock out another peer', () => {
   const { world, join } = newWorld(true)
   const leecher = join({ settings: { connectionsMost: 10 } })
   for (let i = 0; i < 30; i++) world.connect(join({ address: '10.0.0.66', upBytesPerSecond: 1 }), leecher)

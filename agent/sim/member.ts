@@ -1,6 +1,6 @@
-// A simulated agent: the real decisions of a torrent, and in place of sockets, disk and hashing what this
-// file does. Data are numbers: RIGHT, or whatever somebody else says. Refuses: to decide anything for the
-// torrent; it only checks that the shell's duties can be met (buffers, no piece written twice).
+// A simulated agent. It runs the real torrent state machine with simulated sockets, disk and hashing. A
+// block's data is a single number that marks it valid or corrupt. The member also checks two invariants: the
+// buffer limit holds, and no piece is written twice.
 
 import type { Random } from '@skep/testing/random.ts'
 import type { Contents } from '@skep/wire/contents.ts'
@@ -11,11 +11,11 @@ import { expects, step } from '../torrent/step.ts'
 import { newTorrent, type Settings, type Torrent } from '../torrent/torrent.ts'
 import type { Link, World } from './world.ts'
 
-/** What a block holds when it is what the torrent says, and when it is not. */
-const RIGHT = 1
-const WRONG = 2
-/** Of SHA-1. */
-const SUM_BYTES = 20
+/** Block contents: valid or corrupt. */
+const VALID = 1
+const CORRUPT = 2
+/** Size of a SHA-1 hash. */
+const HASH_BYTES = 20
 
 export type MemberOptions = {
   readonly name: string
@@ -25,13 +25,13 @@ export type MemberOptions = {
   readonly latencyMs: number
   readonly buffers: number
   readonly have: Uint8Array | null
-  /** Whether it sends something else than this block; undefined: it is honest. */
+  /** Returns true to corrupt a block. Undefined for an honest peer. */
   readonly lies?: (piece: number, begin: number) => boolean
-  /** What is not as usual with it. */
+  /** Overrides of the default settings. */
   readonly settings?: Partial<Settings>
 }
 
-type Serving = { piece: number; begin: number; length: number }
+type QueuedUpload = { piece: number; begin: number; length: number }
 
 export class Member {
   readonly name: string
@@ -42,18 +42,18 @@ export class Member {
   readonly peerId: Uint8Array
   finishedMs: number | null = null
   gone = false
-  /** Its line is dead: it sends nothing, and does not know it. */
+  /** True while the member's uploads are stalled without its knowledge. */
   stalls = false
-  /** It has everything, and its user has made up their mind. */
+  /** True once the member is complete and the simulation has decided whether it leaves. */
   leaving = false
-  /** Blocks that came in vain, and such that were never asked for. */
+  /** Number of blocks received that were cancelled or never requested. */
   wasted = 0
   private readonly world: World
-  private readonly queues = new Map<PeerNumber, Serving[]>()
+  private readonly queues = new Map<PeerNumber, QueuedUpload[]>()
   private readonly buffers = new Map<number, Uint32Array>()
   private sending = false
-  /** Those who are to be sent something, in their order. */
-  private readonly turns: PeerNumber[] = []
+  /** Round-robin queue of peers with pending uploads. */
+  private readonly uploadOrder: PeerNumber[] = []
   downFreeMs = 0
   private readonly effects: Effects
 
@@ -73,7 +73,7 @@ export class Member {
     if (!this.gone) step(this.torrent, event, this.world.clock.now(), this.effects)
   }
 
-  /** What arrives through a link, as the other one said it. */
+  /** Delivers a message from a link. */
   arrive(link: Link, event: TorrentEvent, data: number): void {
     if (this.gone || !this.links.has(link.numberAt(this))) return
     if (event.kind === 'block') this.arriveBlock(event, data)
@@ -98,34 +98,34 @@ export class Member {
     this.hear(event)
   }
 
-  private verify(piece: number, withSums: boolean): void {
+  private verify(piece: number, withHashes: boolean): void {
     const buffer = this.buffers.get(piece)!
     const blocks = Math.ceil(this.torrent.lengthOf(piece) / BLOCK_BYTES)
-    const ok = buffer.subarray(0, blocks).every((data) => data === RIGHT)
+    const ok = buffer.subarray(0, blocks).every((data) => data === VALID)
     this.world.clock.after(this.world.diskMs, () => {
       this.buffers.delete(piece)
       if (ok && hasBit(this.torrent.have, piece))
         this.world.fail(`${this.name} has written piece ${piece} twice`)
-      this.hear({ kind: 'verified', piece, ok, sums: ok && !withSums ? null : sumsOf(buffer, blocks) })
+      this.hear({ kind: 'verified', piece, ok, sums: ok && !withHashes ? null : blockHashes(buffer, blocks) })
     })
   }
 
   private makeEffects(): Effects {
-    const say = (peer: PeerNumber, event: (peer: PeerNumber) => TorrentEvent): void => {
+    const sendTo = (peer: PeerNumber, event: (peer: PeerNumber) => TorrentEvent): void => {
       const link = this.links.get(peer)
       link?.send(this, event(link.numberAt(link.other(this))), 0)
     }
     const simple = (kind: 'unchoke' | 'interested' | 'not-interested') => (to: PeerNumber) =>
-      say(to, (peer) => ({ kind, peer }))
+      sendTo(to, (peer) => ({ kind, peer }))
     const block = (kind: 'request' | 'cancel' | 'reject') => {
       return (to: PeerNumber, piece: number, begin: number, length: number) =>
-        say(to, (peer) => ({ kind, peer, piece, begin, length }))
+        sendTo(to, (peer) => ({ kind, peer, piece, begin, length }))
     }
     const reject = block('reject')
     return {
       choke: (to) => {
         const queue = this.queues.get(to) ?? []
-        say(to, (peer) => ({ kind: 'choke', peer }))
+        sendTo(to, (peer) => ({ kind: 'choke', peer }))
         for (const { piece, begin, length } of queue.splice(0)) reject(to, piece, begin, length)
       },
       unchoke: simple('unchoke'),
@@ -133,11 +133,11 @@ export class Member {
       notInterested: simple('not-interested'),
       greet: (to) => {
         const { have, havePieces, seeding } = this.torrent
-        if (seeding) say(to, (peer) => ({ kind: 'have-all', peer }))
-        else if (havePieces === 0) say(to, (peer) => ({ kind: 'have-none', peer }))
-        else say(to, (peer) => ({ kind: 'bitfield', peer, bits: have.slice() }))
+        if (seeding) sendTo(to, (peer) => ({ kind: 'have-all', peer }))
+        else if (havePieces === 0) sendTo(to, (peer) => ({ kind: 'have-none', peer }))
+        else sendTo(to, (peer) => ({ kind: 'bitfield', peer, bits: have.slice() }))
       },
-      have: (to, piece) => say(to, (peer) => ({ kind: 'have', peer, piece })),
+      have: (to, piece) => sendTo(to, (peer) => ({ kind: 'have', peer, piece })),
       request: block('request'),
       cancel: block('cancel'),
       reject,
@@ -145,7 +145,7 @@ export class Member {
         const queue = this.queues.get(to)
         if (queue === undefined) this.queues.set(to, [{ piece, begin, length }])
         else queue.push({ piece, begin, length })
-        if (!this.turns.includes(to)) this.turns.push(to)
+        if (!this.uploadOrder.includes(to)) this.uploadOrder.push(to)
         this.sendNext()
       },
       withdraw: (to, piece, begin, length) => {
@@ -156,11 +156,11 @@ export class Member {
         reject(to, piece, begin, length)
         this.world.clock.after(0, () => this.hear({ kind: 'served', peer: to, blocks: 1, bytes: 0 }))
       },
-      verify: (piece, withSums) => this.verify(piece, withSums),
+      verify: (piece, withHashes) => this.verify(piece, withHashes),
       discard: (piece) => this.buffers.delete(piece),
-      suggest: (to, piece) => say(to, (peer) => ({ kind: 'suggest', peer, piece })),
-      allowedFast: (to, piece) => say(to, (peer) => ({ kind: 'allowed-fast', peer, piece })),
-      pex: (to, added) => say(to, (peer) => ({ kind: 'pex', peer, added })),
+      suggest: (to, piece) => sendTo(to, (peer) => ({ kind: 'suggest', peer, piece })),
+      allowedFast: (to, piece) => sendTo(to, (peer) => ({ kind: 'allowed-fast', peer, piece })),
+      pex: (to, added) => sendTo(to, (peer) => ({ kind: 'pex', peer, added })),
       connect: (candidate) => this.world.dial(this, candidate),
       disconnect: (peer, reason) => this.links.get(peer)?.cut(reason),
       complete: () => {
@@ -169,22 +169,22 @@ export class Member {
     }
   }
 
-  /** One block after the other leaves, a peer after the other. */
+  /** Sends one block at a time, rotating through the peers. */
   private sendNext(): void {
     if (this.sending || this.gone || this.stalls) return
-    let to = this.turns.shift()
-    while (to !== undefined && !this.queues.get(to)?.length) to = this.turns.shift()
+    let to = this.uploadOrder.shift()
+    while (to !== undefined && !this.queues.get(to)?.length) to = this.uploadOrder.shift()
     if (to === undefined) return
     const queue = this.queues.get(to)!
     const { piece, begin, length } = queue.shift()!
-    if (queue.length > 0) this.turns.push(to)
+    if (queue.length > 0) this.uploadOrder.push(to)
     this.sending = true
     this.world.clock.after((length * 1000) / this.options.upBytesPerSecond, () => {
       this.sending = false
       const link = this.links.get(to)
       if (link !== undefined) {
         const peer = link.numberAt(link.other(this))
-        const data = this.options.lies?.(piece, begin) ? WRONG : RIGHT
+        const data = this.options.lies?.(piece, begin) ? CORRUPT : VALID
         link.send(this, { kind: 'block', peer, piece, begin, length }, data)
       }
       this.hear({ kind: 'served', peer: to, blocks: 1, bytes: length })
@@ -192,7 +192,7 @@ export class Member {
     })
   }
 
-  /** The line works again. */
+  /** Ends a stall. */
   goOn(): void {
     this.stalls = false
     this.sendNext()
@@ -205,9 +205,9 @@ export class Member {
   }
 }
 
-/** A sum for each block that differs where the data do. */
-function sumsOf(buffer: Uint32Array, blocks: number): Uint8Array {
-  const sums = new Uint8Array(blocks * SUM_BYTES)
-  for (let block = 0; block < blocks; block++) sums[block * SUM_BYTES] = buffer[block]!
-  return sums
+/** Returns fake block hashes that differ exactly where the data differs. */
+function blockHashes(buffer: Uint32Array, blocks: number): Uint8Array {
+  const hashes = new Uint8Array(blocks * HASH_BYTES)
+  for (let block = 0; block < blocks; block++) hashes[block * HASH_BYTES] = buffer[block]!
+  return hashes
 }

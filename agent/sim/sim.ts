@@ -1,5 +1,5 @@
-// The command `npm run sim:agent`: swarms of agents by seed, and of each that fails what to type to see it
-// again; and what a block costs. Refuses: to stop at the first failure; all seeds are run.
+// Command line of the agent simulator. It runs one swarm per seed, continues after failures and prints a
+// command to reproduce each. It also measures the CPU and memory cost per block.
 
 import { parseArgs } from 'node:util'
 import { costOfBlock } from './speed.ts'
@@ -17,17 +17,20 @@ const USAGE = `npm run sim:agent -- [--seeds 3] [--from 1] [--agents 200] [--pie
 --trace      print why connections ended
 `
 
-const AMOUNTS = { seeds: '3', from: '1', agents: `${SWARM.agents}`, pieces: `${SWARM.pieces}`, liars: '0' }
-const amount = (value: string): { type: 'string'; default: string } => ({ type: 'string', default: value })
+const DEFAULTS = { seeds: '3', from: '1', agents: `${SWARM.agents}`, pieces: `${SWARM.pieces}`, liars: '0' }
+const stringOption = (value: string): { type: 'string'; default: string } => ({
+  type: 'string',
+  default: value,
+})
 
 function main(): number {
   const { values } = parseArgs({
     options: {
-      seeds: amount(AMOUNTS.seeds),
-      from: amount(AMOUNTS.from),
-      agents: amount(AMOUNTS.agents),
-      pieces: amount(AMOUNTS.pieces),
-      liars: amount(AMOUNTS.liars),
+      seeds: stringOption(DEFAULTS.seeds),
+      from: stringOption(DEFAULTS.from),
+      agents: stringOption(DEFAULTS.agents),
+      pieces: stringOption(DEFAULTS.pieces),
+      liars: stringOption(DEFAULTS.liars),
       'in-order': { type: 'boolean', default: false },
       stays: { type: 'boolean', default: false },
       trace: { type: 'boolean', default: false },
@@ -38,7 +41,7 @@ function main(): number {
     process.stdout.write(USAGE)
     return 0
   }
-  const say = (text: string): void => void process.stdout.write(`${text}\n`)
+  const print = (text: string): void => void process.stdout.write(`${text}\n`)
   const [agents, pieces, liars] = [values.agents, values.pieces, values.liars].map(Number)
   const own = {
     agents: agents!,
@@ -53,28 +56,28 @@ function main(): number {
     const began = performance.now()
     const swarm = new Swarm({ ...SWARM, ...own, seed })
     const outcome = swarm.run()
-    if (values.trace) for (const note of swarm.world.notes) say(note)
-    say(`seed ${seed}: ${lineOf(outcome)} (${((performance.now() - began) / 1000).toFixed(1)} s)`)
+    if (values.trace) for (const note of swarm.world.notes) print(note)
+    print(`seed ${seed}: ${formatOutcome(outcome)} (${((performance.now() - began) / 1000).toFixed(1)} s)`)
     if (outcome.faults.length === 0) continue
     failed++
-    for (const fault of outcome.faults) say(`FAILED  seed ${seed}: ${fault}`)
+    for (const failure of outcome.faults) print(`FAILED  seed ${seed}: ${failure}`)
     const order = `${own.inOrder ? ' --in-order' : ''}${own.stays ? ' --stays' : ''}`
-    say(
+    print(
       `        npm run sim:agent -- --seeds 1 --from ${seed} --agents ${agents} --pieces ${pieces} --liars ${liars}${order} --trace`,
     )
   }
   for (const peers of [1, 200]) {
     costOfBlock(peers, 1024)
     const { nanoseconds, bytes } = costOfBlock(peers, 16_384)
-    say(
+    print(
       `a block costs ${nanoseconds.toFixed(0)} ns and ${bytes.toFixed(0)} bytes to decide about, with ${peers} peers`,
     )
   }
-  say(`agent sim: ${seeds - failed} passed, ${failed} failed`)
+  print(`agent sim: ${seeds - failed} passed, ${failed} failed`)
   return failed === 0 ? 0 : 1
 }
 
-const lineOf = (o: Outcome): string =>
+const formatOutcome = (o: Outcome): string =>
   [
     `${o.seconds === null ? 'not all finished' : `all finished after ${o.seconds} s`}`,
     o.copies === null ? 'the seeder stayed' : `${o.copies} copies or more when the seeder left`,

@@ -1,6 +1,5 @@
-// What a block costs in a torrent's decisions: nanoseconds, and bytes of memory that are given back at once.
-// Every request is answered by the peer that it was for, in the order of the requests; no socket, disk or
-// hash takes part. Refuses: to speak of a machine that does something else meanwhile.
+// Microbenchmark of the torrent state machine: nanoseconds and bytes allocated per block. Requests are
+// fulfilled in order, without sockets, disk or hashing. Results are meaningful only on an idle machine.
 
 import { getHeapStatistics } from 'node:v8'
 import { Random } from '@skep/testing/random.ts'
@@ -10,22 +9,22 @@ import { newTorrent } from '../torrent/torrent.ts'
 import { contentsOf } from './world.ts'
 
 const PIECE_LENGTH_BYTES = 1024 * 1024
-const BLOCKS_A_PIECE = 64
+const BLOCKS_PER_PIECE = 64
 const BUFFERS = 64
-/** Requests that can be under way. */
+/** Capacity of the ring of outstanding requests. */
 const RING = 1 << 18
 
 export type Cost = { readonly nanoseconds: number; readonly bytes: number }
 
-/** `peers`: seeders, each with a share of the torrent's blocks. */
+/** Downloads `pieces` pieces from `peers` seeders and returns the average cost per block. */
 export function costOfBlock(peers: number, pieces: number): Cost {
   const random = new Random(1)
   const ring = new Uint32Array(4 * RING)
   let [head, tail] = [0, 0]
-  const whole: number[] = []
+  const toVerify: number[] = []
   const nothing = (): void => {}
   const effects: Effects = {
-    ...(Object.fromEntries(UNHEARD.map((name) => [name, nothing])) as unknown as Effects),
+    ...(Object.fromEntries(IGNORED_EFFECTS.map((name) => [name, nothing])) as unknown as Effects),
     request: (peer, piece, begin, length) => {
       const at = 4 * (head++ & (RING - 1))
       ring[at] = peer
@@ -33,19 +32,19 @@ export function costOfBlock(peers: number, pieces: number): Cost {
       ring[at + 2] = begin
       ring[at + 3] = length
     },
-    verify: (piece) => whole.push(piece),
+    verify: (piece) => toVerify.push(piece),
   }
   const t = newTorrent(contentsOf(pieces, PIECE_LENGTH_BYTES), null, () => random.unit(), {
     connectionsMost: peers,
   })
   let now = 0
-  const hear = (event: TorrentEvent): void => step(t, event, now, effects)
-  hear({ kind: 'buffers', pieces: BUFFERS })
+  const dispatch = (event: TorrentEvent): void => step(t, event, now, effects)
+  dispatch({ kind: 'buffers', pieces: BUFFERS })
   for (let peer = 1; peer <= peers; peer++) {
-    const place = { address: `10.1.${peer >> 8}.${peer & 255}`, port: 6881, incoming: false }
-    hear({ kind: 'connected', peer, ...place, peerId: random.bytes(20), fast: true, extended: true })
-    hear({ kind: 'have-all', peer })
-    hear({ kind: 'unchoke', peer })
+    const endpoint = { address: `10.1.${peer >> 8}.${peer & 255}`, port: 6881, incoming: false }
+    dispatch({ kind: 'connected', peer, ...endpoint, peerId: random.bytes(20), fast: true, extended: true })
+    dispatch({ kind: 'have-all', peer })
+    dispatch({ kind: 'unchoke', peer })
   }
   const block: TorrentEvent = { kind: 'block', peer: 0, piece: 0, begin: 0, length: 0 }
   const verified = { kind: 'verified' as const, piece: 0, ok: true, sums: null }
@@ -58,13 +57,13 @@ export function costOfBlock(peers: number, pieces: number): Cost {
     block.piece = ring[at + 1]!
     block.begin = ring[at + 2]!
     block.length = ring[at + 3]!
-    hear(block)
-    // About a gigabyte a second.
-    if ((++blocks & (BLOCKS_A_PIECE - 1)) === 0) now++
-    if ((blocks & 0xffff) === 0) hear({ kind: 'tick' })
-    while (whole.length > 0) {
-      verified.piece = whole.pop()!
-      hear(verified)
+    dispatch(block)
+    // Advance the clock to simulate about 1 GB/s.
+    if ((++blocks & (BLOCKS_PER_PIECE - 1)) === 0) now++
+    if ((blocks & 0xffff) === 0) dispatch({ kind: 'tick' })
+    while (toVerify.length > 0) {
+      verified.piece = toVerify.pop()!
+      dispatch(verified)
     }
   }
   const nanoseconds = ((performance.now() - began) * 1e6) / blocks
@@ -72,8 +71,8 @@ export function costOfBlock(peers: number, pieces: number): Cost {
   return { nanoseconds, bytes: (allocated() - before) / blocks }
 }
 
-/** What peers do not answer here. */
-const UNHEARD = [
+/** Effects that the benchmark ignores. */
+const IGNORED_EFFECTS = [
   ...(['choke', 'unchoke', 'interested', 'notInterested', 'greet', 'have', 'cancel', 'serve'] as const),
   ...(['withdraw', 'reject', 'discard', 'suggest', 'allowedFast', 'pex', 'connect'] as const),
   ...(['disconnect', 'complete'] as const),

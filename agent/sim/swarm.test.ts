@@ -1,4 +1,4 @@
-// Simulated swarms of the real decisions.
+// Runs the real torrent state machine in simulated swarms.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -18,7 +18,7 @@ const options = (name: string, address: string, have: Uint8Array | null): Member
   have,
 })
 
-test('a leecher gets every block once, at the speed of the link', () => {
+test('a leecher downloads every block once, at link speed', () => {
   const world = new World(new Random(1), 64, 256 * 1024)
   const all = new Uint8Array(8).fill(255)
   const seeder = world.join(options('seeder', '10.0.0.1', all))
@@ -33,7 +33,7 @@ test('a leecher gets every block once, at the speed of the link', () => {
   assert.ok(leecher.finishedMs! < 1.25 * linkMs, `${leecher.finishedMs} ms, the link needs ${linkMs}`)
 })
 
-test('three leechers have what their seeder sends once from each other', () => {
+test('three leechers share pieces so that the seeder uploads little more than one copy', () => {
   const world = new World(new Random(1), 64, 256 * 1024)
   const seeder = world.join(options('seeder', '10.0.0.1', new Uint8Array(8).fill(255)))
   const leechers = [2, 3, 4].map((i) => world.join(options(`leecher ${i}`, `10.0.0.${i}`, null)))
@@ -50,21 +50,21 @@ test('three leechers have what their seeder sends once from each other', () => {
 
 const small = { ...SWARM, agents: 24, pieces: 400, seed: 1 }
 
-test('a swarm finishes though its only seeder leaves early, and agents come and go', () => {
+test('a swarm with churn finishes although its only seeder leaves early', () => {
   assert.deepEqual(new Swarm(small).run().faults, [])
 })
 
-test('with liars among them all finish, too', () => {
+test('a swarm finishes although some peers send corrupt blocks', () => {
   assert.deepEqual(new Swarm({ ...small, liars: 3, seed: 2 }).run().faults, [])
 })
 
-test('the simulation can fail: where all take pieces in their order, some are gone with the seeder', () => {
+test('the simulation detects that sequential downloading leaves too few copies when the seeder leaves', () => {
   const { faults } = new Swarm({ ...small, inOrder: true }).run()
-  assert.ok(faults.some((fault) => fault.includes('copies when the seeder left')))
+  assert.ok(faults.some((failure) => failure.includes('copies when the seeder left')))
 })
 
-test('no memory is taken for a block, only for pieces', () => {
-  // Code that is not compiled yet takes memory for numbers: how soon it is, depends on the machine.
+test('allocates memory per piece, not per block', () => {
+  // Unoptimized code allocates for numbers, and JIT warm-up time varies by machine. Take the best run.
   const bytes = Math.min(...Array.from({ length: 5 }, () => costOfBlock(20, 1024).bytes))
   assert.ok(bytes < 64, `${bytes} bytes`)
 })

@@ -1,11 +1,10 @@
-// The life of a swarm by a seed: one seeder that leaves when it has sent little more than one copy, agents
-// that come sooner or later, break off and come back, and leave when they have everything, as people do.
-// Refuses: to know how agents decide; it watches what becomes of all.
+// A seeded swarm scenario. The only seeder leaves after uploading slightly more than one copy. Agents join
+// over time, crash and return, and may leave once complete. Only the overall outcome is checked.
 
 import { Random } from '@skep/testing/random.ts'
 import { bytesOfBits, hasBit, setBit } from '../torrent/bits.ts'
 import type { Member, MemberOptions } from './member.ts'
-import { troubleFor } from './trouble.ts'
+import { injectRandomFault } from './trouble.ts'
 import { World } from './world.ts'
 
 export type SwarmOptions = {
@@ -13,11 +12,11 @@ export type SwarmOptions = {
   readonly agents: number
   readonly pieces: number
   readonly pieceLengthBytes: number
-  /** Of the agents, those that send wrong data. */
+  /** Number of agents that send corrupt blocks. */
   readonly liars: number
-  /** Everybody takes the pieces in their order: the swarm is to fail then, or it shows nothing. */
+  /** All agents download sequentially. The swarm must then fail, which shows that the checks work. */
   readonly inOrder: boolean
-  /** The seeder does not leave. */
+  /** True if the seeder never leaves. */
   readonly stays: boolean
 }
 
@@ -31,56 +30,56 @@ export const SWARM: Omit<SwarmOptions, 'seed'> = {
 }
 
 export type Outcome = {
-  /** What should not be; empty: all is well. */
+  /** Descriptions of the failed checks. Empty on success. */
   readonly faults: readonly string[]
-  /** Simulated seconds until everybody had everything; null: never. */
+  /** Simulated seconds until all agents were complete, or null if they never were. */
   readonly seconds: number | null
-  /** Of the rarest piece, when the seeder left; null: it is still there. */
+  /** Copies of the rarest piece when the seeder left, or null if it stayed. */
   readonly copies: number | null
-  /** Of what came, what was worth nothing; 0 to 1. */
+  /** Fraction of the downloaded bytes that were wasted. */
   readonly wasted: number
-  /** What the agents sent, in sizes of the torrent: the median, and who sent most. */
+  /** Median and maximum upload per agent, in multiples of the torrent size. */
   readonly sentMedian: number
   readonly sentMost: number
   readonly crashes: number
 }
 
-/** Copies that the seeder sends before it leaves; where some lie, and take what it has, one more. */
+/** Copies that the seeder uploads before it leaves. With corrupting peers it uploads one more. */
 const SEEDER_COPIES = 1.2
-/** Every piece is to be there so often by then, beside the seeder's. */
-const COPIES_LEAST = 2
-/** Bytes a second. */
+/** Required number of copies of every piece when the seeder leaves. */
+const MIN_COPIES = 2
+/** Bytes per second. */
 const SEEDER_SPEED = 1e6
-/** Who comes while most of the pieces are nowhere else; the others come long after that. */
-const EARLY = 0.8
-/** A tracker is asked so often, and names so many. */
+/** Fraction of agents that join early, while only the seeder has most pieces. */
+const EARLY_SHARE = 0.8
+/** Interval of the simulated tracker announces. */
 const ANNOUNCE_MS = 60_000
 const NUMWANT = 50
-/** Of each agent. */
-const CONNECTIONS_MOST = 40
-/** Of those who come, to whom something happens. */
-const TROUBLED = 0.3
-/** Of those who come, who breaks off once and comes back. */
-const CRASHING = 0.15
-/** In its first simulated half minute. */
-const TROUBLE_MS = 30_000
-const BACK_MS = 20_000
-/** Of those who have everything, who leaves after a while. */
-const LEAVING = 0.5
+/** Connection limit per agent. */
+const MAX_CONNECTIONS = 40
+/** Fraction of agents that get an injected fault. */
+const FAULT_SHARE = 0.3
+/** Fraction of agents that crash once and return. */
+const CRASH_SHARE = 0.15
+/** Faults and crashes are scheduled within this time after joining. */
+const FAULT_WINDOW_MS = 30_000
+const RESTART_DELAY_MS = 20_000
+/** Fraction of complete agents that leave after a while. */
+const LEAVE_SHARE = 0.5
 const STAY_MS = 30_000
-/** Simulated seconds, whatever the speed of the links. */
-const PATIENCE_SECONDS = 1800
-const WASTED_MOST = 0.02
-/** No agent sends more than so many copies on average per agent, and the median is no free rider. */
-const SENT_MOST = 8
-const SENT_MEDIAN_LEAST = 0.3
+/** Time limit in simulated seconds. */
+const TIME_LIMIT_SECONDS = 1800
+const MAX_WASTED = 0.02
+/** Fairness bounds, in copies: the maximum upload of any agent and the minimum median upload. */
+const MAX_COPIES_SENT = 8
+const MIN_MEDIAN_COPIES_SENT = 0.3
 
 export class Swarm {
   readonly world: World
   private readonly options: SwarmOptions
   private readonly random: Random
   private readonly seeder: Member
-  /** Everybody honest who is or was there but the seeder. */
+  /** All honest agents, including those that have left, but not the seeder. */
   private readonly agents: Member[] = []
   private readonly expected: number
   private copies: number | null = null
@@ -96,8 +95,8 @@ export class Swarm {
     this.seeder = this.join({ ...this.newcomer('seeder', 1), upBytesPerSecond: SEEDER_SPEED, have: all })
     const copyMs = (this.world.contents.lengthBytes * 1000) / SEEDER_SPEED
     for (let i = 0; i < options.agents; i++) {
-      const most = this.random.chance(EARLY) ? copyMs / 3 : 3 * copyMs
-      this.world.clock.after(this.random.below(most), () => this.arrive(i))
+      const maxDelayMs = this.random.chance(EARLY_SHARE) ? copyMs / 3 : 3 * copyMs
+      this.world.clock.after(this.random.below(maxDelayMs), () => this.arrive(i))
     }
   }
 
@@ -111,7 +110,7 @@ export class Swarm {
       latencyMs: random.between(5, 60),
       buffers: 256,
       have: null,
-      settings: { connectionsMost: CONNECTIONS_MOST },
+      settings: { connectionsMost: MAX_CONNECTIONS },
     }
   }
 
@@ -124,19 +123,23 @@ export class Swarm {
     }
     const member = this.join(options)
     this.agents.push(member)
-    if (random.chance(TROUBLED))
-      world.clock.after(random.below(TROUBLE_MS), () => this.later(() => troubleFor(member, world, random)))
-    if (random.chance(CRASHING))
-      world.clock.after(random.below(TROUBLE_MS), () => this.later(() => this.crash(member, options)))
+    if (random.chance(FAULT_SHARE))
+      world.clock.after(random.below(FAULT_WINDOW_MS), () =>
+        this.afterSeederLeft(() => injectRandomFault(member, world, random)),
+      )
+    if (random.chance(CRASH_SHARE))
+      world.clock.after(random.below(FAULT_WINDOW_MS), () =>
+        this.afterSeederLeft(() => this.crash(member, options)),
+      )
   }
 
   /**
-   * Not while the seeder is there and is going to leave: that a piece is away with the only one who has it
-   * would be no fault of whoever chose the pieces.
+   * Defers `run` until the seeder has left, unless it stays. A piece that disappears with a crashed agent is
+   * not the piece picker's fault.
    */
-  private later(run: () => void): void {
+  private afterSeederLeft(run: () => void): void {
     if (this.options.stays || this.seeder.gone) run()
-    else this.world.clock.after(1000, () => this.later(run))
+    else this.world.clock.after(1000, () => this.afterSeederLeft(run))
   }
 
   private join(options: MemberOptions): Member {
@@ -146,7 +149,7 @@ export class Swarm {
     return member
   }
 
-  /** As a tracker answers: some others, by chance. */
+  /** Simulates a tracker announce that returns random peers. */
   private announce(member: Member): void {
     if (member.gone) return
     const others = this.random.shuffle([...this.world.members.values()].filter((one) => one !== member))
@@ -155,19 +158,19 @@ export class Swarm {
     this.world.clock.after(ANNOUNCE_MS, () => this.announce(member))
   }
 
-  /** What was written is there when it comes back. */
+  /** Crashes an agent and restarts it later with its verified pieces. */
   private crash(member: Member, options: MemberOptions): void {
     if (member.gone || member.torrent.complete) return
     this.crashes++
     this.world.leave(member)
     this.agents.splice(this.agents.indexOf(member), 1)
-    this.world.clock.after(BACK_MS, () =>
+    this.world.clock.after(RESTART_DELAY_MS, () =>
       this.agents.push(this.join({ ...options, have: member.torrent.have })),
     )
   }
 
-  /** Once a simulated second: who may go, goes. */
-  private look(): void {
+  /** Runs once per simulated second and lets the seeder and complete agents leave. */
+  private tick(): void {
     const { seeder, world, random } = this
     const enough = SEEDER_COPIES + Number(this.options.liars > 0)
     if (
@@ -181,9 +184,9 @@ export class Swarm {
     for (const member of this.agents) {
       if (member.finishedMs === null || member.leaving) continue
       member.leaving = true
-      if (random.chance(LEAVING))
+      if (random.chance(LEAVE_SHARE))
         world.clock.after(random.exponential(STAY_MS), () => {
-          // The last who has everything stays for the others.
+          // The last few complete agents stay to seed.
           if (this.agents.filter((one) => !one.gone && one.torrent.complete).length > 3) world.leave(member)
         })
     }
@@ -191,27 +194,27 @@ export class Swarm {
 
   private rarest(): number {
     const { pieces } = this.options
-    let least = Number.POSITIVE_INFINITY
+    let min = Number.POSITIVE_INFINITY
     for (let piece = 0; piece < pieces; piece++) {
       let copies = 0
       for (const { torrent, gone } of this.agents) copies += Number(!gone && hasBit(torrent.have, piece))
-      least = Math.min(least, copies)
+      min = Math.min(min, copies)
     }
-    return least
+    return min
   }
 
   run(): Outcome {
     const { clock } = this.world
     const done = (): boolean =>
       this.agents.length === this.expected && this.agents.every(({ finishedMs }) => finishedMs !== null)
-    while (!done() && clock.now() < PATIENCE_SECONDS * 1000) {
+    while (!done() && clock.now() < TIME_LIMIT_SECONDS * 1000) {
       clock.advance(1000)
-      this.look()
+      this.tick()
     }
-    return this.judge(done() ? clock.now() / 1000 : null)
+    return this.evaluate(done() ? clock.now() / 1000 : null)
   }
 
-  private judge(seconds: number | null): Outcome {
+  private evaluate(seconds: number | null): Outcome {
     const { agents, copies, crashes, world } = this
     const sum = (of: (member: Member) => number): number => agents.reduce((all, one) => all + of(one), 0)
     const wasted = sum(({ torrent }) => torrent.wastedBytes) / sum(({ torrent }) => torrent.downBytes)
@@ -222,11 +225,12 @@ export class Swarm {
     const faults = [...world.faults]
     const unfinished = agents.filter(({ finishedMs }) => finishedMs === null).length
     if (seconds === null) faults.push(`${unfinished} agents have not finished`)
-    if (copies !== null && copies < COPIES_LEAST)
-      faults.push(`a piece had ${copies} copies when the seeder left: ${COPIES_LEAST} are to be there`)
-    if (wasted > WASTED_MOST) faults.push(`${(100 * wasted).toFixed(1)} % of what came was worth nothing`)
-    if (sentMost > SENT_MOST) faults.push(`an agent sent ${sentMost.toFixed(1)} copies`)
-    if (sentMedian < SENT_MEDIAN_LEAST) faults.push(`half of the agents sent ${sentMedian.toFixed(2)} copies`)
+    if (copies !== null && copies < MIN_COPIES)
+      faults.push(`a piece had ${copies} copies when the seeder left: ${MIN_COPIES} are to be there`)
+    if (wasted > MAX_WASTED) faults.push(`${(100 * wasted).toFixed(1)} % of what came was worth nothing`)
+    if (sentMost > MAX_COPIES_SENT) faults.push(`an agent sent ${sentMost.toFixed(1)} copies`)
+    if (sentMedian < MIN_MEDIAN_COPIES_SENT)
+      faults.push(`half of the agents sent ${sentMedian.toFixed(2)} copies`)
     return { faults, seconds, copies, wasted, sentMedian, sentMost, crashes }
   }
 }

@@ -1,17 +1,17 @@
-// What happens to single agents in a simulated swarm, and passes: a pause, a full disk, a lost piece, little
-// memory, a line that is dead for a while, somebody who reads. Refuses: what no agent could recover from.
+// Temporary, recoverable disturbances for single agents in a simulated swarm: a pause, a full disk, few
+// buffers, a stalled link, a lost piece, a streaming reader or a changed file selection.
 
 import type { Random } from '@skep/testing/random.ts'
 import { hasBit } from '../torrent/bits.ts'
 import type { Member } from './member.ts'
 import type { World } from './world.ts'
 
-/** Simulated milliseconds that it lasts, at most. */
-const LASTS_MS = 20_000
+/** Maximum duration in simulated milliseconds. */
+const MAX_DURATION_MS = 20_000
 
-type Trouble = (member: Member, random: Random, world: World) => () => void
+type Fault = (member: Member, random: Random, world: World) => () => void
 
-const TROUBLES: readonly Trouble[] = [
+const FAULTS: readonly Fault[] = [
   (member) => {
     member.hear({ kind: 'pause' })
     return () => member.hear({ kind: 'resume' })
@@ -45,9 +45,9 @@ const TROUBLES: readonly Trouble[] = [
   },
 ]
 
-/** Something happens to the agent now, and ends. */
-export function troubleFor(member: Member, world: World, random: Random): void {
-  const trouble = random.pick(TROUBLES)
-  const end = trouble(member, random, world)
-  world.clock.after(random.below(LASTS_MS), end)
+/** Injects a random fault now and schedules its end. */
+export function injectRandomFault(member: Member, world: World, random: Random): void {
+  const fault = random.pick(FAULTS)
+  const end = fault(member, random, world)
+  world.clock.after(random.below(MAX_DURATION_MS), end)
 }

@@ -1,5 +1,5 @@
-// A swarm in one thread: members, the links between them, and time that passes only here. A seed is a run.
-// Refuses: real time, chance and sockets.
+// A deterministic, single-threaded network simulation: members, the links between them and a virtual clock.
+// The seed determines the whole run.
 
 import { type Timer, VirtualClock } from '@skep/testing/clock.ts'
 import type { Random } from '@skep/testing/random.ts'
@@ -8,7 +8,7 @@ import { BLOCK_BYTES } from '../torrent/begun.ts'
 import type { Candidate, TorrentEvent } from '../torrent/events.ts'
 import { Member, type MemberOptions } from './member.ts'
 
-/** A connection: what is sent arrives in its order, after both ends' latencies. */
+/** A connection that delivers messages in order, after the latency of both ends. */
 export class Link {
   private readonly world: World
   private readonly ends: readonly [Member, Member]
@@ -26,7 +26,7 @@ export class Link {
     return this.ends[0] === member ? this.ends[1] : this.ends[0]
   }
 
-  /** By which number that end knows the link. */
+  /** Returns the peer number under which `member` knows this link. */
   numberAt(member: Member): number {
     return this.numbers[this.ends[0] === member ? 0 : 1]
   }
@@ -58,7 +58,7 @@ export class World {
   readonly clock = new VirtualClock()
   readonly random: Random
   readonly contents: Contents
-  /** Those who are there, by address. */
+  /** Current members by address. */
   readonly members = new Map<string, Member>()
   private readonly ticks = new Map<Member, Timer>()
   readonly faults: string[] = []
@@ -128,7 +128,7 @@ export class World {
 }
 
 export const contentsOf = (piecesCount: number, pieceLengthBytes: number): Contents => {
-  // The last piece is shorter, and so is its last block.
+  // Make the last piece and its last block short.
   const lengthBytes = (piecesCount - 1) * pieceLengthBytes + Math.min(pieceLengthBytes, BLOCK_BYTES + 1000)
   const file = { path: ['swarm'], lengthBytes, offsetBytes: 0 }
   return {

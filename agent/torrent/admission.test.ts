@@ -1,5 +1,4 @@
-// Of two connections between the same two agents exactly one stays, whoever dialled, whatever each of them
-// sees first, and however much has gone through one of them by then.
+// Tests duplicate connections: exactly one must survive, regardless of direction, arrival order and traffic.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -10,7 +9,7 @@ import { newTorrent, type Torrent } from './torrent.ts'
 
 type End = { readonly torrent: Torrent; readonly closed: PeerNumber[]; hear(event: TorrentEvent): void }
 
-/** `nowMs`: of both ends. */
+/** Creates one side. Both sides share `clock`. */
 function newEnd(id: number, clock: { nowMs: number }): End {
   const closed: PeerNumber[] = []
   const effects = new Proxy({} as Effects, {
@@ -20,20 +19,20 @@ function newEnd(id: number, clock: { nowMs: number }): End {
   return { torrent, closed, hear: (event) => step(torrent, event, clock.nowMs, effects) }
 }
 
-/** What both ends still have of connections 1 and 2, seconds after all has been said. */
+/** Returns which of connections 1 and 2 each side still has after 20 seconds. */
 function survivors(dialledByA: readonly [boolean, boolean], firstAtB: 1 | 2, busy: boolean): number[][] {
   const clock = { nowMs: 1000 }
   const [a, b] = [newEnd(1, clock), newEnd(2, clock)]
   const meet = (end: End, peer: 1 | 2): void => {
     const id = end === a ? 2 : 1
     const incoming = dialledByA[peer - 1] !== (end === a)
-    const place = { address: `10.0.0.${id}`, port: 6881, incoming }
+    const endpoint = { address: `10.0.0.${id}`, port: 6881, incoming }
     const peerId = new Uint8Array(20).fill(id)
-    end.hear({ kind: 'connected', peer, ...place, peerId, fast: true, extended: true })
+    end.hear({ kind: 'connected', peer, ...endpoint, peerId, fast: true, extended: true })
   }
   meet(a, 1)
   meet(b, firstAtB)
-  // Sent by one end, and not seen by the other yet.
+  // A has sent a block that B has not received yet.
   if (busy) a.hear({ kind: 'served', peer: 1, blocks: 1, bytes: 16_384 })
   meet(a, 2)
   meet(b, firstAtB === 1 ? 2 : 1)
@@ -45,7 +44,7 @@ function survivors(dialledByA: readonly [boolean, boolean], firstAtB: 1 | 2, bus
   return [a, b].map(({ torrent }) => [...torrent.peers.keys()])
 }
 
-test('of two connections between the same two agents exactly one stays at both ends', () => {
+test('both sides keep the same one of two duplicate connections', () => {
   for (const firstDialledByA of [true, false])
     for (const secondDialledByA of [true, false])
       for (const firstAtB of [1, 2] as const)
@@ -58,7 +57,7 @@ test('of two connections between the same two agents exactly one stays at both e
         }
 })
 
-test('whoever calls itself as a connected peer does gets no third connection', () => {
+test('allows at most two connections with the same peer ID, and then keeps the first', () => {
   const clock = { nowMs: 1000 }
   const end = newEnd(1, clock)
   const same = { port: 6881, incoming: true, peerId: new Uint8Array(20).fill(2), fast: true, extended: true }

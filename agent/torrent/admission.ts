@@ -1,33 +1,32 @@
-// Who is connected: whom to dial, who is let in, and who has to go because the connection is of no use.
-// Nobody is connected to itself, to the same peer twice, or as a seeder to a seeder. Refuses: to know pieces
-// beyond "everything".
+// Connection policy of a torrent: which peers to dial, accept and disconnect. It drops connections to itself,
+// duplicate connections and connections between two seeders.
 
-import { chooseServed, fillSlots } from './choker.ts'
-import type { Effects, Greeting, Rank } from './events.ts'
-import { sayInterest, unlearn } from './interest.ts'
+import { fillSlots, rechoke } from './choker.ts'
+import type { Effects, PeerInfo, Rank } from './events.ts'
+import { removeAvailability, updateInterest } from './interest.ts'
 import { Peer } from './peer.ts'
-import { takeAllBack } from './requests.ts'
+import { releaseRequests } from './requests.ts'
 import type { Torrent } from './torrent.ts'
 
-/** Of the connections, what we dial ourselves: the rest is left for those that dial us. */
-const DIALLED_SHARE = 0.7
-/** A peer that neither gives nor takes this much may be replaced after so long. */
+/** Dialing stops at this share of the connection limit. The rest is left for incoming connections. */
+const OUTGOING_SHARE = 0.7
+/** A peer that has been connected this long and transfers less than the rate below may be replaced. */
 const IDLE_MS = 120_000
 const IDLE_BYTES_PER_SECOND = 100
-/** Where all places are taken, somebody else is tried so often in place of an idle peer. */
+/** When all slots are taken, one candidate is dialed per interval to replace an idle peer. */
 const REPLACE_MS = 10_000
-const TWIN_IDLE_MS = 30_000
-/** So long the other end of two connections may take to say which of them stays. */
-const TWIN_MS = 5000
+const DUPLICATE_IDLE_MS = 30_000
+/** Time that the remote side has to close one of two duplicate connections. */
+const DUPLICATE_GRACE_MS = 5000
 
-/** Whether a connection with that address is wanted at all: asked before a handshake is made. */
+/** True if a connection with the address is allowed. Checked before the handshake. */
 export const admits = (t: Torrent, address: string): boolean => !t.candidates.isBanned(address)
 
-/** Two handshakes were made. */
-export function connected(t: Torrent, greeting: Greeting, effects: Effects): void {
-  const peer = new Peer(greeting, t.contents.piecesCount, t.nowMs)
+/** Handles a completed handshake by accepting or rejecting the peer. */
+export function connected(t: Torrent, info: PeerInfo, effects: Effects): void {
+  const peer = new Peer(info, t.contents.piecesCount, t.nowMs)
   peer.rank = t.ranks.get(peer.address) ?? 'normal'
-  const reason = refusal(t, peer, effects)
+  const reason = rejectionReason(t, peer, effects)
   if (reason !== null) {
     if (!peer.incoming) t.candidates.unreachable(peer.address, peer.port, t.nowMs)
     effects.disconnect(peer.number, reason)
@@ -38,139 +37,146 @@ export function connected(t: Torrent, greeting: Greeting, effects: Effects): voi
   effects.greet(peer.number)
 }
 
-/** Why the peer may not stay; null: it may, and whoever has to go for it is told. */
-function refusal(t: Torrent, peer: Peer, effects: Effects): string | null {
+/** Returns the reason to reject the peer, or null to accept it. May disconnect another peer to make space. */
+function rejectionReason(t: Torrent, peer: Peer, effects: Effects): string | null {
   if (peer.peerId === t.peerId) {
     t.candidates.forget(peer.address, peer.port)
     return 'connected to self'
   }
   if (peer.rank === 'banned' || t.candidates.isBanned(peer.address)) return 'is banned'
-  const [twin, another] = twinsOf(t, peer)
-  if (twin !== undefined) {
-    // Were it for both ends to decide, each could close what the other keeps: the greater peer id does.
-    if (t.peerId < peer.peerId && another === undefined) peer.twin = twin.number
-    else if (!replaces(t, peer, twin)) {
-      if (!peer.incoming) listensAt(t, twin, peer.port)
+  const [duplicate, another] = duplicatesOf(t, peer)
+  if (duplicate !== undefined) {
+    // The side with the greater peer ID decides. If both did, each could close the connection that the other
+    // keeps.
+    if (t.peerId < peer.peerId && another === undefined) peer.twin = duplicate.number
+    else if (!replaces(t, peer, duplicate)) {
+      if (!peer.incoming) listensAt(t, duplicate, peer.port)
       return 'already connected'
-    } else expel(t, twin, 'duplicate connection', effects)
+    } else dropPeer(t, duplicate, 'duplicate connection', effects)
   } else if (t.peers.size >= t.settings.connectionsMost) {
-    const idle = idlest(t) ?? crowded(t, peer)
-    if (idle !== null) expel(t, idle, 'evicted for a new peer', effects)
+    const idle = idlest(t) ?? overrepresentedPeer(t, peer)
+    if (idle !== null) dropPeer(t, idle, 'evicted for a new peer', effects)
     else if (peer.rank !== 'pinned') return 'connection limit reached'
   }
   return null
 }
 
-const twinsOf = (t: Torrent, { peerId }: Peer): Peer[] =>
+const duplicatesOf = (t: Torrent, { peerId }: Peer): Peer[] =>
   [...t.peers.values()].filter((other) => other.peerId === peerId)
 
 /**
- * Whether the newer of two connections to a peer is the one that stays. Where both have dialled at once, that
- * is the one that was made by the greater peer id, as other clients have it. A connection that has long been
- * of no use gives way: anybody can call itself as another peer does, to keep that one out.
+ * True if the newer of two duplicate connections should survive. After a simultaneous open, the one initiated
+ * by the greater peer ID survives, as in other clients. An old connection without any traffic is replaced,
+ * because an attacker could spoof a peer ID to lock that peer out.
  */
-function replaces(t: Torrent, peer: Peer, twin: Peer): boolean {
-  if (twin.downBytes + twin.upBytes > 0) return false
-  if (peer.connectedMs - twin.connectedMs > TWIN_IDLE_MS) return true
-  if (peer.incoming === twin.incoming) return false
+function replaces(t: Torrent, peer: Peer, duplicate: Peer): boolean {
+  if (duplicate.downBytes + duplicate.upBytes > 0) return false
+  if (peer.connectedMs - duplicate.connectedMs > DUPLICATE_IDLE_MS) return true
+  if (peer.incoming === duplicate.incoming) return false
   return peer.incoming === peer.peerId > t.peerId
 }
 
-/** Of two connections to one peer the other end should have closed one by now. */
-export function settleTwins(t: Torrent, effects: Effects): void {
+/** Resolves duplicate connections that the remote side has not closed in time. */
+export function resolveDuplicates(t: Torrent, effects: Effects): void {
   for (const peer of t.peers.values()) {
-    if (peer.twin === 0 || t.nowMs - peer.connectedMs < TWIN_MS) continue
-    const twin = t.peers.get(peer.twin)
+    if (peer.twin === 0 || t.nowMs - peer.connectedMs < DUPLICATE_GRACE_MS) continue
+    const duplicate = t.peers.get(peer.twin)
     peer.twin = 0
-    if (twin !== undefined) expel(t, replaces(t, peer, twin) ? twin : peer, 'duplicate connection', effects)
+    if (duplicate !== undefined)
+      dropPeer(t, replaces(t, peer, duplicate) ? duplicate : peer, 'duplicate connection', effects)
   }
 }
 
-/** The connection that is worth least, if it is worth nothing. */
+/** Returns the least promising idle peer, or null if none is idle. */
 function idlest(t: Torrent): Peer | null {
   let worst: Peer | null = null
   for (const peer of t.peers.values()) {
     if (peer.rank === 'pinned' || t.nowMs - peer.connectedMs < IDLE_MS) continue
     if (peer.downRate + peer.upRate >= IDLE_BYTES_PER_SECOND) continue
-    if (worst === null || hopeOf(peer) < hopeOf(worst)) worst = peer
+    if (worst === null || potentialOf(peer) < potentialOf(worst)) worst = peer
   }
   return worst
 }
 
-/** What may still come of a peer that neither gives nor takes. */
-const hopeOf = (peer: Peer): number => Number(peer.interesting && !peer.snubbed) + Number(peer.interested)
+/** Scores how likely an idle peer is to transfer data later. */
+const potentialOf = (peer: Peer): number =>
+  Number(peer.interesting && !peer.snubbed) + Number(peer.interested)
 
 /**
- * Places are shared among addresses: of one that has many, whoever gives least makes room for a peer from an
- * address with fewer. So one machine cannot keep all others out, and where there is room, many may live
- * behind one router.
+ * Shares slots fairly between addresses. Returns the slowest peer of the address with the most connections,
+ * if that has at least two more than the newcomer's address, or else null. One host thus cannot lock out
+ * others, while many peers behind a NAT are allowed as long as slots are free.
  */
-function crowded(t: Torrent, newcomer: Peer): Peer | null {
+function overrepresentedPeer(t: Torrent, newcomer: Peer): Peer | null {
   const counts = new Map<string, number>()
   for (const { address } of t.peers.values()) counts.set(address, 1 + (counts.get(address) ?? 0))
-  const most = Math.max(...counts.values())
-  if (most <= 1 + (counts.get(newcomer.address) ?? 0)) return null
+  const maxCount = Math.max(...counts.values())
+  if (maxCount <= 1 + (counts.get(newcomer.address) ?? 0)) return null
   let worst: Peer | null = null
   for (const peer of t.peers.values())
-    if (counts.get(peer.address) === most && peer.rank !== 'pinned')
+    if (counts.get(peer.address) === maxCount && peer.rank !== 'pinned')
       if (worst === null || peer.downRate < worst.downRate) worst = peer
   return worst
 }
 
-/** Sends a peer away: from now on it is as if it had never been there. */
-export function expel(t: Torrent, peer: Peer, reason: string, effects: Effects): void {
+/** Disconnects a peer and removes its state immediately. */
+export function dropPeer(t: Torrent, peer: Peer, reason: string, effects: Effects): void {
   if (t.peers.get(peer.number) !== peer) return
   disconnected(t, peer, effects)
   effects.disconnect(peer.number, reason)
 }
 
-/** A connection has ended. */
+/** Cleans up after a connection has ended. */
 export function disconnected(t: Torrent, peer: Peer, effects: Effects): void {
   t.peers.delete(peer.number)
-  takeAllBack(t, peer, null)
-  unlearn(t, peer)
+  releaseRequests(t, peer, null)
+  removeAvailability(t, peer)
   t.candidates.left(peer.number)
   const useless = peer.downBytes + peer.upBytes === 0
   const seeder = peer.pieces === t.contents.piecesCount
-  const [twin] = twinsOf(t, peer)
-  if (twin?.address === peer.address && (twin.port || peer.port) === peer.port) {
-    twin.port = peer.port
-    t.candidates.connected(peer.address, peer.port, twin.number)
+  const [duplicate] = duplicatesOf(t, peer)
+  if (duplicate?.address === peer.address && (duplicate.port || peer.port) === peer.port) {
+    duplicate.port = peer.port
+    t.candidates.connected(peer.address, peer.port, duplicate.number)
   } else if (peer.port !== 0) t.candidates.disconnected(peer, seeder, useless, t.nowMs)
   if (!peer.choked) fillSlots(t, effects)
 }
 
-/** An incoming peer says where it can be dialled; others may be told (BEP 11). */
+/** Records the listen port of an incoming peer, so that it can be dialed and shared by PEX (BEP 11). */
 export function listensAt(t: Torrent, peer: Peer, port: number): void {
   if (peer.port !== 0 || port === 0) return
   peer.port = port
   if (t.candidates.add(peer, 'incoming')) t.candidates.connected(peer.address, port, peer.number)
 }
 
-/** Dials as long as there are places and candidates. */
+/** Dials candidates until the outgoing slots are full. */
 export function dial(t: Torrent, effects: Effects): void {
   if (t.paused) return
-  let places = Math.ceil(t.settings.connectionsMost * DIALLED_SHARE) - t.peers.size - t.candidates.dialling
-  if (places <= 0 && t.nowMs - t.replacedMs >= REPLACE_MS && idlest(t) !== null) {
+  let freeSlots =
+    Math.ceil(t.settings.connectionsMost * OUTGOING_SHARE) - t.peers.size - t.candidates.dialling
+  if (freeSlots <= 0 && t.nowMs - t.replacedMs >= REPLACE_MS && idlest(t) !== null) {
     t.replacedMs = t.nowMs
-    places = 1
+    freeSlots = 1
   }
-  for (; places > 0; places--) {
+  for (; freeSlots > 0; freeSlots--) {
     const candidate = t.candidates.next(t.nowMs, t.complete)
     if (candidate === null) return
     effects.connect(candidate)
   }
 }
 
-/** Who has everything is of no use once we do, and who will never ask (BEP 21) neither. */
+/**
+ * Once the torrent is complete, disconnects the peer if it is a seeder, or upload-only (BEP 21) and not
+ * interested.
+ */
 export function dropUseless(t: Torrent, peer: Peer, effects: Effects): void {
   if (!t.complete || peer.rank === 'pinned') return
   // In a torrent without pieces everybody has all of them, even a peer that still needs the metadata.
   const full = peer.pieces > 0 && peer.pieces === t.contents.piecesCount
-  if (full || (peer.uploadOnly && !peer.interested)) expel(t, peer, 'neither side is interested', effects)
+  if (full || (peer.uploadOnly && !peer.interested)) dropPeer(t, peer, 'neither side is interested', effects)
 }
 
-/** The user's word on an address. */
+/** Applies a user-assigned rank to an address. */
 export function rank(t: Torrent, address: string, to: Rank, effects: Effects): void {
   if (to === 'normal') t.ranks.delete(address)
   else t.ranks.set(address, to)
@@ -179,9 +185,9 @@ export function rank(t: Torrent, address: string, to: Rank, effects: Effects): v
   for (const peer of t.peers.values()) {
     if (peer.address !== address) continue
     peer.rank = to
-    if (to === 'banned') expel(t, peer, 'was banned by the user', effects)
-    else sayInterest(t, peer, effects)
+    if (to === 'banned') dropPeer(t, peer, 'was banned by the user', effects)
+    else updateInterest(t, peer, effects)
   }
-  chooseServed(t, effects)
+  rechoke(t, effects)
   fillSlots(t, effects)
 }

@@ -1,28 +1,27 @@
-// Pieces that are wanted in their order: those in front of somebody who reads (a film that is watched while
-// it comes), and all of them in sequential mode. Refuses: to reserve anything; where these are not to be had,
-// the peers fetch what is rare.
+// In-order piece selection for streaming readers and sequential mode. Nothing is reserved: a peer that has
+// none of these pieces falls back to rarest-first.
 
 import { hasBit } from './bits.ts'
 import type { Peer } from './peer.ts'
 import type { Torrent } from './torrent.ts'
 
-/** Pieces after the first missing one that are fetched out of turn. */
-const AHEAD_MOST = 64
-/** Who reads at once; further ones push out the oldest. */
-const READERS_MOST = 16
+/** Read-ahead window, in pieces after the first missing one. */
+const READ_AHEAD_PIECES = 64
+/** Maximum number of readers. A new one evicts the oldest. */
+const MAX_READERS = 16
 
-/** Pieces that somebody reads, first to last. */
+/** The inclusive range of pieces that a reader wants. */
 export type Reader = { first: number; last: number }
 
-/** `last` before `first`: it reads no more. */
+/** Sets a reader's range. `last < first` removes the reader. */
 export function read(t: Torrent, reader: number, first: number, last: number): void {
   t.readers.delete(reader)
   if (last < first) return
-  if (t.readers.size >= READERS_MOST) t.readers.delete(t.readers.keys().next().value!)
+  if (t.readers.size >= MAX_READERS) t.readers.delete(t.readers.keys().next().value!)
   t.readers.set(reader, { first: Math.max(0, first), last: Math.min(last, t.contents.piecesCount - 1) })
 }
 
-/** The next piece to begin with this peer because somebody waits for it, or -1. */
+/** Returns the next in-order piece to start with this peer, or -1. */
 export function nextAhead(t: Torrent, peer: Peer): number {
   for (const reader of t.readers.values()) {
     const piece = firstOpen(t, peer, reader)
@@ -33,18 +32,18 @@ export function nextAhead(t: Torrent, peer: Peer): number {
 
 function firstOpen(t: Torrent, peer: Peer, reader: Reader): number {
   advance(t, reader)
-  const last = Math.min(reader.last, reader.first + AHEAD_MOST)
+  const last = Math.min(reader.last, reader.first + READ_AHEAD_PIECES)
   for (let piece = reader.first; piece <= last; piece++)
     if (t.picker.isOpen(piece) && (peer.bits === null || hasBit(peer.bits, piece))) return piece
   return -1
 }
 
-/** Past what is here or not wanted. A piece that gets lost behind it comes as all others do. */
+/** Skips pieces that are complete or unwanted. A piece lost behind this position is picked normally. */
 function advance(t: Torrent, reader: Reader): void {
   while (reader.first <= reader.last && !t.picker.wants(reader.first)) reader.first++
 }
 
-/** The piece that a reader waits for right now, or -1. */
+/** Returns the piece that a reader is blocked on, or -1. */
 export function awaited(t: Torrent, reader: Reader): number {
   advance(t, reader)
   return reader.first <= reader.last ? reader.first : -1

@@ -1,21 +1,21 @@
-// A block is free once nobody is asked for it any more, whoever gives up first.
+// Tests that a block becomes free only when no peer has an outstanding request for it.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Begun, BLOCK_BYTES } from './begun.ts'
+import { BLOCK_BYTES, PartialPiece } from './begun.ts'
 
-test('a block that two are asked for is free when both have given up', () => {
+test('a block requested from two peers is freed when both give it back, in either order', () => {
   for (const order of [
     [1, 2],
     [2, 1],
   ]) {
-    const begun = new Begun(4)
-    begun.begin(0, 4 * BLOCK_BYTES, 0)
-    const block = begun.take(1)
-    begun.race(block, 2)
-    assert.equal(begun.giveBack(order[0]!, block), false)
-    assert.equal(begun.freeCount, 3)
-    assert.equal(begun.giveBack(order[1]!, block), true)
-    assert.equal(begun.freeCount, 4)
+    const partial = new PartialPiece(4)
+    partial.begin(0, 4 * BLOCK_BYTES, 0)
+    const block = partial.take(1)
+    partial.race(block, 2)
+    assert.equal(partial.giveBack(order[0]!, block), false)
+    assert.equal(partial.freeCount, 3)
+    assert.equal(partial.giveBack(order[1]!, block), true)
+    assert.equal(partial.freeCount, 4)
   }
 })

@@ -1,41 +1,40 @@
-// The blocks of a piece that was begun: which were asked of whom, and who sent what. One object stands for
-// one buffer of the disk and is used again for the next piece, so that nothing is allocated on the way.
-// Refuses: to know what a peer is beyond its number.
+// Block state of a partial piece: which peers each block was requested from, and which peer sent it. There is
+// one object per piece buffer, reused for the next piece to avoid allocations.
 
 import type { PeerNumber } from './events.ts'
 
-/** What peers ask for at once: more is refused by most clients. */
+/** Request size. Most clients reject larger requests. */
 export const BLOCK_BYTES = 16 * 1024
-/** Of `from`: the block came out of the resume data. */
+/** Value in `from` for a block restored from resume data. */
 const FROM_DISK = 0xffff_ffff
 
-export class Begun {
+export class PartialPiece {
   piece = -1
   lengthBytes = 0
   blocks = 0
-  /** Blocks that are here. */
+  /** Number of blocks received. */
   got = 0
-  /** Blocks that nobody is asked for: the last `freeCount` are taken from the end. */
+  /** Stack of unrequested blocks. The first `freeCount` entries are valid. */
   private free: Uint32Array
   freeCount = 0
-  /** Peer that was asked, and the one that races with it; 0: nobody. */
-  private asked: Uint32Array
-  private also: Uint32Array
-  /** Peer that sent the block; 0: it is missing. */
+  /** Per block: the peer it was requested from, and the peer with a duplicate request. 0 means none. */
+  private requestedFrom: Uint32Array
+  private duplicateFrom: Uint32Array
+  /** Per block: the peer that sent it, or 0 if it is missing. */
   from: Uint32Array
-  /** The peer that was asked first. */
+  /** The first peer that a block of this piece was requested from. */
   by: PeerNumber = 0
-  /** Only this peer may be asked; 0: anyone. */
+  /** If not 0, the only peer that blocks may be requested from. */
   only: PeerNumber = 0
-  /** When the last block came, or when it was begun. */
+  /** Time of the last received block, or of the start. */
   movedMs = 0
-  /** Place in the torrent's list of pieces with free blocks; -1: it has none. */
+  /** Index in the torrent's list of pieces with free blocks, or -1 if this piece has none. */
   place = -1
 
   constructor(blocks: number) {
     this.free = new Uint32Array(blocks)
-    this.asked = new Uint32Array(blocks)
-    this.also = new Uint32Array(blocks)
+    this.requestedFrom = new Uint32Array(blocks)
+    this.duplicateFrom = new Uint32Array(blocks)
     this.from = new Uint32Array(blocks)
   }
 
@@ -47,15 +46,15 @@ export class Begun {
     this.by = 0
     this.only = 0
     this.movedMs = nowMs
-    this.asked.fill(0)
-    this.also.fill(0)
+    this.requestedFrom.fill(0)
+    this.duplicateFrom.fill(0)
     this.from.fill(0)
     this.freeCount = this.blocks
-    // From the end: the first block is taken first.
+    // Fill the stack in reverse, so that the first block is taken first.
     for (let i = 0; i < this.blocks; i++) this.free[i] = this.blocks - 1 - i
   }
 
-  /** Of the resume data: those blocks are here. */
+  /** Marks the blocks found in resume data as received. */
   restore(has: (block: number) => boolean): void {
     this.freeCount = 0
     for (let block = this.blocks - 1; block >= 0; block--)
@@ -74,49 +73,53 @@ export class Begun {
     this.free.subarray(0, this.freeCount).sort().reverse()
   }
 
-  /** The next free block, from now on asked of that peer. */
+  /** Assigns the next free block to the peer and returns it. */
   take(peer: PeerNumber): number {
     const block = this.free[--this.freeCount]!
-    this.asked[block] = peer
+    this.requestedFrom[block] = peer
     return block
   }
 
-  /** 0: not asked of that peer, or here already; 1: it was asked first; 2: it races with that one. */
+  /**
+   * Returns 1 if the peer has the primary request for the block, 2 if it has the duplicate request, and 0 if
+   * it has neither or the block has arrived.
+   */
   expects(peer: PeerNumber, begin: number, length: number): 0 | 1 | 2 {
     const block = begin / BLOCK_BYTES
     if (block >= this.blocks || this.from[block] !== 0 || length !== this.lengthOf(block)) return 0
-    return this.asked[block] === peer ? 1 : this.also[block] === peer ? 2 : 0
+    return this.requestedFrom[block] === peer ? 1 : this.duplicateFrom[block] === peer ? 2 : 0
   }
 
-  /** The block came from that peer; the peer that was asked for it, too, or 0. */
+  /** Records a received block. Returns the other peer that it was requested from, or 0. */
   receive(peer: PeerNumber, block: number, nowMs: number): PeerNumber {
-    const other = this.asked[block] === peer ? this.also[block]! : this.asked[block]!
-    this.asked[block] = 0
-    this.also[block] = 0
+    const other = this.requestedFrom[block] === peer ? this.duplicateFrom[block]! : this.requestedFrom[block]!
+    this.requestedFrom[block] = 0
+    this.duplicateFrom[block] = 0
     this.from[block] = peer
     this.got++
     this.movedMs = nowMs
     return other
   }
 
-  /** That peer will not send the block. Whether nobody is asked for it any more. */
+  /** Drops the peer's request for the block. Returns true if the block is now free. */
   giveBack(peer: PeerNumber, block: number): boolean {
-    if (this.also[block] === peer) this.also[block] = 0
-    else if (this.asked[block] === peer) {
-      // Whoever races reads aside, and goes on doing so.
-      this.asked[block] = 0
+    if (this.duplicateFrom[block] === peer) this.duplicateFrom[block] = 0
+    else if (this.requestedFrom[block] === peer) {
+      // A duplicate request is not promoted, because its data is already going to a staging buffer.
+      this.requestedFrom[block] = 0
     } else return false
-    if (this.asked[block] !== 0 || this.also[block] !== 0 || this.from[block] !== 0) return false
+    if (this.requestedFrom[block] !== 0 || this.duplicateFrom[block] !== 0 || this.from[block] !== 0)
+      return false
     this.free[this.freeCount++] = block
     return true
   }
 
-  /** Whether that peer was asked for the block and has not sent it. */
+  /** True if the peer has an outstanding request for the block. */
   isAsked(peer: PeerNumber, block: number): boolean {
-    return this.asked[block] === peer || this.also[block] === peer
+    return this.requestedFrom[block] === peer || this.duplicateFrom[block] === peer
   }
 
-  /** What that peer has sent is missing again. Not to be called while the piece is being verified. */
+  /** Marks the blocks that the peer sent as missing. Must not be called while the piece is being verified. */
   forget(peer: PeerNumber): void {
     for (let block = 0; block < this.blocks; block++)
       if (this.from[block] === peer) {
@@ -126,13 +129,16 @@ export class Begun {
       }
   }
 
-  /** Who is asked for that block alone, if that is somebody else; or 0. */
+  /**
+   * Returns the peer with the only request for the block, or 0 if there is no such peer or it is `peer`
+   * itself.
+   */
   racedFor(block: number, peer: PeerNumber): PeerNumber {
-    const holder = this.from[block] === 0 && this.also[block] === 0 ? this.asked[block]! : 0
+    const holder = this.from[block] === 0 && this.duplicateFrom[block] === 0 ? this.requestedFrom[block]! : 0
     return holder === peer ? 0 : holder
   }
 
   race(block: number, peer: PeerNumber): void {
-    this.also[block] = peer
+    this.duplicateFrom[block] = peer
   }
 }

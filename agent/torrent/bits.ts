@@ -1,5 +1,5 @@
-// Pieces as bits, in the order of the wire: the high bit of the first byte is piece 0 (BEP 3). Refuses: to
-// check its arguments; who takes bits from a peer checks them with `fits`.
+// Piece bitfields in wire order: the high bit of the first byte is piece 0 (BEP 3). The accessors do no
+// bounds checks, so validate a peer's bitfield with `isValidBitfield`.
 
 export const bytesOfBits = (count: number): number => (count + 7) >> 3
 
@@ -13,8 +13,8 @@ export const clearBit = (bits: Uint8Array, at: number): void => {
   bits[at >> 3]! &= ~(128 >> (at & 7))
 }
 
-/** The right length, and the spare bits of the last byte are zero, as BEP 3 wants. */
-export const fits = (bits: Uint8Array, count: number): boolean =>
+/** True if the length is correct and the spare bits of the last byte are zero (BEP 3). */
+export const isValidBitfield = (bits: Uint8Array, count: number): boolean =>
   bits.length === bytesOfBits(count) &&
   ((count & 7) === 0 || (bits[bits.length - 1]! & (0xff >> (count & 7))) === 0)
 

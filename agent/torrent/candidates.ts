@@ -1,27 +1,27 @@
-// Whom to dial: addresses heard of, each with its source and its failures; and who is let in. Bounded
-// whatever is said to us: what one peer tells never drives out what the trackers told. Refuses: to know
-// pieces, and to judge whether an address may be reached at all (agent/finding/reach.ts does, before).
+// A torrent's peer list: known addresses with their source and failure count, and the ban list. The list is
+// bounded, and entries from a less trusted source (PEX) never evict those from a more trusted one (trackers).
+// Addresses have already passed the SSRF policy in agent/finding/reach.ts.
 
 import type { Candidate, PeerNumber, Source } from './events.ts'
 import { mayUse } from './ways.ts'
 
-/** Addresses remembered for a torrent. */
-const KNOWN_MOST = 2000
-/** Banned addresses remembered for a torrent; the oldest is forgotten first. */
-const BANNED_MOST = 10_000
-/** Dialled and not yet answered, of one torrent. */
-const DIALLING_MOST = 16
-/** After a failure it waits, each time twice as long. */
+/** Maximum number of known addresses per torrent. */
+const MAX_KNOWN = 2000
+/** Maximum number of banned addresses per torrent. The oldest is forgotten first. */
+const MAX_BANNED = 10_000
+/** Maximum number of concurrent connection attempts per torrent. */
+const MAX_DIALING = 16
+/** Delay after the first failure. It doubles with each further failure. */
 const RETRY_FIRST_MS = 5000
-const RETRY_MOST_MS = 900_000
-/** After so many in a row an address is forgotten, if it was not named by hand. */
-const FAILURES_MOST = 8
-/** With fewer addresses than that none is forgotten. */
-const FEW = 50
-/** A peer that was connected is not dialled again at once. */
-const AGAIN_MS = 10_000
+const MAX_RETRY_MS = 900_000
+/** An address is forgotten after this many consecutive failures, unless it was added manually. */
+const MAX_FAILURES = 8
+/** Failing addresses are kept while the list is no larger than this. */
+const MIN_KNOWN = 50
+/** Delay before reconnecting to a peer that was connected. */
+const RECONNECT_MS = 10_000
 
-/** Whose word counts more: higher ones stay, and are dialled first. */
+/** Trust by source. Higher values are dialed first and evicted last. */
 const TRUST: Record<Source, number> = {
   manual: 6,
   tracker: 5,
@@ -31,29 +31,29 @@ const TRUST: Record<Source, number> = {
   dht: 1,
   pex: 0,
 }
-/** Ports of one address that strangers may tell of: more would turn us against somebody. */
-const PORTS_MOST = 4
-/** Addresses that one peer may have told of at a time. */
-const TOLD_MOST = 200
-/** A peer of whose addresses so many were dialled, and not one answered, is not believed any more. */
-const WRONG_MOST = 20
+/** Maximum number of ports per address from the DHT or PEX, so that we cannot be used to flood a host. */
+const MAX_PORTS_PER_ADDRESS = 4
+/** Maximum number of entries from one peer's PEX messages. */
+const MAX_PEX_ENTRIES_PER_PEER = 200
+/** A peer's PEX entries are discarded once this many were unreachable and none was reachable. */
+const MAX_UNREACHABLE_PEX_ENTRIES = 20
 
-type Known = Candidate & {
+type CandidateEntry = Candidate & {
   source: Source
   failures: number
-  /** Not dialled before that. */
+  /** Earliest time for the next connection attempt. */
   notBeforeMs: number
   dialling: boolean
-  /** 0: not connected. */
+  /** Number of the connected peer, or 0 if not connected. */
   peer: PeerNumber
-  /** It had everything when it was last seen: of no use to a seeder. */
+  /** True if the peer was a seeder when last seen, which makes it useless to another seeder. */
   seeder: boolean
-  /** The peer that told of it (BEP 11); 0: no peer did. */
+  /** The peer that reported this address by PEX (BEP 11), or 0. */
   readonly teller: PeerNumber
 }
 
-/** Of a peer's words: those still remembered, those that did not answer, those that did. */
-type Words = { kept: number; wrong: number; right: number }
+/** Counts of a peer's PEX entries: still in the list, unreachable and reachable. */
+type PexStats = { kept: number; wrong: number; right: number }
 
 type Connected = Candidate & { readonly number: PeerNumber }
 
@@ -61,12 +61,12 @@ const keyOf = (address: string, port: number): string => `${address} ${port}`
 
 export class Candidates {
   private readonly isPrivate: boolean
-  private readonly known = new Map<string, Known>()
+  private readonly known = new Map<string, CandidateEntry>()
   private readonly banned = new Set<string>()
-  /** How many ports are known of an address. */
+  /** Number of known ports per address. */
   private readonly ports = new Map<string, number>()
-  private readonly words = new Map<PeerNumber, Words>()
-  /** Dialled, and not answered yet. */
+  private readonly pexStats = new Map<PeerNumber, PexStats>()
+  /** Number of connection attempts in progress. */
   dialling = 0
 
   constructor(isPrivate: boolean) {
@@ -77,7 +77,10 @@ export class Candidates {
     return this.known.size
   }
 
-  /** `teller`: the peer that says so. False: it is not remembered, by rule or for want of room. */
+  /**
+   * Adds an address. `teller` is the peer that reported it by PEX. Returns false if a rule or limit rejects
+   * it.
+   */
   add({ address, port }: Candidate, source: Source, seeder = false, teller: PeerNumber = 0): boolean {
     // Earlier versions stored pinned peers with any port of five digits.
     if (port === 0 || port > 65_535 || this.banned.has(address)) return false
@@ -85,22 +88,22 @@ export class Candidates {
     const before = this.known.get(keyOf(address, port))
     if (before !== undefined) {
       if (TRUST[source] > TRUST[before.source]) before.source = source
-      // The user says it again: at once.
+      // Adding an address manually resets its backoff.
       if (source === 'manual') before.notBeforeMs = 0
       return true
     }
-    if (TRUST[source] <= TRUST.dht && (this.ports.get(address) ?? 0) >= PORTS_MOST) return false
-    if (teller !== 0 && !this.believes(teller)) return false
-    if (this.known.size >= KNOWN_MOST && !this.makeRoom(TRUST[source])) return false
+    if (TRUST[source] <= TRUST.dht && (this.ports.get(address) ?? 0) >= MAX_PORTS_PER_ADDRESS) return false
+    if (teller !== 0 && !this.trustsPexFrom(teller)) return false
+    if (this.known.size >= MAX_KNOWN && !this.evictOne(TRUST[source])) return false
     const none = { failures: 0, notBeforeMs: 0, dialling: false, peer: 0 }
     this.known.set(keyOf(address, port), { address, port, source, seeder, teller, ...none })
     this.ports.set(address, 1 + (this.ports.get(address) ?? 0))
-    const words = this.words.get(teller)
-    if (words !== undefined) words.kept++
+    const pexStats = this.pexStats.get(teller)
+    if (pexStats !== undefined) pexStats.kept++
     return true
   }
 
-  /** Takes over what was known before the torrent's contents were, as far as it may be known in it. */
+  /** Takes over the list from the metadata phase, except for sources that a private torrent may not use. */
   inherit(from: Candidates): void {
     for (const [key, one] of from.known) {
       if (!mayUse(one.source, this.isPrivate)) continue
@@ -108,7 +111,7 @@ export class Candidates {
       this.ports.set(one.address, 1 + (this.ports.get(one.address) ?? 0))
       this.dialling += Number(one.dialling)
     }
-    for (const [teller, words] of from.words) this.words.set(teller, words)
+    for (const [teller, pexStats] of from.pexStats) this.pexStats.set(teller, pexStats)
     for (const address of from.banned) this.banned.add(address)
   }
 
@@ -116,24 +119,30 @@ export class Candidates {
     return this.known.has(keyOf(address, port))
   }
 
-  private believes(teller: PeerNumber): boolean {
-    let words = this.words.get(teller)
-    if (words === undefined) this.words.set(teller, (words = { kept: 0, wrong: 0, right: 0 }))
-    return words.kept < TOLD_MOST && (words.right > 0 || words.wrong < WRONG_MOST)
+  private trustsPexFrom(teller: PeerNumber): boolean {
+    let pexStats = this.pexStats.get(teller)
+    if (pexStats === undefined) this.pexStats.set(teller, (pexStats = { kept: 0, wrong: 0, right: 0 }))
+    return (
+      pexStats.kept < MAX_PEX_ENTRIES_PER_PEER &&
+      (pexStats.right > 0 || pexStats.wrong < MAX_UNREACHABLE_PEX_ENTRIES)
+    )
   }
 
-  private drop(one: Known): void {
+  private drop(one: CandidateEntry): void {
     this.known.delete(keyOf(one.address, one.port))
     const ports = this.ports.get(one.address)! - 1
     if (ports === 0) this.ports.delete(one.address)
     else this.ports.set(one.address, ports)
-    const words = this.words.get(one.teller)
-    if (words !== undefined) words.kept--
+    const pexStats = this.pexStats.get(one.teller)
+    if (pexStats !== undefined) pexStats.kept--
   }
 
-  /** Forgets the worst of those that are trusted less, or as little and have failed. */
-  private makeRoom(trust: number): boolean {
-    let worst: Known | null = null
+  /**
+   * Evicts the entry with the most failures among those that are less trusted, or equally trusted and
+   * failing. Returns false if there is none.
+   */
+  private evictOne(trust: number): boolean {
+    let worst: CandidateEntry | null = null
     for (const one of this.known.values()) {
       if (one.peer !== 0 || one.dialling) continue
       if (TRUST[one.source] > trust || (TRUST[one.source] === trust && one.failures === 0)) continue
@@ -144,15 +153,15 @@ export class Candidates {
   }
 
   /**
-   * The best to dial now, which counts as dialled then; null: nobody. `forSeeder`: those that have everything
-   * are left out.
+   * Returns the best candidate to dial and marks it as being dialed, or returns null. `forSeeder` excludes
+   * seeders.
    */
   next(nowMs: number, forSeeder: boolean): Candidate | null {
-    if (this.dialling >= DIALLING_MOST) return null
-    let best: Known | null = null
+    if (this.dialling >= MAX_DIALING) return null
+    let best: CandidateEntry | null = null
     for (const one of this.known.values()) {
       if (one.peer !== 0 || one.dialling || one.notBeforeMs > nowMs || (forSeeder && one.seeder)) continue
-      if (best === null || worth(one) > worth(best)) best = one
+      if (best === null || score(one) > score(best)) best = one
     }
     if (best === null) return null
     best.dialling = true
@@ -160,7 +169,7 @@ export class Candidates {
     return best
   }
 
-  private dialled(one: Known): void {
+  private dialled(one: CandidateEntry): void {
     if (one.dialling) this.dialling--
     one.dialling = false
   }
@@ -170,35 +179,41 @@ export class Candidates {
     if (one === undefined) return
     this.dialled(one)
     one.failures++
-    one.notBeforeMs = nowMs + Math.min(RETRY_FIRST_MS * 2 ** (one.failures - 1), RETRY_MOST_MS)
-    const words = this.words.get(one.teller)
-    if (words !== undefined && one.failures === 1 && ++words.wrong === WRONG_MOST && words.right === 0)
-      this.disbelieve(one.teller)
-    else if (one.failures >= FAILURES_MOST && one.source !== 'manual' && this.known.size > FEW) this.drop(one)
+    one.notBeforeMs = nowMs + Math.min(RETRY_FIRST_MS * 2 ** (one.failures - 1), MAX_RETRY_MS)
+    const pexStats = this.pexStats.get(one.teller)
+    if (
+      pexStats !== undefined &&
+      one.failures === 1 &&
+      ++pexStats.wrong === MAX_UNREACHABLE_PEX_ENTRIES &&
+      pexStats.right === 0
+    )
+      this.dropPexEntriesFrom(one.teller)
+    else if (one.failures >= MAX_FAILURES && one.source !== 'manual' && this.known.size > MIN_KNOWN)
+      this.drop(one)
   }
 
-  private disbelieve(teller: PeerNumber): void {
+  private dropPexEntriesFrom(teller: PeerNumber): void {
     for (const one of this.known.values())
       if (one.teller === teller && one.source === 'pex' && one.peer === 0 && !one.dialling) this.drop(one)
   }
 
-  /** A handshake was made with a peer that can be dialled there. */
+  /** Records a completed handshake with the peer that listens at this address. */
   connected(address: string, port: number, peer: PeerNumber): void {
     const one = this.known.get(keyOf(address, port))
     if (one === undefined) return
     this.dialled(one)
     one.peer = peer
     one.failures = 0
-    const words = this.words.get(one.teller)
-    if (words !== undefined) words.right++
+    const pexStats = this.pexStats.get(one.teller)
+    if (pexStats !== undefined) pexStats.right++
   }
 
-  /** A peer is gone: its words are judged no more. */
+  /** Forgets the PEX statistics of a disconnected peer. */
   left(teller: PeerNumber): void {
-    this.words.delete(teller)
+    this.pexStats.delete(teller)
   }
 
-  /** `useless`: it is not worth a connection for as long as an unreachable one. */
+  /** Records a disconnect. A `useless` peer gets the same backoff as an unreachable one. */
   disconnected(peer: Connected, seeder: boolean, useless: boolean, nowMs: number): void {
     const { address, port } = peer
     const one = this.known.get(keyOf(address, port))
@@ -206,16 +221,16 @@ export class Candidates {
     one.peer = 0
     one.seeder = seeder
     if (useless) this.unreachable(address, port, nowMs)
-    else one.notBeforeMs = nowMs + AGAIN_MS
+    else one.notBeforeMs = nowMs + RECONNECT_MS
   }
 
-  /** Something is wanted again: whoever was left in peace may be of use at once. */
+  /** Clears the backoff of peers with at most one failure. Called when pieces are wanted again. */
   recall(): void {
     for (const one of this.known.values())
       if (one.failures <= 1 && one.notBeforeMs !== Number.POSITIVE_INFINITY) one.notBeforeMs = 0
   }
 
-  /** Never to be dialled: it is ourselves. */
+  /** Marks an address as our own, so that it is never dialed. */
   forget(address: string, port: number): void {
     const one = this.known.get(keyOf(address, port))
     if (one === undefined) return
@@ -225,7 +240,7 @@ export class Candidates {
   }
 
   ban(address: string): void {
-    if (this.banned.size >= BANNED_MOST) this.banned.delete(this.banned.values().next().value!)
+    if (this.banned.size >= MAX_BANNED) this.banned.delete(this.banned.values().next().value!)
     this.banned.add(address)
     for (const one of this.known.values())
       if (one.address === address) {
@@ -242,10 +257,10 @@ export class Candidates {
     return this.banned.has(address)
   }
 
-  /** What is worth keeping for the next start: those that once answered first. */
+  /** Yields the addresses worth saving for the next start: those without a current failure. */
   *[Symbol.iterator](): Iterator<Candidate> {
     for (const one of this.known.values()) if (one.failures === 0) yield one
   }
 }
 
-const worth = (one: Known): number => TRUST[one.source] - 2 * one.failures - (one.seeder ? 0.5 : 0)
+const score = (one: CandidateEntry): number => TRUST[one.source] - 2 * one.failures - (one.seeder ? 0.5 : 0)

@@ -1,6 +1,6 @@
-// What the fast extension lets choked peers do (BEP 6): a few pieces that a newcomer may have though nobody
-// serves it yet, so that it has something to give; and pieces that a peer would rather send than others.
-// Refuses: to let the same newcomer have other pieces at every peer; they follow from its address.
+// Allowed fast and suggest messages of the fast extension (BEP 6). A new peer may download a few pieces while
+// choked, so that it has something to trade. The set is derived from its address and is therefore the same at
+// every peer.
 
 import { parseIPv4, parseIPv6 } from '@skep/wire/ip.ts'
 import { hasBit } from './bits.ts'
@@ -8,16 +8,16 @@ import type { Effects } from './events.ts'
 import type { Peer } from './peer.ts'
 import type { Torrent } from './torrent.ts'
 
-/** Pieces that a newcomer may have; who has as many gets none (BEP 6). */
-const GIFTS = 10
-/** Pieces remembered that a peer lets us have while it chokes us, and that it suggests. */
-const HINTS_MOST = 32
+/** Size of the allowed fast set. A peer that already has this many pieces gets none (BEP 6). */
+const ALLOWED_FAST_COUNT = 10
+/** Maximum number of allowed fast pieces, and of suggested pieces, remembered per peer. */
+const MAX_HINTS = 32
 
 /**
- * BEP 6, "allowed fast set generation": the same at every peer. Of an IPv4 address the first 3 bytes count;
- * of an IPv6 address, of which it says nothing, the first 8.
+ * Returns the allowed fast set for an address, as specified in BEP 6. It uses the first 3 bytes of an IPv4
+ * address. BEP 6 does not cover IPv6, for which the first 8 bytes are used.
  */
-export function giftsFor(
+export function allowedFastSet(
   address: string,
   infoHash: Uint8Array,
   piecesCount: number,
@@ -27,36 +27,38 @@ export function giftsFor(
   const network =
     four === null ? parseIPv6(address)?.subarray(0, 8) : Uint8Array.of(...four.subarray(0, 3), 0)
   if (network === undefined) return []
-  const gifts = new Set<number>()
-  const most = Math.min(GIFTS, piecesCount)
+  const allowed = new Set<number>()
+  const count = Math.min(ALLOWED_FAST_COUNT, piecesCount)
   let x = Uint8Array.of(...network, ...infoHash)
-  while (gifts.size < most) {
+  while (allowed.size < count) {
     x = Uint8Array.from(sha1(x))
     const words = new DataView(x.buffer)
-    for (let i = 0; i < 5 && gifts.size < most; i++) gifts.add(words.getUint32(4 * i) % piecesCount)
+    for (let i = 0; i < 5 && allowed.size < count; i++) allowed.add(words.getUint32(4 * i) % piecesCount)
   }
-  return [...gifts]
+  return [...allowed]
 }
 
-/** It wants something for the first time, and has next to nothing. */
-export function welcome(t: Torrent, peer: Peer, effects: Effects): void {
+/** Sends the allowed fast set when a peer with few pieces first becomes interested. */
+export function sendAllowedFast(t: Torrent, peer: Peer, effects: Effects): void {
   const { sha1 } = t.settings
   const infoHash = t.contents.infoHashV1 ?? t.contents.infoHashV2?.subarray(0, 20)
   if (peer.gifts !== null || !peer.fast || sha1 === null || infoHash === undefined) return
   peer.gifts = []
-  if (peer.pieces >= GIFTS) return
-  for (const piece of giftsFor(peer.address, infoHash, t.contents.piecesCount, sha1))
+  if (peer.pieces >= ALLOWED_FAST_COUNT) return
+  for (const piece of allowedFastSet(peer.address, infoHash, t.contents.piecesCount, sha1))
     if (hasBit(t.have, piece)) {
       peer.gifts.push(piece)
       effects.allowedFast(peer.number, piece)
     }
 }
 
-/** A peer lets us have a piece, or would rather send that one. False: it says too much. */
-export function hint(t: Torrent, peer: Peer, kind: 'suggest' | 'allowed-fast', piece: number): boolean {
+/**
+ * Records an allowed fast or suggest message. Returns false if it is invalid, redundant or over the limit.
+ */
+export function recordHint(t: Torrent, peer: Peer, kind: 'suggest' | 'allowed-fast', piece: number): boolean {
   const hints = kind === 'suggest' ? peer.suggested : peer.allowed
   if (!peer.fast || piece >= t.contents.piecesCount || hints.includes(piece)) return false
-  if (hints.length >= HINTS_MOST) {
+  if (hints.length >= MAX_HINTS) {
     if (kind === 'allowed-fast') return false
     hints.shift()
   }
@@ -64,7 +66,9 @@ export function hint(t: Torrent, peer: Peer, kind: 'suggest' | 'allowed-fast', p
   return true
 }
 
-/** A piece that it suggested and that may be begun, or -1. What is here already is forgotten. */
+/**
+ * Returns a piece that the peer suggested and that can be started, or -1. Unusable suggestions are dropped.
+ */
 export function suggestedBy(t: Torrent, peer: Peer): number {
   while (peer.suggested.length > 0) {
     const piece = peer.suggested.shift()!

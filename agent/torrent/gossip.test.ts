@@ -1,4 +1,4 @@
-// What peers are told of each other, as it leaves by the wire.
+// Tests the PEX messages that a torrent sends.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -8,21 +8,21 @@ import type { Effects } from './events.ts'
 import { step } from './step.ts'
 import { newTorrent } from './torrent.ts'
 
-test('a peer at an address of one link is told to nobody: it would be another machine there, or none', () => {
-  const told: Uint8Array[] = []
+test('omits link-local addresses with a zone ID from PEX messages', () => {
+  const sent: Uint8Array[] = []
   const effects = new Proxy({} as Effects, {
     get: (_, name) =>
-      name === 'pex' ? (_to: number, ...said: [never, never]) => told.push(encodePex(1, ...said)) : () => {},
+      name === 'pex' ? (_to: number, ...args: [never, never]) => sent.push(encodePex(1, ...args)) : () => {},
   })
   const t = newTorrent(contentsOf(4, 65_536), null, () => 0.5)
   const flags = { requestsMost: 0, uploadOnly: false, pex: true, metadataBytes: 0 }
   for (const [i, address] of ['10.0.0.1', 'fe80::1%eth0', '2001:db8::1'].entries()) {
     const peer = i + 1
-    const greeting = { address, port: 5, incoming: true, peerId: new Uint8Array(20).fill(peer) }
-    step(t, { kind: 'connected', peer, ...greeting, fast: true, extended: true }, 0, effects)
+    const info = { address, port: 5, incoming: true, peerId: new Uint8Array(20).fill(peer) }
+    step(t, { kind: 'connected', peer, ...info, fast: true, extended: true }, 0, effects)
     step(t, { kind: 'extended-handshake', peer, listenPort: 6881, ...flags }, 0, effects)
   }
   step(t, { kind: 'tick' }, 10_000, effects)
-  const heard = told.map((body) => decodePex(body.subarray(1))!.map(({ address }) => address))
-  assert.deepEqual(heard, [['2001:db8::1'], ['10.0.0.1', '2001:db8::1'], ['10.0.0.1']])
+  const decoded = sent.map((body) => decodePex(body.subarray(1))!.map(({ address }) => address))
+  assert.deepEqual(decoded, [['2001:db8::1'], ['10.0.0.1', '2001:db8::1'], ['10.0.0.1']])
 })

@@ -1,42 +1,42 @@
-// Peers that peers tell one another of (BEP 11): what is told to whom, and what is believed. Refuses: to say
-// or hear a word in a private torrent (BEP 27); to tell of who cannot be dialled.
+// Peer exchange (PEX, BEP 11). It is disabled for private torrents (BEP 27). Only peers with a known listen
+// port are shared.
 
 import type { PexPeer } from '@skep/wire/extensions.ts'
 import { dial } from './admission.ts'
-import { bother } from './blame.ts'
+import { chargeFloodCost } from './blame.ts'
 import type { Candidate, Effects } from './events.ts'
 import type { Peer } from './peer.ts'
 import type { Torrent } from './torrent.ts'
 import { mayUse } from './ways.ts'
 
-/** A peer is told at most so often (BEP 11). */
-const TELL_MS = 60_000
-/** Soon after it came: it may know nobody else. */
-const FIRST_MS = 5000
-/** Messages that come sooner one after the other are not read; clocks and networks differ a little. */
-const HEAR_MS = 45_000
-const HASTE_COST = 50
-/** Peers added in one message, and those gone (BEP 11). */
-const PEERS_MOST = 50
+/** Minimum interval between messages to a peer (BEP 11). */
+const SEND_INTERVAL_MS = 60_000
+/** Delay before the first message. It is short because the peer may know no others. */
+const FIRST_SEND_MS = 5000
+/** Incoming messages closer together than this are ignored. It is below a minute to allow for jitter. */
+const MIN_RECEIVE_INTERVAL_MS = 45_000
+const EXCESS_MESSAGE_COST = 50
+/** Maximum number of added peers, and of dropped peers, per message (BEP 11). */
+const MAX_PEERS_PER_MESSAGE = 50
 
-/** To be called often: whoever waits long enough hears what has changed. */
-export function tell(t: Torrent, effects: Effects): void {
+/** Sends the PEX messages that are due. Call it frequently. */
+export function sendPex(t: Torrent, effects: Effects): void {
   if (!mayUse('pex', t.contents.private)) return
   for (const peer of t.peers.values()) {
     if (!peer.takesPeers || t.nowMs < peer.tellMs) continue
-    peer.tellMs = t.nowMs + TELL_MS
-    const added = newTo(t, peer)
-    const dropped = goneFor(t, peer)
+    peer.tellMs = t.nowMs + SEND_INTERVAL_MS
+    const added = addedFor(t, peer)
+    const dropped = droppedFor(t, peer)
     if (added.length + dropped.length > 0) effects.pex(peer.number, added, dropped)
   }
 }
 
-function newTo(t: Torrent, peer: Peer): PexPeer[] {
+function addedFor(t: Torrent, peer: Peer): PexPeer[] {
   const added: PexPeer[] = []
   for (const other of t.peers.values()) {
-    if (added.length === PEERS_MOST) break
+    if (added.length === MAX_PEERS_PER_MESSAGE) break
     const { address, port } = other
-    // With a zone it is an address on a link of this machine, and means nothing elsewhere.
+    // An address with a zone ID is meaningful only on this machine.
     if (other === peer || port === 0 || address.includes('%') || peer.told.has(other.number)) continue
     peer.told.set(other.number, { address, port })
     added.push({ address, port, seeder: other.pieces === t.contents.piecesCount })
@@ -44,10 +44,10 @@ function newTo(t: Torrent, peer: Peer): PexPeer[] {
   return added
 }
 
-function goneFor(t: Torrent, peer: Peer): Candidate[] {
+function droppedFor(t: Torrent, peer: Peer): Candidate[] {
   const dropped: Candidate[] = []
   for (const [number, candidate] of peer.told) {
-    if (dropped.length === PEERS_MOST) break
+    if (dropped.length === MAX_PEERS_PER_MESSAGE) break
     if (t.peers.has(number)) continue
     peer.told.delete(number)
     dropped.push(candidate)
@@ -55,20 +55,21 @@ function goneFor(t: Torrent, peer: Peer): Candidate[] {
   return dropped
 }
 
-/** The peer tells of others. */
-export function told(t: Torrent, peer: Peer, added: readonly PexPeer[], effects: Effects): void {
-  if (!mayUse('pex', t.contents.private) || t.nowMs - peer.heardMs < HEAR_MS) {
-    bother(t, peer, HASTE_COST, effects)
+/** Handles an incoming PEX message. */
+export function onPex(t: Torrent, peer: Peer, added: readonly PexPeer[], effects: Effects): void {
+  if (!mayUse('pex', t.contents.private) || t.nowMs - peer.heardMs < MIN_RECEIVE_INTERVAL_MS) {
+    chargeFloodCost(t, peer, EXCESS_MESSAGE_COST, effects)
     return
   }
   peer.heardMs = t.nowMs
-  for (const one of added.slice(0, PEERS_MOST)) t.candidates.add(one, 'pex', one.seeder, peer.number)
+  for (const one of added.slice(0, MAX_PEERS_PER_MESSAGE))
+    t.candidates.add(one, 'pex', one.seeder, peer.number)
   dial(t, effects)
 }
 
-/** The peer takes such messages. */
-export function takesPeers(t: Torrent, peer: Peer): void {
+/** Records that the peer supports PEX and schedules its first message. */
+export function enablePex(t: Torrent, peer: Peer): void {
   if (peer.takesPeers) return
   peer.takesPeers = true
-  peer.tellMs = t.nowMs + FIRST_MS
+  peer.tellMs = t.nowMs + FIRST_SEND_MS
 }

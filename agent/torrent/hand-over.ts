@@ -1,5 +1,6 @@
-// From a torrent of which only the hash was known to the one that knows its contents: its peers stay
-// connected, and what they have said is told again. Refuses: peers that a private torrent may not have.
+// Moves peers from a magnet link's metadata phase to the full torrent. They stay connected, and their state
+// is replayed as events. If the torrent turns out to be private, peers from disallowed sources are
+// disconnected.
 
 import type { Contents } from '@skep/wire/contents.ts'
 import { bytesOfBits, hasBit } from './bits.ts'
@@ -8,37 +9,40 @@ import type { Metadata } from './metadata.ts'
 import { step } from './step.ts'
 import type { Torrent } from './torrent.ts'
 
-/** `m` must hear nothing after that. Peer numbers go on being what they were. */
-export function handOver(m: Metadata, t: Torrent, nowMs: number, effects: Effects): void {
+/** Transfers the peers, which keep their numbers. `m` must not receive any more events. */
+export function transferPeers(m: Metadata, t: Torrent, nowMs: number, effects: Effects): void {
   t.candidates.inherit(m.candidates)
-  // They were greeted when nothing was known: what is here by now is said piece by piece.
-  const later = { ...effects, greet: (peer: PeerNumber) => tellAll(t, peer, effects) }
+  // The first message has already been sent, so announce our pieces with `have` instead of a bitfield.
+  const replayEffects = { ...effects, greet: (peer: PeerNumber) => sendAllHaves(t, peer, effects) }
   for (const { greeting, introduced, bits, choking, interested } of m.peers.values()) {
     const { peer, incoming, address, port } = greeting
     if (!incoming && !t.candidates.knows(address, port)) {
       effects.disconnect(peer, 'was not found by a tracker, and the torrent is private')
       continue
     }
-    step(t, { kind: 'connected', ...greeting }, nowMs, later)
+    step(t, { kind: 'connected', ...greeting }, nowMs, replayEffects)
     if (introduced !== null) step(t, introduced, nowMs, effects)
     if (bits === null) step(t, { kind: 'have-all', peer }, nowMs, effects)
-    else step(t, { kind: 'bitfield', peer, bits: fitted(bits, t.contents) }, nowMs, effects)
+    else step(t, { kind: 'bitfield', peer, bits: resizeBitfield(bits, t.contents) }, nowMs, effects)
     if (interested) step(t, { kind: 'interested', peer }, nowMs, effects)
     if (!choking) step(t, { kind: 'unchoke', peer }, nowMs, effects)
   }
   m.peers.clear()
 }
 
-/** It grew with the pieces that were named. What is too long stays so, and is refused. */
-function fitted(bits: Uint8Array, { piecesCount }: Contents): Uint8Array {
+/**
+ * Resizes a bitfield that grew on demand. One with bits beyond the last byte is left as is, so that
+ * validation rejects it.
+ */
+function resizeBitfield(bits: Uint8Array, { piecesCount }: Contents): Uint8Array {
   const length = bytesOfBits(piecesCount)
   if (bits.subarray(length).some((byte) => byte !== 0)) return bits
-  const fitting = new Uint8Array(length)
-  fitting.set(bits.subarray(0, length))
-  return fitting
+  const resized = new Uint8Array(length)
+  resized.set(bits.subarray(0, length))
+  return resized
 }
 
-function tellAll(t: Torrent, peer: PeerNumber, effects: Effects): void {
+function sendAllHaves(t: Torrent, peer: PeerNumber, effects: Effects): void {
   for (let piece = 0; piece < t.contents.piecesCount; piece++)
     if (hasBit(t.have, piece)) effects.have(peer, piece, true)
 }

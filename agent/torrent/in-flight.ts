@@ -1,25 +1,28 @@
-// The pieces that are begun or being verified: as many as the disk has buffers for, whatever the swarm does.
-// This is the memory bound of a download. Refuses: to choose pieces (picker.ts) or peers (requests.ts).
+// The set of pieces being downloaded or verified. Its size is limited by the number of disk buffers, which
+// bounds the memory use of a download.
 
-import { Begun, BLOCK_BYTES } from './begun.ts'
+import { BLOCK_BYTES, PartialPiece } from './begun.ts'
 import type { PeerNumber } from './events.ts'
 
-/** Pieces begun at once, whatever room the disk offers: what is looked through at a time is bounded. */
-const BEGUN_MOST = 1024
+/** Maximum number of partial pieces regardless of buffers, to bound the cost of scanning them. */
+const MAX_IN_FLIGHT = 1024
 
 export class InFlight {
-  /** Buffers that the disk lends. */
-  private most = 0
-  /** 1 + index in `slots`; 0: not begun. Null while nothing was begun: most torrents only give. */
+  /** Number of buffers available from the disk layer. */
+  private capacity = 0
+  /**
+   * Per piece: 1 + its index in `slots`, or 0 if not in flight. Allocated lazily, since most torrents only
+   * seed.
+   */
   private slotOf: Uint16Array | null = null
-  private slots: Begun[] = []
+  private slots: PartialPiece[] = []
   private idle: number[] = []
   private readonly piecesCount: number
-  /** Of a piece; the last one may have less. */
+  /** Blocks per piece. The last piece may have fewer. */
   readonly blocks: number
-  /** Pieces with blocks that nobody is asked for. */
-  readonly open: Begun[] = []
-  /** Begun and being verified. */
+  /** Partial pieces that have unrequested blocks. */
+  readonly open: PartialPiece[] = []
+  /** Number of pieces being downloaded or verified. */
   count = 0
 
   constructor(piecesCount: number, pieceLengthBytes: number) {
@@ -27,45 +30,45 @@ export class InFlight {
     this.blocks = Math.ceil(pieceLengthBytes / BLOCK_BYTES)
   }
 
-  /** So many buffers there are now; what is begun beyond that is finished first. */
+  /** Sets the number of buffers. Pieces already in flight beyond that number are still finished. */
   lend(buffers: number): void {
-    this.most = Math.min(buffers, BEGUN_MOST)
+    this.capacity = Math.min(buffers, MAX_IN_FLIGHT)
   }
 
-  /** Blocks in all buffers. */
+  /** Total capacity of the buffers, in blocks. */
   get room(): number {
-    return this.most * this.blocks
+    return this.capacity * this.blocks
   }
 
   get full(): boolean {
-    return this.count >= this.most
+    return this.count >= this.capacity
   }
 
-  of(piece: number): Begun | null {
+  of(piece: number): PartialPiece | null {
     const slot = this.slotOf?.[piece] ?? 0
     return slot === 0 ? null : this.slots[slot - 1]!
   }
 
-  begin(piece: number, lengthBytes: number, nowMs: number): Begun {
-    const slot = this.idle.pop() ?? this.slots.push(new Begun(this.blocks)) - 1
-    const begun = this.slots[slot]!
+  begin(piece: number, lengthBytes: number, nowMs: number): PartialPiece {
+    const slot = this.idle.pop() ?? this.slots.push(new PartialPiece(this.blocks)) - 1
+    const partial = this.slots[slot]!
     this.slotOf ??= new Uint16Array(this.piecesCount)
     this.slotOf[piece] = slot + 1
     this.count++
-    begun.begin(piece, lengthBytes, nowMs)
-    this.list(begun)
-    return begun
+    partial.begin(piece, lengthBytes, nowMs)
+    this.list(partial)
+    return partial
   }
 
-  end(begun: Begun): void {
-    this.unlist(begun)
-    this.idle.push(this.slotOf![begun.piece]! - 1)
-    this.slotOf![begun.piece] = 0
+  end(partial: PartialPiece): void {
+    this.unlist(partial)
+    this.idle.push(this.slotOf![partial.piece]! - 1)
+    this.slotOf![partial.piece] = 0
     this.count--
-    begun.piece = -1
+    partial.piece = -1
   }
 
-  /** Nothing more is to come for now: gives the tables back. */
+  /** Frees the tables if no piece is in flight. */
   rest(): void {
     if (this.count > 0) return
     this.slotOf = null
@@ -73,31 +76,31 @@ export class InFlight {
     this.idle = []
   }
 
-  /** After its free blocks have changed: whether it is among those that have some. */
-  list(begun: Begun): void {
-    if (begun.freeCount === 0) this.unlist(begun)
-    else if (begun.place < 0) begun.place = this.open.push(begun) - 1
+  /** Updates the piece's membership in `open` after its free blocks have changed. */
+  list(partial: PartialPiece): void {
+    if (partial.freeCount === 0) this.unlist(partial)
+    else if (partial.place < 0) partial.place = this.open.push(partial) - 1
   }
 
-  /** Blocks of that peer in pieces that are not whole yet are missing again. */
+  /** Discards the blocks that the peer contributed to incomplete pieces. */
   forget(peer: PeerNumber): void {
-    for (const begun of this)
-      if (begun.got < begun.blocks) {
-        begun.forget(peer)
-        this.list(begun)
+    for (const partial of this)
+      if (partial.got < partial.blocks) {
+        partial.forget(peer)
+        this.list(partial)
       }
   }
 
-  private unlist(begun: Begun): void {
-    if (begun.place < 0) return
-    // Those begun earlier stay in front: they are to be finished first.
-    this.open.splice(begun.place, 1)
-    for (let i = begun.place; i < this.open.length; i++) this.open[i]!.place = i
-    begun.place = -1
+  private unlist(partial: PartialPiece): void {
+    if (partial.place < 0) return
+    // Preserve the order, so that older pieces are finished first.
+    this.open.splice(partial.place, 1)
+    for (let i = partial.place; i < this.open.length; i++) this.open[i]!.place = i
+    partial.place = -1
   }
 
-  /** Those that are begun, with what is being verified. */
-  *[Symbol.iterator](): Iterator<Begun> {
-    for (const begun of this.slots) if (begun.piece >= 0) yield begun
+  /** Yields all pieces in flight, including those being verified. */
+  *[Symbol.iterator](): Iterator<PartialPiece> {
+    for (const partial of this.slots) if (partial.piece >= 0) yield partial
   }
 }

@@ -1,29 +1,32 @@
-// Who has what we want: counts at each peer that change with every piece told, begun and finished, so that
-// nobody is ever searched in vain. Refuses: to choose.
+// Tracks which peers have pieces that we want. Per-peer counters are updated as pieces are announced, started
+// and finished, so the picker never searches a peer that has nothing to offer.
 
-import type { Begun } from './begun.ts'
-import { bytesOfBits, clearBit, fits, hasBit, setBit } from './bits.ts'
+import type { PartialPiece } from './begun.ts'
+import { bytesOfBits, clearBit, hasBit, isValidBitfield, setBit } from './bits.ts'
 import type { Effects } from './events.ts'
 import type { Peer } from './peer.ts'
 import type { Torrent } from './torrent.ts'
 
-/** Pieces that the peer has and that may be begun. */
+/** True if the peer has a piece that can be started. */
 export const canBegin = (t: Torrent, peer: Peer): boolean =>
   (peer.bits === null ? t.picker.open : peer.open) > 0
 
 export const has = (peer: Peer, piece: number): boolean => peer.bits === null || hasBit(peer.bits, piece)
 
-/** Whether the peer can be asked for blocks of a piece that was begun. */
-export const mayJoin = (peer: Peer, begun: Begun): boolean =>
-  (begun.only === 0 ? !peer.parole : begun.only === peer.number) && has(peer, begun.piece)
+/** True if blocks of the partial piece may be requested from the peer. */
+export const mayJoin = (peer: Peer, partial: PartialPiece): boolean =>
+  (partial.only === 0 ? !peer.parole : partial.only === peer.number) && has(peer, partial.piece)
 
-/** What it has refused it may have after all: who hears that we want nothing serves somebody else. */
+/**
+ * True if the peer has a piece that we want. Rejected pieces still count, because losing interest would cost
+ * us the peer's upload slot.
+ */
 const isWanted = (t: Torrent, peer: Peer): boolean =>
   (peer.bits === null ? t.picker.missing : peer.wanted) > 0 ||
   peer.refused.some((piece) => t.picker.wants(piece))
 
-/** The peer has one more piece. False: it had said so. */
-export function learn(t: Torrent, peer: Peer, piece: number): boolean {
+/** Records that the peer has a piece. Returns false if that was already known. */
+export function addPeerPiece(t: Torrent, peer: Peer, piece: number): boolean {
   if (peer.bits === null || hasBit(peer.bits, piece)) return false
   setBit(peer.bits, piece)
   peer.pieces++
@@ -33,33 +36,33 @@ export function learn(t: Torrent, peer: Peer, piece: number): boolean {
   return true
 }
 
-/** Everything that it has, as its first message says it. False: no bitfield of this torrent. */
-export function learnBits(t: Torrent, peer: Peer, bits: Uint8Array): boolean {
-  if (!fits(bits, t.contents.piecesCount)) return false
+/** Records the peer's bitfield. Returns false if it is invalid for this torrent. */
+export function applyBitfield(t: Torrent, peer: Peer, bits: Uint8Array): boolean {
+  if (!isValidBitfield(bits, t.contents.piecesCount)) return false
   for (let piece = 0; piece < t.contents.piecesCount; piece++)
     if (bits[piece >> 3] === 0) piece |= 7
-    else if (hasBit(bits, piece)) learn(t, peer, piece)
+    else if (hasBit(bits, piece)) addPeerPiece(t, peer, piece)
   if (peer.pieces === t.contents.piecesCount) {
-    unlearn(t, peer)
-    learnAll(t, peer)
+    removeAvailability(t, peer)
+    markSeeder(t, peer)
   }
   return true
 }
 
-export function learnAll(t: Torrent, peer: Peer): void {
+export function markSeeder(t: Torrent, peer: Peer): void {
   peer.bits = null
   peer.pieces = t.contents.piecesCount
 }
 
-/** It has that piece no more. False: it had not said that it has it. */
-export function unlearnOne(t: Torrent, peer: Peer, piece: number): boolean {
+/** Records that the peer no longer has a piece. Returns false if it was not known to have it. */
+export function removePeerPiece(t: Torrent, peer: Peer, piece: number): boolean {
   if (peer.bits === null) {
     const { piecesCount } = t.contents
     peer.bits = new Uint8Array(bytesOfBits(piecesCount))
     peer.pieces = 0
     peer.wanted = 0
     peer.open = 0
-    for (let one = 0; one < piecesCount; one++) if (one !== piece) learn(t, peer, one)
+    for (let one = 0; one < piecesCount; one++) if (one !== piece) addPeerPiece(t, peer, one)
   } else {
     if (!hasBit(peer.bits, piece)) return false
     clearBit(peer.bits, piece)
@@ -71,31 +74,31 @@ export function unlearnOne(t: Torrent, peer: Peer, piece: number): boolean {
   return true
 }
 
-/** It is gone, or its pieces count no more. */
-export function unlearn(t: Torrent, peer: Peer): void {
+/** Removes the peer's pieces from the availability counts. */
+export function removeAvailability(t: Torrent, peer: Peer): void {
   if (peer.bits !== null && peer.pieces > 0)
     for (let piece = 0; piece < t.contents.piecesCount; piece++)
       if (hasBit(peer.bits, piece)) t.picker.seen(piece, -1)
 }
 
-/** The piece can no longer be begun (-1), or can again (+1). */
+/** Updates the peers' counters when a piece can no longer be started (-1) or can be again (+1). */
 export function countOpen(t: Torrent, piece: number, by: number): void {
   for (const peer of t.peers.values()) if (peer.bits !== null && hasBit(peer.bits, piece)) peer.open += by
 }
 
-/** A piece that was begun, or was here, may be begun again. */
+/** Returns a started or lost piece to the picker. */
 export function reopen(t: Torrent, piece: number): void {
   t.picker.giveBack(piece)
   if (t.picker.isOpen(piece)) countOpen(t, piece, 1)
 }
 
-/** The piece is here, or not wanted any more (-1), or wanted again (+1). */
+/** Updates the peers' counters when a piece is no longer wanted (-1) or is wanted again (+1). */
 export function countWanted(t: Torrent, piece: number, by: number): void {
   for (const peer of t.peers.values()) if (peer.bits !== null && hasBit(peer.bits, piece)) peer.wanted += by
 }
 
-/** Tells the peer whether it has something for us, where that has changed. */
-export function sayInterest(t: Torrent, peer: Peer, effects: Effects): void {
+/** Sends `interested` or `not interested` if our interest in the peer has changed. */
+export function updateInterest(t: Torrent, peer: Peer, effects: Effects): void {
   const interesting = isWanted(t, peer) && !t.paused
   if (interesting === peer.interesting) return
   peer.interesting = interesting

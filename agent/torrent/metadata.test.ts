@@ -1,11 +1,12 @@
-// The info dictionary comes from peers though some of them lie or are silent, and the peers stay connected.
+// Tests the metadata download (BEP 9) with corrupt and unresponsive peers, and the transfer of peers to the
+// torrent.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/random.ts'
 import type { Contents } from '@skep/wire/contents.ts'
 import type { Effects, PeerNumber } from './events.ts'
-import { handOver } from './hand-over.ts'
+import { transferPeers } from './hand-over.ts'
 import { Metadata, type MetadataEffects, stepMetadata } from './metadata.ts'
 import { newTorrent } from './torrent.ts'
 
@@ -13,26 +14,29 @@ const PART = 16 * 1024
 const INFO = new Random(1).bytes(5 * PART + 100)
 const same = (a: Uint8Array, b: Uint8Array): boolean => Buffer.from(a).equals(b)
 
-/** What a peer sends for a part; null: nothing. */
-type Speaker = { readonly size: number; readonly part: (part: number) => Uint8Array | null }
-const honest: Speaker = {
+/** A scripted peer. `part` returns the bytes that it sends for a metadata piece, or null for no response. */
+type ScriptedPeer = { readonly size: number; readonly part: (part: number) => Uint8Array | null }
+const honest: ScriptedPeer = {
   size: INFO.length,
   part: (part) => INFO.subarray(part * PART, Math.min(INFO.length, (part + 1) * PART)),
 }
-const silent: Speaker = { size: INFO.length, part: () => null }
-const liar: Speaker = { size: INFO.length, part: (part) => honest.part(part)!.map((byte) => byte ^ 1) }
-const small: Speaker = { size: 10, part: () => new Uint8Array(10) }
-const huge: Speaker = { size: 16 * 1024 * 1024, part: () => new Uint8Array(PART) }
+const silent: ScriptedPeer = { size: INFO.length, part: () => null }
+const corrupt: ScriptedPeer = {
+  size: INFO.length,
+  part: (part) => honest.part(part)!.map((byte) => byte ^ 1),
+}
+const small: ScriptedPeer = { size: 10, part: () => new Uint8Array(10) }
+const huge: ScriptedPeer = { size: 16 * 1024 * 1024, part: () => new Uint8Array(PART) }
 
-function magnet(speakers: readonly Speaker[]) {
-  const asked: [PeerNumber, number][] = []
+function magnet(scriptedPeers: readonly ScriptedPeer[]) {
+  const requests: [PeerNumber, number][] = []
   const gone: PeerNumber[] = []
   let learnt: Uint8Array | null = null
   const effects: MetadataEffects = {
     greet: () => {},
     connect: () => {},
     disconnect: (peer) => gone.push(peer),
-    askMetadata: (peer, part) => asked.push([peer, part]),
+    askMetadata: (peer, part) => requests.push([peer, part]),
     learnt: (info) => {
       learnt = info
     },
@@ -40,11 +44,11 @@ function magnet(speakers: readonly Speaker[]) {
   const m = new Metadata({ peerId: new Uint8Array(20), isRight: (info) => same(info, INFO) })
   let nowMs = 0
   const hear = (event: Parameters<typeof stepMetadata>[1]): void => stepMetadata(m, event, nowMs, effects)
-  speakers.forEach(({ size }, i) => {
+  scriptedPeers.forEach(({ size }, i) => {
     const peer = i + 1
     const peerId = new Uint8Array(20).fill(peer)
-    const place = { address: `10.0.0.${peer}`, port: 6881, incoming: true }
-    hear({ kind: 'connected', peer, ...place, peerId, fast: true, extended: true })
+    const endpoint = { address: `10.0.0.${peer}`, port: 6881, incoming: true }
+    hear({ kind: 'connected', peer, ...endpoint, peerId, fast: true, extended: true })
     const flags = { uploadOnly: false, pex: true }
     hear({
       ...{ kind: 'extended-handshake', peer, requestsMost: 0, listenPort: 6881 },
@@ -53,10 +57,10 @@ function magnet(speakers: readonly Speaker[]) {
   })
   const run = (): void => {
     for (; nowMs < 60_000 && learnt === null; nowMs += 1000) {
-      for (let next = asked.shift(); next !== undefined; next = asked.shift()) {
+      for (let next = requests.shift(); next !== undefined; next = requests.shift()) {
         const [peer, part] = next
-        const bytes = gone.includes(peer) ? null : speakers[peer - 1]!.part(part)
-        const totalBytes = speakers[peer - 1]!.size
+        const bytes = gone.includes(peer) ? null : scriptedPeers[peer - 1]!.part(part)
+        const totalBytes = scriptedPeers[peer - 1]!.size
         if (bytes !== null)
           hear({ kind: 'metadata', peer, message: { kind: 'data', part, totalBytes, bytes } })
       }
@@ -66,9 +70,9 @@ function magnet(speakers: readonly Speaker[]) {
   return { m, hear, run, gone, learnt: () => learnt, nowMs: () => nowMs }
 }
 
-test('the right dictionary comes though most peers lie, are silent, or send without end', () => {
-  const speakers = [liar, silent, silent, silent, huge, small, liar, honest]
-  const { run, gone, learnt, nowMs } = magnet(speakers)
+test('gets the metadata although most peers are corrupt, unresponsive or claim a huge size', () => {
+  const scriptedPeers = [corrupt, silent, silent, silent, huge, small, corrupt, honest]
+  const { run, gone, learnt, nowMs } = magnet(scriptedPeers)
   run()
   assert.ok(learnt() !== null && same(learnt()!, INFO))
   assert.ok(nowMs() < 10_000, `${nowMs()} ms`)
@@ -76,8 +80,8 @@ test('the right dictionary comes though most peers lie, are silent, or send with
   assert.ok(!gone.includes(8), 'who was honest stays')
 })
 
-test('with liars only, nothing is believed, and they are sent away', () => {
-  const { run, gone, learnt } = magnet([liar, small, liar])
+test('accepts no metadata and disconnects all peers when all are corrupt', () => {
+  const { run, gone, learnt } = magnet([corrupt, small, corrupt])
   run()
   assert.ok(learnt() === null)
   assert.deepEqual(gone.toSorted(), [1, 2, 3])
@@ -97,7 +101,7 @@ const contents: Contents = {
   infoBytes: new Uint8Array(),
 }
 
-test('what peers said before the contents were known is told to the torrent, on the same connections', () => {
+test('replays peer state from the metadata phase on the same connections', () => {
   const { m, hear, run } = magnet([honest, honest, honest])
   hear({ kind: 'have-all', peer: 1 })
   hear({ kind: 'unchoke', peer: 1 })
@@ -113,7 +117,7 @@ test('what peers said before the contents were known is told to the torrent, on 
   })
   const t = newTorrent(contents, null, () => 0.5)
   t.inFlight.lend(10)
-  handOver(m, t, 5000, effects)
+  transferPeers(m, t, 5000, effects)
   assert.deepEqual([...t.peers.keys()], [1, 2])
   assert.equal(t.peers.get(2)!.pieces, 1)
   assert.ok(
@@ -127,7 +131,7 @@ test('what peers said before the contents were known is told to the torrent, on 
   assert.ok(!calls.some(([name]) => name === 'greet'), 'nobody is greeted twice')
 })
 
-test('a private torrent keeps no peer that strangers have named', () => {
+test('a private torrent drops peers that were found through the DHT', () => {
   const { m, hear } = magnet([honest])
   hear({ kind: 'found', source: 'dht', peers: [{ address: '10.0.1.1', port: 1 }] })
   const peerId = new Uint8Array(20).fill(9)
@@ -141,11 +145,11 @@ test('a private torrent keeps no peer that strangers have named', () => {
   const effects = new Proxy({} as Effects, {
     get: (_, name) => (peer: PeerNumber) => void (name === 'disconnect' && sent.push(peer)),
   })
-  handOver(m, t, 0, effects)
+  transferPeers(m, t, 0, effects)
   assert.deepEqual([[...t.peers.keys()], sent], [[1], [9]])
 })
 
-test('what a peer has is kept, though its bytes lie in a buffer that is used again', () => {
+test("copies a peer's bitfield out of the reused read buffer", () => {
   const { m, hear } = magnet([honest])
   const bytes = Buffer.from([0xff, 0x80])
   hear({ kind: 'bitfield', peer: 1, bits: bytes })

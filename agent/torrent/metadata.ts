@@ -1,30 +1,34 @@
-// A torrent of which only the hash is known (a magnet link): finds peers, and gets its info dictionary from
-// them in parts of 16 KiB (BEP 9). Each peer is asked for all of it by itself, a few of them at once: so
-// whoever sent a wrong one is known beyond doubt, and the others need not begin anew. What peers say of
-// their pieces meanwhile is kept, and told to the torrent once it knows what it is made of. Refuses: to
-// believe anything but the hash.
+// The metadata phase of a magnet link. It connects to peers and downloads the info dictionary in 16 KiB parts
+// (BEP 9), which is accepted only if it matches the infohash.
+//
+// A few peers at a time are each asked for the whole dictionary. A corrupt copy thus identifies its sender
+// and does not affect other transfers. The peers' bitfields and choke state are saved and replayed to the
+// torrent afterwards.
 
-import { METADATA_MOST_BYTES, type MetadataMessage } from '@skep/wire/extensions.ts'
+import { MAX_METADATA_BYTES, type MetadataMessage } from '@skep/wire/extensions.ts'
 import { bytesOfBits, setBit } from './bits.ts'
 import { Candidates } from './candidates.ts'
-import type { Effects, Greeting, PeerNumber, TorrentEvent } from './events.ts'
+import type { Effects, PeerInfo, PeerNumber, TorrentEvent } from './events.ts'
 
 const PART_BYTES = 16 * 1024
-/** Peers that are asked at once; who is silent for a moment does not count. */
-const ASKED_MOST = 3
+/** Maximum number of concurrent transfers, not counting stalled ones. */
+const MAX_TRANSFERS = 3
 const STALLED_MS = 3000
-/** A peer that sends no part for so long is asked again later, from the beginning. */
-const SILENCE_MS = 20_000
-const AGAIN_MS = 30_000
-/** Parts that one peer is asked for at once. */
-const PARTS_AT_ONCE = 8
-const CONNECTIONS_MOST = 30
-/** Unverified parts held from all peers together. One lying peer cannot crowd out an honest one. */
-const MAX_HELD_PARTS = (2 * METADATA_MOST_BYTES) / PART_BYTES
-/** Weight of the latest interval in `Early.partMs`. */
+/** A transfer with no progress for this long is abandoned, and restarted later. */
+const TRANSFER_TIMEOUT_MS = 20_000
+const RETRY_MS = 30_000
+/** Maximum number of outstanding part requests per peer. */
+const MAX_OUTSTANDING_PARTS = 8
+const MAX_CONNECTIONS = 30
+/**
+ * Maximum number of unverified parts held across all peers. One malicious peer cannot crowd out an honest
+ * one.
+ */
+const MAX_HELD_PARTS = (2 * MAX_METADATA_BYTES) / PART_BYTES
+/** Weight of the latest interval in `partMs`. */
 const SMOOTHING = 0.1
-/** What a peer may have of pieces before their count is known. */
-const PIECES_MOST = 2 ** 21
+/** Maximum piece count accepted from a peer while the real count is unknown. */
+const MAX_PIECES = 2 ** 21
 
 export type MetadataEvent =
   | TorrentEvent
@@ -32,22 +36,25 @@ export type MetadataEvent =
 
 export type MetadataEffects = Pick<Effects, 'greet' | 'connect' | 'disconnect'> & {
   askMetadata(peer: PeerNumber, part: number): void
-  /** The info dictionary, whose hash is right. Peers are to be heard on, until `handOver`. */
+  /**
+   * Delivers the verified info dictionary. Keep feeding peer events until the peers are transferred to the
+   * torrent.
+   */
   learnt(info: Uint8Array): void
 }
 
-/** A peer, and what it has said so far. */
-type Early = {
-  readonly greeting: Greeting
+/** A peer's state during the metadata phase. */
+type MetadataPeer = {
+  readonly greeting: PeerInfo
   introduced: Extract<TorrentEvent, { kind: 'extended-handshake' }> | null
-  /** Null: everything. */
+  /** The peer's bitfield, or null if it has all pieces. */
   bits: Uint8Array | null
   choking: boolean
   interested: boolean
-  /** What has come of the dictionary; null: it is not asked. */
+  /** The metadata parts received, or null if no transfer is running. */
   parts: (Uint8Array | undefined)[] | null
   got: number
-  /** The next part to ask for. */
+  /** The next part to request. */
   next: number
   movedMs: number
   /** Smoothed time between two parts. */
@@ -56,9 +63,9 @@ type Early = {
 }
 
 type Options = {
-  /** As the agent calls itself in handshakes, 20 bytes. */
+  /** Our 20-byte peer ID. */
   readonly peerId: Uint8Array
-  /** Whether these bytes are the info dictionary: by their hash. */
+  /** True if the bytes match the infohash. */
   readonly isRight: (info: Uint8Array) => boolean
 }
 
@@ -66,7 +73,7 @@ export class Metadata {
   readonly options: Options
   readonly peerId: string
   readonly candidates = new Candidates(false)
-  readonly peers = new Map<PeerNumber, Early>()
+  readonly peers = new Map<PeerNumber, MetadataPeer>()
   known = false
   nowMs = 0
 
@@ -76,7 +83,7 @@ export class Metadata {
   }
 }
 
-/** `nowMs`: a clock that never goes back. */
+/** Processes one event. `nowMs` must be monotonic. */
 export function stepMetadata(
   m: Metadata,
   event: MetadataEvent,
@@ -84,21 +91,21 @@ export function stepMetadata(
   effects: MetadataEffects,
 ): void {
   m.nowMs = nowMs
-  if (event.kind === 'connected') meet(m, event, effects)
+  if (event.kind === 'connected') onConnected(m, event, effects)
   else if ('peer' in event) {
     const peer = m.peers.get(event.peer)
-    if (peer !== undefined) hear(m, peer, event, effects)
+    if (peer !== undefined) onPeerEvent(m, peer, event, effects)
   } else if (event.kind === 'found') for (const one of event.peers) m.candidates.add(one, event.source)
   else if (event.kind === 'unreachable') m.candidates.unreachable(event.address, event.port, nowMs)
-  if (event.kind === 'tick') for (const peer of m.peers.values()) giveUp(m, peer)
-  askNext(m, effects)
+  if (event.kind === 'tick') for (const peer of m.peers.values()) checkTimeout(m, peer)
+  startTransfers(m, effects)
   if (event.kind === 'tick' || event.kind === 'found' || event.kind === 'pex') dial(m, effects)
 }
 
-function meet(m: Metadata, greeting: Greeting, effects: MetadataEffects): void {
+function onConnected(m: Metadata, greeting: PeerInfo, effects: MetadataEffects): void {
   const { peer, address, port, incoming } = greeting
   const isSelf = String.fromCharCode(...greeting.peerId) === m.peerId
-  if (isSelf || m.candidates.isBanned(address) || m.peers.size >= CONNECTIONS_MOST) {
+  if (isSelf || m.candidates.isBanned(address) || m.peers.size >= MAX_CONNECTIONS) {
     if (isSelf) m.candidates.forget(address, port)
     else if (!incoming) m.candidates.unreachable(address, port, m.nowMs)
     effects.disconnect(peer, isSelf ? 'connected to self' : 'connection limit reached')
@@ -116,14 +123,14 @@ function meet(m: Metadata, greeting: Greeting, effects: MetadataEffects): void {
 
 type PeerEvent = Exclude<Extract<MetadataEvent, { peer: PeerNumber }>, { kind: 'connected' }>
 
-function hear(m: Metadata, peer: Early, event: PeerEvent, effects: MetadataEffects): void {
+function onPeerEvent(m: Metadata, peer: MetadataPeer, event: PeerEvent, effects: MetadataEffects): void {
   switch (event.kind) {
     case 'metadata':
       receive(m, peer, event.message, effects)
       break
     case 'extended-handshake':
       // The parts received so far do not fit another size.
-      if (peer.parts !== null && event.metadataBytes !== sizeOf(peer)) rest(m, peer)
+      if (peer.parts !== null && event.metadataBytes !== sizeOf(peer)) abandonTransfer(m, peer)
       peer.introduced = { ...event }
       break
     case 'pex':
@@ -141,23 +148,23 @@ function hear(m: Metadata, peer: Early, event: PeerEvent, effects: MetadataEffec
       peer.bits = null
       break
     case 'bitfield':
-      // A copy: `slice` of a Node buffer would be none.
-      if (event.bits.length <= bytesOfBits(PIECES_MOST)) peer.bits = new Uint8Array(event.bits)
+      // Copy explicitly: `slice` on a Node buffer returns a view.
+      if (event.bits.length <= bytesOfBits(MAX_PIECES)) peer.bits = new Uint8Array(event.bits)
       break
     case 'have':
-      has(peer, event.piece)
+      onHave(peer, event.piece)
       break
     case 'disconnected':
       m.peers.delete(event.peer)
       m.candidates.left(event.peer)
-      m.candidates.disconnected(placeOf(peer), false, !m.known, m.nowMs)
+      m.candidates.disconnected(endpointOf(peer), false, !m.known, m.nowMs)
   }
 }
 
-const placeOf = ({ greeting }: Early) => ({ ...greeting, number: greeting.peer })
+const endpointOf = ({ greeting }: MetadataPeer) => ({ ...greeting, number: greeting.peer })
 
-function has(peer: Early, piece: number): void {
-  if (peer.bits === null || piece >= PIECES_MOST) return
+function onHave(peer: MetadataPeer, piece: number): void {
+  if (peer.bits === null || piece >= MAX_PIECES) return
   if (piece >= peer.bits.length * 8) {
     const larger = new Uint8Array(Math.max(2 * peer.bits.length, bytesOfBits(piece + 1)))
     larger.set(peer.bits)
@@ -166,35 +173,38 @@ function has(peer: Early, piece: number): void {
   setBit(peer.bits, piece)
 }
 
-const sizeOf = (peer: Early): number => peer.introduced?.metadataBytes ?? 0
-const partsOf = (peer: Early): number => Math.ceil(sizeOf(peer) / PART_BYTES)
+const sizeOf = (peer: MetadataPeer): number => peer.introduced?.metadataBytes ?? 0
+const partsOf = (peer: MetadataPeer): number => Math.ceil(sizeOf(peer) / PART_BYTES)
 
-/** Those who say that it is small come first: if that is a lie, it is found out at once. */
-function askNext(m: Metadata, effects: MetadataEffects): void {
+/**
+ * Starts transfers. Peers that claim the smallest size go first, because a false claim is then exposed
+ * quickly.
+ */
+function startTransfers(m: Metadata, effects: MetadataEffects): void {
   if (m.known) return
   for (;;) {
     let active = 0
-    let best: Early | null = null
+    let best: MetadataPeer | null = null
     for (const peer of m.peers.values())
       if (peer.parts !== null) active += Number(m.nowMs - peer.movedMs < STALLED_MS)
       else if (sizeOf(peer) > 0 && peer.notBeforeMs <= m.nowMs)
         if (best === null || sizeOf(peer) < sizeOf(best)) best = peer
-    if (best === null || active >= ASKED_MOST) return
+    if (best === null || active >= MAX_TRANSFERS) return
     best.parts = new Array(partsOf(best))
     best.got = 0
     best.next = 0
     best.movedMs = m.nowMs
-    while (best.next < Math.min(PARTS_AT_ONCE, best.parts.length))
+    while (best.next < Math.min(MAX_OUTSTANDING_PARTS, best.parts.length))
       effects.askMetadata(best.greeting.peer, best.next++)
   }
 }
 
-function receive(m: Metadata, peer: Early, message: MetadataMessage, effects: MetadataEffects): void {
+function receive(m: Metadata, peer: MetadataPeer, message: MetadataMessage, effects: MetadataEffects): void {
   const { parts } = peer
   if (parts === null || m.known) return
   if (message.kind !== 'data') {
-    // What others ask of us cannot be answered yet.
-    if (message.kind === 'reject') rest(m, peer)
+    // Requests from the peer cannot be served yet.
+    if (message.kind === 'reject') abandonTransfer(m, peer)
     return
   }
   const { part, bytes, totalBytes } = message
@@ -207,7 +217,7 @@ function receive(m: Metadata, peer: Early, message: MetadataMessage, effects: Me
   peer.got++
   peer.partMs += SMOOTHING * (m.nowMs - peer.movedMs - peer.partMs)
   peer.movedMs = m.nowMs
-  if (peer.got === parts.length) judge(m, peer, parts as Uint8Array[], effects)
+  if (peer.got === parts.length) verifyMetadata(m, peer, parts as Uint8Array[], effects)
   else if (peer.next < parts.length) effects.askMetadata(peer.greeting.peer, peer.next++)
   limitMemory(m)
 }
@@ -219,17 +229,22 @@ function receive(m: Metadata, peer: Early, message: MetadataMessage, effects: Me
 function limitMemory(m: Metadata): void {
   const sending = [...m.peers.values()].filter(({ parts, got }) => parts !== null && got > 0)
   if (sending.reduce((sum, { got }) => sum + got, 0) <= MAX_HELD_PARTS) return
-  const remainingMs = (peer: Early): number => {
+  const remainingMs = (peer: MetadataPeer): number => {
     const silentMs = m.nowMs - peer.movedMs
     return silentMs >= STALLED_MS ? Number.MAX_VALUE : (partsOf(peer) - peer.got) * Math.max(1, peer.partMs)
   }
-  rest(
+  abandonTransfer(
     m,
     sending.reduce((a, b) => (remainingMs(b) > remainingMs(a) ? b : a)),
   )
 }
 
-function judge(m: Metadata, peer: Early, parts: readonly Uint8Array[], effects: MetadataEffects): void {
+function verifyMetadata(
+  m: Metadata,
+  peer: MetadataPeer,
+  parts: readonly Uint8Array[],
+  effects: MetadataEffects,
+): void {
   const info = new Uint8Array(sizeOf(peer))
   parts.forEach((part, i) => {
     info.set(part, i * PART_BYTES)
@@ -243,24 +258,24 @@ function judge(m: Metadata, peer: Early, parts: readonly Uint8Array[], effects: 
   effects.learnt(info)
 }
 
-function ban(m: Metadata, peer: Early, effects: MetadataEffects): void {
+function ban(m: Metadata, peer: MetadataPeer, effects: MetadataEffects): void {
   m.peers.delete(peer.greeting.peer)
   m.candidates.ban(peer.greeting.address)
   effects.disconnect(peer.greeting.peer, 'sent invalid metadata')
 }
 
-/** It has none now, or does not answer. */
-function rest(m: Metadata, peer: Early): void {
+/** Abandons the peer's transfer and schedules a retry. */
+function abandonTransfer(m: Metadata, peer: MetadataPeer): void {
   peer.parts = null
-  peer.notBeforeMs = m.nowMs + AGAIN_MS
+  peer.notBeforeMs = m.nowMs + RETRY_MS
 }
 
-function giveUp(m: Metadata, peer: Early): void {
-  if (peer.parts !== null && m.nowMs - peer.movedMs >= SILENCE_MS) rest(m, peer)
+function checkTimeout(m: Metadata, peer: MetadataPeer): void {
+  if (peer.parts !== null && m.nowMs - peer.movedMs >= TRANSFER_TIMEOUT_MS) abandonTransfer(m, peer)
 }
 
 function dial(m: Metadata, effects: MetadataEffects): void {
-  while (!m.known && m.peers.size + m.candidates.dialling < CONNECTIONS_MOST) {
+  while (!m.known && m.peers.size + m.candidates.dialling < MAX_CONNECTIONS) {
     const candidate = m.candidates.next(m.nowMs, false)
     if (candidate === null) return
     effects.connect(candidate)

@@ -1,17 +1,17 @@
-// What a torrent knows of one connected peer. Refuses: to decide anything.
+// A torrent's state for one connected peer.
 
 import { bytesOfBits } from './bits.ts'
-import type { Candidate, Greeting, PeerNumber, Rank } from './events.ts'
+import type { Candidate, PeerInfo, PeerNumber, Rank } from './events.ts'
 
-/** Requests that a peer takes if it does not say (BEP 10, `reqq`): what libtorrent assumes of others. */
-export const REQUESTS_ASSUMED = 250
-/** Asked of a peer whose speed is not known yet. */
-const DEPTH_FIRST = 16
+/** Request queue size assumed for a peer that sends no `reqq` (BEP 10), as in libtorrent. */
+export const DEFAULT_PEER_REQQ = 250
+/** Initial pipeline depth, before the peer's rate is known. */
+const INITIAL_DEPTH = 16
 
 export class Peer {
   readonly number: PeerNumber
   readonly address: string
-  /** Where it can be dialled; of one that dialled us 0 until it says so (BEP 10, `p`). */
+  /** The peer's listen port. For an incoming peer it is 0 until the peer sends `p` (BEP 10). */
   port: number
   readonly incoming: boolean
   readonly peerId: string
@@ -19,25 +19,26 @@ export class Peer {
   readonly connectedMs: number
 
   /**
-   * Null: everything. `said`: there was a first message about it, or another message, which ends its time.
+   * The peer's bitfield, or null if it has all pieces. `said` is true once its bitfield, have-all or
+   * have-none has arrived.
    */
   bits: Uint8Array | null
   said = false
   pieces = 0
-  /** Pieces that it has and we want; of a peer with everything the picker's own counts say it. */
+  /** Number of pieces that the peer has and we want. For a seeder, use the picker's counts instead. */
   wanted = 0
-  /** Those of them that could be begun now. */
+  /** Number of those pieces that can be started now. */
   open = 0
 
-  /** It does not serve us. */
+  /** True if the peer is choking us. */
   choking = true
-  /** We do not serve it. */
+  /** True if we are choking the peer. */
   choked = true
-  /** It wants what we have. */
+  /** True if the peer is interested in us. */
   interested = false
-  /** We told it that it has what we want. */
+  /** True if we have told the peer that we are interested. */
   interesting = false
-  /** BEP 21: it will never ask. */
+  /** True if the peer is upload-only (BEP 21). */
   uploadOnly = false
 
   /** An HTTP server (BEP 19), and whether it sends whole files instead of ranges. */
@@ -46,82 +47,85 @@ export class Peer {
   /** The piece that was last begun with it, or -1. */
   lastPiece = -1
 
-  /** Requests that it has not answered. */
+  /** Number of outstanding requests. */
   asked = 0
-  /** Requests that it should have at any time. */
-  depth = DEPTH_FIRST
-  requestsMost = REQUESTS_ASSUMED
-  /** It has told us how many it takes. */
+  /** Target number of outstanding requests (pipeline depth). */
+  depth = INITIAL_DEPTH
+  requestsMost = DEFAULT_PEER_REQQ
+  /** True if the peer has sent `reqq`. */
   saysMost = false
-  /** Its depth still grows with each block, as its speed is not reached. */
+  /** True during slow start, when the depth grows with each block. */
   starting = true
-  /** It could be asked for more, and there was nothing. */
+  /** True if the pipeline had space but there was nothing to request. */
   hungry = false
-  /** It may race for blocks of others from then on. */
+  /** Earliest time for sending it duplicate requests for other peers' blocks. */
   raceMs = 0
-  /** When it last sent a block, or was asked after a time without requests. */
+  /** Time of the last block, or of the first request after an idle period. */
   movedMs: number
-  /** Blocks that it may still send though they were taken back: they were on their way. */
+  /** Number of cancelled blocks that may still arrive because they were in transit. */
   late = 0
-  /** Was asked and sent nothing for too long; a single request shows whether it is back. */
+  /** True if the peer's requests timed out. It then gets one request at a time. */
   snubbed = false
 
-  /** Pieces that it may have though we choke it (BEP 6); null: not thought about yet. */
+  /** The allowed fast set that we granted (BEP 6), or null if not yet computed. */
   gifts: number[] | null = null
-  /** Pieces that it lets us have though it chokes us, and such that it suggests (BEP 6). */
+  /** The allowed fast set that the peer granted us (BEP 6). */
   readonly allowed: number[] = []
-  /** Pieces that it has refused, which count as missing until `doubtedMs`, for `doubtMs` in all. */
+  /**
+   * Pieces that the peer rejected. They count as unavailable until `doubtedMs`, and `doubtMs` is the current
+   * backoff.
+   */
   readonly refused: number[] = []
   doubtedMs = 0
   doubtMs = 0
-  /** By how many its refusals since the last tick outnumber the blocks that came. */
+  /** Rejects minus received blocks since the last tick. */
   refusals = 0
   readonly suggested: number[] = []
 
-  /** It takes messages about other peers (BEP 11), the next not before `tellMs`. */
+  /** True if the peer supports PEX (BEP 11). The next message is due at `tellMs`. */
   takesPeers = false
   tellMs = 0
-  /** When it last told of others. */
+  /** Time of the peer's last PEX message. */
   heardMs = Number.NEGATIVE_INFINITY
-  /** Of whom it has heard from us. */
+  /** The peers that we have sent to it by PEX. */
   readonly told = new Map<PeerNumber, Candidate>()
 
-  /** An older connection to the same peer, until one of the two is closed; 0: there is none. */
+  /** An older duplicate connection to the same peer until one is closed, or 0. */
   twin: PeerNumber = 0
-  /** What the user says of it. */
+  /** User-assigned priority. */
   rank: Rank = 'normal'
-  /** A piece that it sent alone was right: it may be asked for more at once. */
+  /** True once a piece that it sent alone has verified, which allows a deeper pipeline. */
   proven = false
-  /** It sent a part of a wrong piece: now it is asked for pieces of its own only. */
+  /** True if it contributed to a corrupt piece. It then downloads only pieces of its own. */
   parole = false
-  /** Blocks that nobody had asked it for. */
+  /** Number of unrequested blocks received. */
   unasked = 0
-  /** What its messages have cost in this round (blame.ts). */
+  /** Flood cost of its messages in the current choking round (blame.ts). */
   nuisance = 0
 
-  /** Blocks of ours in the shell's queue for it. */
+  /** Number of blocks queued for upload to the peer. */
   serving = 0
 
   downBytes = 0
   upBytes = 0
-  /** Bytes a second, smoothed over some seconds. */
+  /** Smoothed rates in bytes per second. */
   downRate = 0
   upRate = 0
   /** `downBytes` and `upBytes` at the last measurement. */
   downMark = 0
   upMark = 0
-  /** Of the choker: bytes at the last round, a second over the last rounds, and what that is worth. */
+  /** Choker state: the byte count at the last round, the smoothed rate and the resulting score. */
   roundMark = 0
   roundRate = 0
   merit = 0
 
-  constructor(greeting: Greeting, piecesCount: number, nowMs: number) {
-    this.number = greeting.peer
-    this.address = greeting.address
-    this.port = greeting.incoming ? 0 : greeting.port
-    this.incoming = greeting.incoming
-    this.peerId = String.fromCharCode(...greeting.peerId)
-    this.fast = greeting.fast
+  constructor(info: PeerInfo, piecesCount: number, nowMs: number) {
+    this.number = info.peer
+    this.address = info.address
+    this.port = info.incoming ? 0 : info.port
+    this.incoming = info.incoming
+    this.peerId = String.fromCharCode(...info.peerId)
+    this.fast = info.fast
     this.connectedMs = nowMs
     this.movedMs = nowMs
     this.bits = new Uint8Array(bytesOfBits(piecesCount))

@@ -1,56 +1,57 @@
-// Which piece to begin next: of the highest priority, then the rarest among the peers, and among equally rare
-// ones any (equal choices by chance keep peers from all fetching the same piece). Pieces lie in buckets by
-// priority and availability, so an event moves one piece from one bucket to another, and nothing is ever
-// sorted. Peers that have everything count nowhere: they make no piece rarer than another. A torrent that
-// wants nothing has none of these tables. Refuses: to know blocks, or who is asked for them.
+// The piece picker: highest priority first, then rarest first, with random tie-breaking so that peers fetch
+// different pieces.
+//
+// Pieces are kept in buckets by priority and availability, so an update moves one piece and nothing is
+// sorted. Seeders are not counted, since they do not affect relative rarity. The tables exist only while
+// pieces are wanted.
 
 import { bytesOfBits, hasBit } from './bits.ts'
 
-/** Of a piece or a file: 0 not wanted, 1 low, 2 normal, 3 high. */
+/** Priorities of pieces and files: 0 skip, 1 low, 2 normal, 3 high. */
 const HIGH = 3
 const NORMAL = 2
 
-/** Buckets for each priority; what more peers than that have is common enough. */
-const AVAILABILITIES = 256
-/** A piece that fewer peers have may be gone soon. */
+/** Number of buckets per priority. Higher availabilities share the last bucket. */
+const BUCKETS_PER_PRIORITY = 256
+/** A piece is rare if fewer peers than this have it. */
 export const RARE = 3
-/** Pieces looked at in order of rarity, before a peer that has few is searched instead. */
-const LOOK_MOST = 1024
-/** Pieces compared in such a search. */
-const COMPARE_MOST = 64
+/** Number of pieces scanned in rarity order before falling back to scanning the peer's bitfield. */
+const MAX_SCAN = 1024
+/** Number of pieces compared in that fallback. */
+const MAX_SAMPLE = 64
 
-/** In a bucket, if it is wanted. */
+/** Piece state: not started. It is in a bucket if it is wanted. */
 const OPEN = 0
-/** Begun, or being verified. */
+/** Piece state: being downloaded or verified. */
 const TAKEN = 1
 const HAD = 2
 
-/** What a peer has; `bits` is null where that is everything. */
+/** A peer's pieces. `bits` is null if it has all of them. */
 export type Holder = { readonly bits: Uint8Array | null }
 
 type Tables = {
   readonly state: Uint8Array
   readonly priority: Uint8Array
   readonly availability: Uint16Array
-  /** Index in its bucket. */
+  /** Each piece's index in its bucket. */
   readonly place: Uint32Array
   readonly buckets: number[][]
-  /** Pieces in the buckets of a priority. */
+  /** Number of bucketed pieces per priority. */
   readonly filled: number[]
 }
 
 export class Picker {
   readonly count: number
-  /** Wanted and not here yet, begun ones included. */
+  /** Number of wanted pieces that we lack, including partial ones. */
   missing = 0
-  /** Wanted, and neither here nor begun. */
+  /** Number of wanted pieces that are neither complete nor started. */
   open = 0
   private readonly random: () => number
   private readonly have: Uint8Array
-  /** Null: asleep. */
+  /** Null while nothing is wanted. */
   private tables: Tables | null = null
 
-  /** `have` is the torrent's own: the picker reads it and never writes. */
+  /** `have` belongs to the torrent. The picker only reads it. */
   constructor(count: number, have: Uint8Array, random: () => number) {
     this.count = count
     this.have = have
@@ -61,7 +62,9 @@ export class Picker {
     return this.tables !== null
   }
 
-  /** Something is missing, or wanted otherwise than before. Nobody has been `seen` after that. */
+  /**
+   * Rebuilds the tables with new priorities. Availability is reset, so the caller must replay it with `seen`.
+   */
   wake(priorities: Uint8Array | null): void {
     const { count } = this
     this.missing = 0
@@ -71,7 +74,7 @@ export class Picker {
       priority: priorities?.slice() ?? new Uint8Array(count).fill(NORMAL),
       availability: new Uint16Array(count),
       place: new Uint32Array(count),
-      buckets: Array.from({ length: HIGH * AVAILABILITIES }, () => []),
+      buckets: Array.from({ length: HIGH * BUCKETS_PER_PRIORITY }, () => []),
       filled: [0, 0, 0, 0],
     }
     this.tables = tables
@@ -83,24 +86,24 @@ export class Picker {
       }
   }
 
-  /** Nothing is missing. */
+  /** Frees the tables once nothing is missing. */
   sleep(): void {
     this.tables = null
   }
 
-  /** Not here, and asked for. */
+  /** True if the piece is wanted and not complete. */
   wants(piece: number): boolean {
     const t = this.tables
     return t !== null && t.state[piece] !== HAD && t.priority[piece] !== 0
   }
 
-  /** Could be begun now. */
+  /** True if the piece is wanted and can be started now. */
   isOpen(piece: number): boolean {
     const t = this.tables
     return t !== null && t.state[piece] === OPEN && t.priority[piece] !== 0
   }
 
-  /** One more (+1) or one less (-1) of the peers that lack something has it. */
+  /** Adjusts a piece's availability by +1 or -1. Seeders are not counted. */
   seen(piece: number, by: number): void {
     const t = this.tables
     if (t === null) return
@@ -110,47 +113,50 @@ export class Picker {
     if (listed) this.insert(t, piece)
   }
 
-  /** Peers that have it, without those that have everything. */
+  /** Returns the number of non-seeder peers that have the piece. */
   availabilityOf(piece: number): number {
     return this.tables?.availability[piece] ?? 0
   }
 
-  /** Whether a piece could be begun that few have. */
+  /** True if a rare piece can be started. */
   get hasRare(): boolean {
     const t = this.tables
     if (t === null || this.open === 0) return false
-    for (let first = 0; first < t.buckets.length; first += AVAILABILITIES)
+    for (let first = 0; first < t.buckets.length; first += BUCKETS_PER_PRIORITY)
       for (let bucket = first; bucket < first + RARE; bucket++) if (t.buckets[bucket]!.length > 0) return true
     return false
   }
 
-  /** The best piece that the peer has and that may be begun, or -1; it stays where it is until `take`. */
+  /** Returns the best piece to start with this peer, or -1. It stays available until `take` is called. */
   best(holder: Holder): number {
     const t = this.tables
     if (t === null || this.open === 0) return -1
-    let looks = LOOK_MOST
+    let scansLeft = MAX_SCAN
     for (let priority = HIGH; priority > 0; priority--) {
       if (t.filled[priority] === 0) continue
-      const first = (HIGH - priority) * AVAILABILITIES
-      for (let bucket = first; bucket < first + AVAILABILITIES; bucket++) {
+      const first = (HIGH - priority) * BUCKETS_PER_PRIORITY
+      for (let bucket = first; bucket < first + BUCKETS_PER_PRIORITY; bucket++) {
         const pieces = t.buckets[bucket]!
         const from = pieces.length > 1 ? Math.floor(this.random() * pieces.length) : 0
         for (let i = 0; i < pieces.length; i++) {
           const piece = pieces[from + i < pieces.length ? from + i : from + i - pieces.length]!
           if (holder.bits === null || hasBit(holder.bits, piece)) return piece
-          if (--looks === 0) return this.search(t, holder.bits)
+          if (--scansLeft === 0) return this.search(t, holder.bits)
         }
       }
     }
     return -1
   }
 
-  /** From a peer that lacks what is rare: the best of some of its pieces, from anywhere on. */
+  /**
+   * Fallback for a peer without rare pieces: returns the best of a sample of its pieces, from a random
+   * offset.
+   */
   private search(t: Tables, bits: Uint8Array): number {
     const bytes = bytesOfBits(this.count)
     const from = Math.floor(this.random() * bytes)
     let best = -1
-    let left = COMPARE_MOST
+    let left = MAX_SAMPLE
     for (let i = 0; i < bytes && left > 0; i++) {
       const byte = from + i < bytes ? from + i : from + i - bytes
       if ((bits[byte]! & ~this.have[byte]!) === 0) continue
@@ -170,7 +176,7 @@ export class Picker {
     t.state[piece] = TAKEN
   }
 
-  /** What was begun is worth nothing, or what was here is gone: it may be begun again. */
+  /** Makes a discarded or lost piece available again. */
   giveBack(piece: number): void {
     const t = this.tables
     if (t === null) return
@@ -179,7 +185,7 @@ export class Picker {
     if (t.priority[piece] !== 0) this.insert(t, piece)
   }
 
-  /** A taken piece is here. */
+  /** Marks a taken piece as complete. */
   finish(piece: number): void {
     const t = this.tables
     if (t === null) return
@@ -206,4 +212,5 @@ export class Picker {
 }
 
 const bucketOf = (t: Tables, piece: number): number =>
-  (HIGH - t.priority[piece]!) * AVAILABILITIES + Math.min(t.availability[piece]!, AVAILABILITIES - 1)
+  (HIGH - t.priority[piece]!) * BUCKETS_PER_PRIORITY +
+  Math.min(t.availability[piece]!, BUCKETS_PER_PRIORITY - 1)

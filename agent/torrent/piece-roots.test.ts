@@ -1,4 +1,4 @@
-// Hashes of pieces go from one who has the .torrent to one who has only the info dictionary, and lies do not.
+// Tests the exchange and verification of v2 piece layers (BEP 52).
 
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
@@ -10,7 +10,7 @@ import { PieceRoots } from './piece-roots.ts'
 
 const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()
 const PIECE = 2 * LEAF_BYTES
-/** More than are asked for at once. */
+/** More hashes than fit in one request. */
 const PIECES = 1300
 
 const sha256 = (text: string) => hash('sha256', Buffer.from(text))
@@ -36,7 +36,7 @@ assert(read.ok)
 const { contents } = read
 const known = new Map([[latin1(largeRoot), large]])
 
-test('pieces are judged by their roots, and a piece that is a whole file by that of the file', () => {
+test("returns each piece's Merkle root, and the file's root for a single-piece file", () => {
   const roots = new PieceRoots(contents, known, hash)
   assert(roots.complete)
   assert.deepEqual(roots.of(0), { root: smallRoot, width: 2 })
@@ -44,22 +44,22 @@ test('pieces are judged by their roots, and a piece that is a whole file by that
   assert.deepEqual(roots.of(1 + PIECES + 1299)?.root, sha256('piece 1299'))
 })
 
-test('who has none asks for them, and tells the truth from lies', () => {
+test('requests missing piece layers and accepts only hashes that verify', () => {
   const server = new PieceRoots(contents, known, hash)
   const roots = new PieceRoots(contents, new Map([[latin1(largeRoot), large.subarray(32)]]), hash)
   assert.equal(roots.of(1), null)
   assert.notEqual(roots.of(0), null)
-  const asked = roots.wanted(100)
+  const requests = roots.wanted(100)
   assert.deepEqual(
-    asked.map(({ index, length }) => [index, length]),
+    requests.map(({ index, length }) => [index, length]),
     [0, 512, 1024].map((index) => [index, 512]),
   )
   assert.equal(roots.wanted(2).length, 2)
-  for (const request of asked) {
+  for (const request of requests) {
     const hashes = server.answer(request)!
-    const lie = Uint8Array.from(hashes)
-    lie[NODE_BYTES]! ^= 1
-    assert(!roots.take(request, lie))
+    const tampered = Uint8Array.from(hashes)
+    tampered[NODE_BYTES]! ^= 1
+    assert(!roots.take(request, tampered))
     assert(!roots.take({ ...request, length: 256 }, hashes))
     assert(!roots.complete)
     assert(roots.take(request, hashes))
@@ -70,7 +70,7 @@ test('who has none asks for them, and tells the truth from lies', () => {
   assert.deepEqual(roots.of(PIECES)?.root, Uint8Array.from(sha256('piece 1299')))
 })
 
-test('what is not there is rejected', () => {
+test('rejects requests for hashes that it does not have', () => {
   const server = new PieceRoots(contents, known, hash)
   const [good] = new PieceRoots(contents, new Map(), hash).wanted(1)
   assert.notEqual(server.answer(good!), null)

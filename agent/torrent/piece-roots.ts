@@ -1,6 +1,6 @@
-// What each piece of a torrent of version 2 has to be (BEP 52): the roots of its pieces, from the .torrent
-// or, where a magnet link was all there was, asked of peers, who prove them. Refuses: a hash that does not
-// lead to the root of its file.
+// The piece layers of a v2 torrent (BEP 52), which give the expected Merkle root of each piece. They come
+// from the .torrent file or, for a magnet link, from peers together with a proof. Rejects hashes that do not
+// lead to the file's root.
 
 import { latin1 } from '../../wire/bencode.ts'
 import { type Contents, fileAt, type Hash } from '../../wire/contents.ts'
@@ -8,7 +8,7 @@ import {
   type HashRequest,
   hashesFor,
   heightOf,
-  isPossible,
+  isValidHashRequest,
   LEAF_BYTES,
   layersFrom,
   merkleRoot,
@@ -18,20 +18,21 @@ import {
   widthOf,
 } from '../../wire/merkle.ts'
 
-/** Hashes asked for at once: what other clients ask for, too. */
-const ASKED_AT_ONCE = 512
+/** Number of hashes per request, as in other clients. */
+const HASHES_PER_REQUEST = 512
 
-/** Of a file with more than one piece; files that are alike share one. */
+/** The piece layer of a file with more than one piece. Identical files share one. */
 type Layer = {
   readonly root: Uint8Array
   readonly lengthBytes: number
   readonly piecesCount: number
-  /** Roots of its pieces, 32 bytes after 32 bytes; null: not one is known. */
+  /** The concatenated 32-byte piece roots, or null if none is known. */
   nodes: Uint8Array | null
-  /** Begins of runs of `ASKED_AT_ONCE` that are not known. */
+  /** Start indices of the request-sized runs of hashes that are still missing. */
   readonly missing: Set<number>
   /**
-   * Up to the root, once somebody has asked: hashed anew for each request, they would cost a torrent's time.
+   * The tree's layers up to the root. Computed on the first request and cached, because rehashing is
+   * expensive.
    */
   rows: readonly Uint8Array[] | null
 }
@@ -40,19 +41,19 @@ export class PieceRoots {
   private readonly contents: Contents
   private readonly hash: Hash
   private readonly layers = new Map<string, Layer>()
-  /** By index of the file. */
+  /** Layers by file index. */
   private readonly ofFile: (Layer | undefined)[]
-  /** Of the roots of pieces, above the leaves. */
+  /** Height of the piece layer above the leaves. */
   private readonly height: number
-  /** Files by their roots, once somebody has asked for blocks. */
+  /** File indices by Merkle root, built on the first request for block hashes. */
   private byRoot: Map<string, number> | null = null
-  /** Layers that are not whole. */
+  /** Number of incomplete layers. */
   private unfinished = 0
-  /** Who waits for hashes that are not known. */
+  /** Callbacks waiting for missing hashes. */
   private waiting: (() => void)[] = []
   private ended = false
 
-  /** `known`: the piece layers of a .torrent; what is wrong in them counts as not there. */
+  /** `known` holds the piece layers from a .torrent file. Invalid layers are treated as missing. */
   constructor(contents: Contents, known: ReadonlyMap<string, Uint8Array>, hash: Hash) {
     this.contents = contents
     this.hash = hash
@@ -66,13 +67,14 @@ export class PieceRoots {
     })
   }
 
-  /** Every piece can be judged. */
+  /** True if the root of every piece is known. */
   get complete(): boolean {
     return this.unfinished === 0
   }
 
   /**
-   * What the blocks of a piece have to lead to, and how wide their tree is, in leaves; null: not known yet.
+   * Returns a piece's expected root and the width of its tree in leaves, or null if the root is not known
+   * yet.
    */
   of(piece: number): { readonly root: Uint8Array; readonly width: number } | null {
     const { pieceLengthBytes, files } = this.contents
@@ -82,14 +84,14 @@ export class PieceRoots {
     if (layer === undefined)
       return piecesRoot && { root: piecesRoot, width: widthOf(Math.ceil(lengthBytes / LEAF_BYTES)) }
     const own = piece - offsetBytes / pieceLengthBytes
-    if (layer.nodes === null || layer.missing.has(own - (own % ASKED_AT_ONCE))) return null
+    if (layer.nodes === null || layer.missing.has(own - (own % HASHES_PER_REQUEST))) return null
     return {
       root: layer.nodes.subarray(own * NODE_BYTES, (own + 1) * NODE_BYTES),
       width: pieceLengthBytes / LEAF_BYTES,
     }
   }
 
-  /** The same once it is known; null: it will not be any more. */
+  /** Like `of`, but waits until the root is known. Resolves to null if `end` is called first. */
   async known(piece: number): Promise<ReturnType<PieceRoots['of']>> {
     for (;;) {
       const found = this.of(piece)
@@ -98,7 +100,7 @@ export class PieceRoots {
     }
   }
 
-  /** Nothing more will be learnt. */
+  /** Stops waiting for hashes and releases all waiters. */
   end(): void {
     this.ended = true
     this.wake()
@@ -107,28 +109,31 @@ export class PieceRoots {
   private wake(): void {
     const waiting = this.waiting
     this.waiting = []
-    for (const goOn of waiting) goOn()
+    for (const resume of waiting) resume()
   }
 
-  /** What is still to be asked of peers, at most so many requests. */
-  wanted(most: number): HashRequest[] {
+  /** Returns up to `max` hash requests for the missing hashes. */
+  wanted(max: number): HashRequest[] {
     const found: HashRequest[] = []
     for (const layer of this.layers.values())
       for (const index of layer.missing) {
-        if (found.length === most) return found
+        if (found.length === max) return found
         found.push(this.requestOf(layer, index))
       }
     return found
   }
 
-  /** False: the peer lied, or answered what nobody asks for. */
+  /**
+   * Verifies and stores a peer's response. Returns false if the proof is invalid or the request is not one
+   * that we send.
+   */
   take(request: HashRequest, hashes: Uint8Array): boolean {
     const layer = this.layers.get(latin1(request.piecesRoot))
     if (layer === undefined) return false
     const { index, length, proofLayers } = this.requestOf(layer, request.index)
     if (request.baseLayer !== this.height || request.length !== length || request.proofLayers !== proofLayers)
       return false
-    if (!isPossible(request, layer.lengthBytes)) return false
+    if (!isValidHashRequest(request, layer.lengthBytes)) return false
     const proven = provenBy(request, hashes, this.hash)
     if (proven === null || !same(proven.node, layer.root)) return false
     if (!layer.missing.delete(index)) return true
@@ -141,54 +146,64 @@ export class PieceRoots {
   }
 
   /**
-   * What a peer asks for, of pieces and above them; null: to be rejected, since it is below them, not known
-   * or impossible.
+   * Returns the hashes for a request at or above the piece layer. Returns null if the request is invalid, is
+   * below that layer, or needs unknown hashes.
    */
   answer(request: HashRequest): Uint8Array | null {
     const layer = this.layers.get(latin1(request.piecesRoot))
     if (layer === undefined || layer.nodes === null || layer.missing.size > 0) return null
-    if (request.baseLayer < this.height || !isPossible(request, layer.lengthBytes)) return null
+    if (request.baseLayer < this.height || !isValidHashRequest(request, layer.lengthBytes)) return null
     layer.rows ??= layersFrom(layer.nodes, this.height, layer.lengthBytes, this.hash)
     return hashesFor(request, layer.rows, this.height, this.hash)
   }
 
-  /** How peers are asked for the blocks of a piece; null: there is one only, or too many for one answer. */
+  /**
+   * Returns the request for a piece's block hashes. Returns null if its root is unknown, or it has one block
+   * or too many for one response.
+   */
   blocksOf(piece: number): HashRequest | null {
     const expected = this.of(piece)
-    if (expected === null || expected.width < 2 || expected.width > ASKED_AT_ONCE) return null
+    if (expected === null || expected.width < 2 || expected.width > HASHES_PER_REQUEST) return null
     const { piecesRoot, offsetBytes } = this.contents.files[this.fileOf(piece)]!
     const index = (piece - offsetBytes / this.contents.pieceLengthBytes) * expected.width
     return { piecesRoot: piecesRoot!, baseLayer: 0, index, length: expected.width, proofLayers: 0 }
   }
 
-  /** Whether these are the hashes of its blocks. */
+  /** True if `hashes` are the piece's block hashes. */
   provesBlocks(piece: number, hashes: Uint8Array): boolean {
     const expected = this.of(piece)
     if (expected === null || hashes.length !== expected.width * NODE_BYTES) return false
     return same(merkleRoot(hashes, expected.width, this.hash), expected.root)
   }
 
-  /** Bytes of its file in a piece: what its tree is over. */
+  /** Returns the number of file bytes in a piece, which is what its tree covers. */
   treeBytes(piece: number): number {
     const { offsetBytes, lengthBytes } = this.contents.files[this.fileOf(piece)]!
     const { pieceLengthBytes } = this.contents
     return Math.min(pieceLengthBytes, offsetBytes + lengthBytes - piece * pieceLengthBytes)
   }
 
-  /** The piece of whose blocks a peer asks for hashes; null: of none, or of more than one. */
+  /**
+   * Returns the piece whose block hashes a request asks for, or null if it is invalid or spans several
+   * pieces.
+   */
   pieceAsked(request: HashRequest): number | null {
     const { files, pieceLengthBytes } = this.contents
     this.byRoot ??= new Map(
       files.flatMap((file, i) => (file.piecesRoot ? [[latin1(file.piecesRoot), i]] : [])),
     )
     const file = files[this.byRoot.get(latin1(request.piecesRoot)) ?? -1]
-    if (file === undefined || request.baseLayer !== 0 || !isPossible(request, file.lengthBytes)) return null
+    if (file === undefined || request.baseLayer !== 0 || !isValidHashRequest(request, file.lengthBytes))
+      return null
     const blocks = pieceLengthBytes / LEAF_BYTES
-    if (request.length > Math.min(blocks, ASKED_AT_ONCE)) return null
+    if (request.length > Math.min(blocks, HASHES_PER_REQUEST)) return null
     return file.offsetBytes / pieceLengthBytes + Math.floor(request.index / blocks)
   }
 
-  /** The answer to that request, from the hashes of all blocks of the piece; null: the proof is not known. */
+  /**
+   * Builds the response to such a request from all block hashes of the piece. Returns null if the proof is
+   * not known.
+   */
   answerBlocks(request: HashRequest, piece: number, leaves: Uint8Array): Uint8Array | null {
     const width = this.of(piece)?.width
     if (width === undefined) return null
@@ -197,7 +212,7 @@ export class PieceRoots {
     const found = hashesFor(inside, layersFrom(leaves, 0, width * LEAF_BYTES, this.hash), 0, this.hash)
     const above = unclesOf(request) - unclesOf(inside)
     if (above === 0) return found
-    // The piece beside it, and what proves the two.
+    // Append the sibling piece's root and the proof for the pair.
     const own = Math.floor(request.index / width)
     const pair = {
       ...request,
@@ -208,10 +223,10 @@ export class PieceRoots {
     }
     const proof = this.answer(pair)
     if (proof === null) return null
-    const beside = ((own & 1) ^ 1) * NODE_BYTES
+    const siblingOffset = ((own & 1) ^ 1) * NODE_BYTES
     const all = new Uint8Array(found.length + above * NODE_BYTES)
     all.set(found)
-    all.set(proof.subarray(beside, beside + NODE_BYTES), found.length)
+    all.set(proof.subarray(siblingOffset, siblingOffset + NODE_BYTES), found.length)
     all.set(proof.subarray(2 * NODE_BYTES), found.length + NODE_BYTES)
     return all
   }
@@ -220,30 +235,30 @@ export class PieceRoots {
     return fileAt(this.contents, piece * this.contents.pieceLengthBytes)
   }
 
-  /** As a .torrent has them; only once they are complete. */
+  /** Returns the layers in the format of a .torrent's `piece layers`. Valid only once `complete` is true. */
   asPieceLayers(): ReadonlyMap<string, Uint8Array> {
     return new Map([...this.layers].map(([name, { nodes }]) => [name, nodes!]))
   }
 
   private newLayer(root: Uint8Array, lengthBytes: number, known: Uint8Array | undefined): Layer {
     const piecesCount = Math.ceil(lengthBytes / this.contents.pieceLengthBytes)
-    const right =
+    const valid =
       known !== undefined &&
       known.length === piecesCount * NODE_BYTES &&
       same(merkleRoot(known, widthOf(piecesCount), this.hash, this.height), root)
     const missing = new Set<number>()
-    if (!right) for (let index = 0; index < piecesCount; index += ASKED_AT_ONCE) missing.add(index)
-    if (!right) this.unfinished++
-    return { root, lengthBytes, piecesCount, nodes: right ? known : null, missing, rows: null }
+    if (!valid) for (let index = 0; index < piecesCount; index += HASHES_PER_REQUEST) missing.add(index)
+    if (!valid) this.unfinished++
+    return { root, lengthBytes, piecesCount, nodes: valid ? known : null, missing, rows: null }
   }
 
-  /** With the whole way to the root of the file as its proof. */
+  /** Returns a request that includes the full proof up to the file's root. */
   private requestOf({ root, lengthBytes, piecesCount }: Layer, index: number): HashRequest {
     return {
       piecesRoot: root,
       baseLayer: this.height,
       index,
-      length: Math.min(ASKED_AT_ONCE, widthOf(piecesCount)),
+      length: Math.min(HASHES_PER_REQUEST, widthOf(piecesCount)),
       proofLayers: heightOf(widthOf(Math.ceil(lengthBytes / LEAF_BYTES))) - this.height - 1,
     }
   }

@@ -1,49 +1,49 @@
-// What becomes of whole pieces: verified, here, lost again, or taken over from an earlier run; and when the
-// torrent is complete. Refuses: to ask for anything.
+// Handles whole pieces: verification results, pieces lost on disk, partial pieces from resume data, and
+// completion of the torrent.
 
 import { dropUseless } from './admission.ts'
 import { clearBit, hasBit, setBit } from './bits.ts'
-import { accuse, acquit } from './blame.ts'
+import { onHashFailure, onHashSuccess } from './blame.ts'
 import type { Effects } from './events.ts'
-import { countOpen, countWanted, reopen, sayInterest } from './interest.ts'
+import { countOpen, countWanted, reopen, updateInterest } from './interest.ts'
 import type { Torrent } from './torrent.ts'
 
 export function verified(
   t: Torrent,
   piece: number,
   ok: boolean,
-  sums: Uint8Array | null,
+  hashes: Uint8Array | null,
   effects: Effects,
 ): void {
-  const begun = t.inFlight.of(piece)
-  if (begun === null) return
+  const partial = t.inFlight.of(piece)
+  if (partial === null) return
   t.freed = true
   if (ok) {
-    acquit(t, begun, sums, effects)
-    t.inFlight.end(begun)
-    keep(t, piece, effects)
+    onHashSuccess(t, partial, hashes, effects)
+    t.inFlight.end(partial)
+    markComplete(t, piece, effects)
   } else {
-    accuse(t, begun, sums, effects)
-    t.inFlight.end(begun)
+    onHashFailure(t, partial, hashes, effects)
+    t.inFlight.end(partial)
     reopen(t, piece)
   }
 }
 
-/** A piece is here and written: everybody hears of it. */
-function keep(t: Torrent, piece: number, effects: Effects): void {
+/** Marks a verified piece as complete and sends `have` to all peers. */
+function markComplete(t: Torrent, piece: number, effects: Effects): void {
   if (t.picker.wants(piece)) countWanted(t, piece, -1)
   t.picker.finish(piece)
   setBit(t.have, piece)
   t.havePieces++
   for (const peer of t.peers.values()) {
     effects.have(peer.number, piece, peer.bits !== null && !hasBit(peer.bits, piece))
-    sayInterest(t, peer, effects)
+    updateInterest(t, peer, effects)
   }
-  finish(t, effects)
+  updateCompletion(t, effects)
 }
 
-/** If nothing that is wanted is missing, and that is new. */
-export function finish(t: Torrent, effects: Effects): void {
+/** Updates the torrent's completion state and handles the transition in either direction. */
+export function updateCompletion(t: Torrent, effects: Effects): void {
   if (t.picker.missing > 0) {
     if (t.complete) t.candidates.recall()
     t.complete = false
@@ -56,7 +56,10 @@ export function finish(t: Torrent, effects: Effects): void {
   }
 }
 
-/** What we have told others cannot be taken back: they are refused, and ask somebody else. */
+/**
+ * Handles a piece lost on disk. A `have` cannot be retracted, so requests for the piece are rejected from now
+ * on.
+ */
 export function lost(t: Torrent, piece: number, effects: Effects): void {
   if (piece >= t.contents.piecesCount || !hasBit(t.have, piece)) return
   clearBit(t.have, piece)
@@ -65,11 +68,11 @@ export function lost(t: Torrent, piece: number, effects: Effects): void {
     reopen(t, piece)
     if (t.picker.wants(piece)) countWanted(t, piece, 1)
   } else t.search()
-  finish(t, effects)
-  for (const peer of t.peers.values()) sayInterest(t, peer, effects)
+  updateCompletion(t, effects)
+  for (const peer of t.peers.values()) updateInterest(t, peer, effects)
 }
 
-/** Of an earlier run: those blocks lie in the piece's buffer. */
+/** Restores a partial piece from resume data. `blocks` is a bitfield of the blocks in its buffer. */
 export function restore(t: Torrent, piece: number, blocks: Uint8Array, effects: Effects): void {
   if (!t.picker.isOpen(piece) || t.inFlight.full) {
     effects.discard(piece)
@@ -77,8 +80,8 @@ export function restore(t: Torrent, piece: number, blocks: Uint8Array, effects: 
   }
   t.picker.take(piece)
   countOpen(t, piece, -1)
-  const begun = t.inFlight.begin(piece, t.lengthOf(piece), t.nowMs)
-  begun.restore((block) => (blocks[block >> 3] ?? 0) !== 0 && hasBit(blocks, block))
-  t.inFlight.list(begun)
-  if (begun.got === begun.blocks) effects.verify(piece, false)
+  const partial = t.inFlight.begin(piece, t.lengthOf(piece), t.nowMs)
+  partial.restore((block) => (blocks[block >> 3] ?? 0) !== 0 && hasBit(blocks, block))
+  t.inFlight.list(partial)
+  if (partial.got === partial.blocks) effects.verify(piece, false)
 }

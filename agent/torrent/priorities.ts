@@ -1,12 +1,14 @@
-// What the user wants: a number for each file, and what comes of it for pieces that may hold several.
-// Refuses: to forget what is here already.
+// Derives piece priorities from the user's file priorities.
 
 import type { Contents } from '@skep/wire/contents.ts'
 import type { Effects } from './events.ts'
-import { sayInterest } from './interest.ts'
+import { updateInterest } from './interest.ts'
 import type { Torrent } from './torrent.ts'
 
-/** A piece is wanted as much as the file in it that is wanted most. Null: all files are equal. */
+/**
+ * Returns each piece's priority, which is the highest of the files that it overlaps. Returns null if `files`
+ * is null (all normal).
+ */
 export function priorityOfPieces(contents: Contents, files: readonly number[] | null): Uint8Array | null {
   if (files === null) return null
   const priorities = new Uint8Array(contents.piecesCount)
@@ -20,9 +22,9 @@ export function priorityOfPieces(contents: Contents, files: readonly number[] | 
   return priorities
 }
 
-/** Pieces of files that are not wanted any more, but begun, are still finished. */
+/** Applies new file priorities. Pieces already started are finished even if they are no longer wanted. */
 export function prioritize(t: Torrent, files: readonly number[] | null, effects: Effects): void {
   t.priorities = priorityOfPieces(t.contents, files)
   t.search()
-  for (const peer of t.peers.values()) sayInterest(t, peer, effects)
+  for (const peer of t.peers.values()) updateInterest(t, peer, effects)
 }

@@ -1,5 +1,5 @@
-// Peers refuse what they are asked for (BEP 6), since they are busy, choke us, or have lost a piece. None of
-// it may leave a piece behind that somebody has, cost an honest peer its place, or make us ask without end.
+// Tests the handling of reject messages (BEP 6). A reject must never strand an available piece, get an honest
+// peer banned or cause an endless request loop.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -15,24 +15,26 @@ const BLOCKS = PIECE_BYTES / 16_384
 
 type Request = readonly [peer: PeerNumber, piece: number, begin: number, length: number]
 
-/** A torrent whose seeders answer at once: `gives` says whether a seeder sends what it is asked for. */
-class Table {
+/**
+ * A torrent with seeders that respond instantly. `gives` decides whether a seeder sends or rejects a block.
+ */
+class Fixture {
   readonly torrent: Torrent
-  /** What the torrent has said of its interest, in order. */
+  /** The interested and not-interested messages sent, in order. */
   readonly interest: string[] = []
   gives: (peer: PeerNumber, piece: number) => boolean = () => true
-  /** Requests that seeders have heard. */
+  /** Number of requests that the seeders have received. */
   heard = 0
   private nowMs = 1000
-  private asked: Request[] = []
+  private pending: Request[] = []
   private readonly effects: Effects
   private later: (() => void)[] = []
 
   constructor(seeders: number) {
     const known: Partial<Effects> = {
-      request: (...request) => this.asked.push(request),
+      request: (...request) => this.pending.push(request),
       cancel: (peer, piece, begin) => {
-        this.asked = this.asked.filter((one) => one[0] !== peer || one[1] !== piece || one[2] !== begin)
+        this.pending = this.pending.filter((one) => one[0] !== peer || one[1] !== piece || one[2] !== begin)
       },
       interested: () => this.interest.push('interested'),
       notInterested: () => this.interest.push('not interested'),
@@ -51,27 +53,27 @@ class Table {
   }
 
   join(peer: PeerNumber): void {
-    const place = { address: `10.0.0.${peer}`, port: 6881, incoming: false }
+    const endpoint = { address: `10.0.0.${peer}`, port: 6881, incoming: false }
     const peerId = new Uint8Array(20).fill(peer)
-    this.hear({ kind: 'connected', peer, ...place, peerId, fast: true, extended: true })
+    this.hear({ kind: 'connected', peer, ...endpoint, peerId, fast: true, extended: true })
     this.hear({ kind: 'have-all', peer })
     this.hear({ kind: 'unchoke', peer })
   }
 
-  /** It refuses all that waits, chokes us then, as Transmission does, and serves us again. */
+  /** Rejects all pending requests, chokes and then unchokes, in the order that Transmission uses. */
   serveAgain(peer: PeerNumber, meanwhile: (peer: Peer) => void = () => {}): void {
-    const mine = this.asked.filter((one) => one[0] === peer)
-    this.asked = this.asked.filter((one) => one[0] !== peer)
+    const mine = this.pending.filter((one) => one[0] === peer)
+    this.pending = this.pending.filter((one) => one[0] !== peer)
     for (const [, piece, begin, length] of mine) this.hear({ kind: 'reject', peer, piece, begin, length })
     this.hear({ kind: 'choke', peer })
     meanwhile(this.torrent.peers.get(peer)!)
     this.hear({ kind: 'unchoke', peer })
   }
 
-  /** Everybody answers until nothing is asked any more, and a second passes; so often. */
+  /** Simulates `count` seconds. In each, the seeders respond until no requests are left. */
   seconds(count: number): void {
     for (; count > 0; count--) {
-      for (let next = this.asked.shift(); next !== undefined; next = this.asked.shift()) {
+      for (let next = this.pending.shift(); next !== undefined; next = this.pending.shift()) {
         const [peer, piece, begin, length] = next
         this.heard++
         this.hear({ kind: this.gives(peer, piece) ? 'block' : 'reject', peer, piece, begin, length })
@@ -88,65 +90,68 @@ class Table {
   }
 }
 
-test('a piece that the only seeder has refused is asked for again, and it never hears that we want nothing', () => {
-  const table = new Table(1)
-  // The one that it is asked for first.
-  table.gives = (_, piece) => piece !== PIECES / 2
-  table.seconds(5)
-  assert.equal(table.missing, 1)
-  table.gives = () => true
-  table.seconds(9)
-  assert.equal(table.missing, 0)
-  assert.deepEqual(table.interest, ['interested', 'not interested'])
+test('retries a piece that the only seeder rejected, and stays interested meanwhile', () => {
+  const fixture = new Fixture(1)
+  // Reject the piece that is requested first.
+  fixture.gives = (_, piece) => piece !== PIECES / 2
+  fixture.seconds(5)
+  assert.equal(fixture.missing, 1)
+  fixture.gives = () => true
+  fixture.seconds(9)
+  assert.equal(fixture.missing, 0)
+  assert.deepEqual(fixture.interest, ['interested', 'not interested'])
 })
 
-test('a peer that has lost half of its pieces gives the others, and is neither banned nor asked without end', () => {
-  const table = new Table(1)
-  table.gives = (_, piece) => piece % 2 === 0
-  table.seconds(60)
-  assert.equal(table.missing, PIECES / 2)
-  assert.equal(table.torrent.counts.banned, 0)
-  const again = table.heard
-  table.seconds(1)
-  assert.ok(table.heard - again <= (PIECES / 2) * BLOCKS, `${table.heard - again} requests in a second`)
+test('downloads the remaining pieces from a peer that lost half of them, without a ban or a request loop', () => {
+  const fixture = new Fixture(1)
+  fixture.gives = (_, piece) => piece % 2 === 0
+  fixture.seconds(60)
+  assert.equal(fixture.missing, PIECES / 2)
+  assert.equal(fixture.torrent.counts.banned, 0)
+  const requestsBefore = fixture.heard
+  fixture.seconds(1)
+  assert.ok(
+    fixture.heard - requestsBefore <= (PIECES / 2) * BLOCKS,
+    `${fixture.heard - requestsBefore} requests in a second`,
+  )
 })
 
-test('what one peer refuses comes from another, though the piece was kept for the first', () => {
+test('gets a rejected piece from another peer even if it was reserved for the first', () => {
   for (const leaves of [false, true]) {
-    const table = new Table(1)
-    table.serveAgain(1, (peer) => {
-      // It has sent a part of a wrong piece: what it begins is kept for it alone.
+    const fixture = new Fixture(1)
+    fixture.serveAgain(1, (peer) => {
+      // A peer on parole gets exclusive pieces.
       peer.parole = true
     })
-    table.gives = (peer) => peer !== 1
-    table.seconds(1)
-    if (leaves) table.hear({ kind: 'disconnected', peer: 1 })
-    table.join(2)
-    table.seconds(5)
-    assert.equal(table.missing, 0, `leaves: ${leaves}`)
+    fixture.gives = (peer) => peer !== 1
+    fixture.seconds(1)
+    if (leaves) fixture.hear({ kind: 'disconnected', peer: 1 })
+    fixture.join(2)
+    fixture.seconds(5)
+    assert.equal(fixture.missing, 0, `leaves: ${leaves}`)
   }
 })
 
-test('pieces that nobody has any more give their buffers to others', () => {
-  const table = new Table(1)
-  // Of each piece of the first one a block comes, and then it leaves.
+test('frees the buffers of partial pieces that no peer has any more', () => {
+  const fixture = new Fixture(1)
+  // The first peer sends one block of each odd piece and then leaves.
   const seen = new Set<number>()
-  table.gives = (_, piece) => piece % 2 === 1 && !seen.has(piece) && seen.add(piece).size > 0
-  table.seconds(30)
-  table.hear({ kind: 'disconnected', peer: 1 })
-  table.join(2)
-  table.gives = (_, piece) => piece % 2 === 0
-  table.seconds(60)
-  assert.equal(table.missing, PIECES / 2)
+  fixture.gives = (_, piece) => piece % 2 === 1 && !seen.has(piece) && seen.add(piece).size > 0
+  fixture.seconds(30)
+  fixture.hear({ kind: 'disconnected', peer: 1 })
+  fixture.join(2)
+  fixture.gives = (_, piece) => piece % 2 === 0
+  fixture.seconds(60)
+  assert.equal(fixture.missing, PIECES / 2)
 })
 
-test('a peer that refuses all that waits, and chokes us then, is asked for as much as before once it serves us', () => {
-  const table = new Table(1)
-  table.serveAgain(1, (peer) => {
+test('restores the full pipeline after a peer rejects all requests, chokes and unchokes', () => {
+  const fixture = new Fixture(1)
+  fixture.serveAgain(1, (peer) => {
     peer.proven = true
     peer.depth = 200
   })
-  assert.equal(table.torrent.peers.get(1)!.asked, 200)
-  table.serveAgain(1)
-  assert.equal(table.torrent.peers.get(1)!.asked, 200)
+  assert.equal(fixture.torrent.peers.get(1)!.asked, 200)
+  fixture.serveAgain(1)
+  assert.equal(fixture.torrent.peers.get(1)!.asked, 200)
 })

@@ -1,39 +1,41 @@
-// Peers refuse blocks that they were asked for (BEP 6): they are about to choke us, have too many requests,
-// or have lost the piece, and do not say which. So a refused piece counts as missing at that peer for a
-// moment only: it may have the only copy. Refuses: to ask (requests.ts), and to hold it against anybody.
+// Handles reject messages (BEP 6). A reject does not say whether the peer is about to choke us, is overloaded
+// or has lost the piece. The piece therefore counts as unavailable from that peer only briefly, since it may
+// have the only copy. Rejects are not penalized.
 
 import { BLOCK_BYTES } from './begun.ts'
-import { learn, unlearnOne } from './interest.ts'
+import { addPeerPiece, removePeerPiece } from './interest.ts'
 import type { Peer } from './peer.ts'
 import type { Torrent } from './torrent.ts'
 
-/** Where so many wait, a peer that does not say how many it takes refuses others for want of room. */
-const FEW_ASKED = 64
-/** A refused piece is asked for again after so long; twice as long where that was in vain, and so on. */
-const DOUBT_LEAST_MS = 1000
-const DOUBT_MOST_MS = 64_000
+/**
+ * If a peer without `reqq` rejects while this many requests are outstanding, assume that its queue is full.
+ */
+const QUEUE_FULL_THRESHOLD = 64
+/** Initial delay before a rejected piece is requested again. It doubles on repeated rejects. */
+const MIN_BACKOFF_MS = 1000
+const MAX_BACKOFF_MS = 64_000
 
-/** The peer refuses a block. False: one that it was not asked for, or not any more. */
-export function refused(t: Torrent, peer: Peer, piece: number, begin: number): boolean {
-  const begun = t.inFlight.of(piece)
+/** Handles a reject. Returns false if there was no such outstanding request. */
+export function onReject(t: Torrent, peer: Peer, piece: number, begin: number): boolean {
+  const partial = t.inFlight.of(piece)
   const block = begin / BLOCK_BYTES
-  if (begun === null || !begun.isAsked(peer.number, block)) return false
+  if (partial === null || !partial.isAsked(peer.number, block)) return false
   peer.asked--
   peer.refusals++
   peer.hungry = true
-  begun.giveBack(peer.number, block)
-  // It may have had the piece for itself.
-  if (begun.only === peer.number) begun.only = 0
-  t.inFlight.list(begun)
+  partial.giveBack(peer.number, block)
+  // Release the piece if it was reserved for this peer.
+  if (partial.only === peer.number) partial.only = 0
+  t.inFlight.list(partial)
   if (peer.choking) forgetHint(peer.allowed, piece)
-  else if (!peer.saysMost && peer.asked >= FEW_ASKED) peer.requestsMost = peer.asked
-  else if (unlearnOne(t, peer, piece)) doubt(t, peer, piece)
+  else if (!peer.saysMost && peer.asked >= QUEUE_FULL_THRESHOLD) peer.requestsMost = peer.asked
+  else if (removePeerPiece(t, peer, piece)) backOff(t, peer, piece)
   return true
 }
 
-function doubt(t: Torrent, peer: Peer, piece: number): void {
+function backOff(t: Torrent, peer: Peer, piece: number): void {
   if (peer.refused.push(piece) > 1) return
-  peer.doubtMs = Math.min(Math.max(DOUBT_LEAST_MS, 2 * peer.doubtMs), DOUBT_MOST_MS)
+  peer.doubtMs = Math.min(Math.max(MIN_BACKOFF_MS, 2 * peer.doubtMs), MAX_BACKOFF_MS)
   peer.doubtedMs = t.nowMs + peer.doubtMs
 }
 
@@ -42,13 +44,16 @@ function forgetHint(hints: number[], piece: number): void {
   if (at >= 0) hints.splice(at, 1)
 }
 
-/** It may have what it refused after all. */
-export function believe(t: Torrent, peer: Peer): void {
-  for (const piece of peer.refused.splice(0)) learn(t, peer, piece)
+/** Counts the peer's rejected pieces as available again. */
+export function restoreRejected(t: Torrent, peer: Peer): void {
+  for (const piece of peer.refused.splice(0)) addPeerPiece(t, peer, piece)
 }
 
-/** To be called often. False: there is nothing new to ask that peer for. */
-export function believeInTime(t: Torrent, peer: Peer): boolean {
+/**
+ * Restores rejected pieces once their backoff has expired. Call it on every tick. Returns true if the peer
+ * may be worth new requests.
+ */
+export function restoreRejectedIfDue(t: Torrent, peer: Peer): boolean {
   const waits = peer.refusals > 0
   peer.refusals = 0
   if (t.nowMs < peer.doubtedMs) return waits
@@ -56,6 +61,6 @@ export function believeInTime(t: Torrent, peer: Peer): boolean {
     if (t.nowMs >= peer.doubtedMs + peer.doubtMs) peer.doubtMs = 0
     return waits
   }
-  believe(t, peer)
+  restoreRejected(t, peer)
   return true
 }

@@ -1,130 +1,144 @@
-// What is asked of whom: pieces that were begun first, then the best of the picker, and at the end blocks
-// that somebody else is slow with. A peer has a depth, the requests that keep it busy; it is filled up in
-// batches. Refuses: to judge what came (blame.ts).
+// Block request scheduling. A peer's pipeline is refilled in batches: first from partial pieces, then from
+// new pieces chosen by the picker. In endgame mode, blocks that another peer is slow to deliver are requested
+// a second time.
 
 import { awaited, nextAhead } from './ahead.ts'
-import { type Begun, BLOCK_BYTES } from './begun.ts'
+import { BLOCK_BYTES, type PartialPiece } from './begun.ts'
 import type { Effects, PeerNumber } from './events.ts'
 import { suggestedBy } from './fast.ts'
 import { canBegin, countOpen, has, mayJoin } from './interest.ts'
 import type { Peer } from './peer.ts'
 import { RARE } from './picker.ts'
 import { needsOrder, nextInOrder, nextInRun } from './runs.ts'
-import { makeRoom } from './stale.ts'
+import { evictStalledPiece } from './stale.ts'
 import type { Torrent } from './torrent.ts'
 
 /**
- * Requests leave once so much of a peer's depth is answered, or so many: a message costs nearly as much as a
- * block, and what is still asked has to last for a round trip.
+ * The pipeline is refilled once this share of it, or the count below, is free. A write costs nearly as much
+ * as a block, but the remaining requests must last for a round trip.
  */
 const BATCH_SHARE = 1 / 3
-const BATCH_MOST = 64
-/** Of a peer that has not sent a right piece yet: pieces' worth of requests, so that lies cost little. */
+const MAX_BATCH = 64
+/**
+ * Pipeline limit, in pieces, for a peer that has not yet sent a verified piece. It bounds the waste from
+ * corrupt data.
+ */
 const UNPROVEN_PIECES = 2
-const UNPROVEN_LEAST = 64
-/** More refusals than blocks, before a peer is left alone until the next tick. */
-const REFUSALS_MOST = 256
-/** More than that is never counted. */
+const MIN_UNPROVEN_BLOCKS = 64
+/** Once rejects exceed received blocks by this much, the peer gets no requests until the next tick. */
+const MAX_REJECTS = 256
+/** The maximum availability value, used to mean no rarity limit. */
 const COMMON = 0xffff
 /** For `join`: no piece of another peer is this rare. */
 const OWN_ONLY = -1
-/** Requests at a peer whose speed is not known yet, however many there are. */
-const SHARE_LEAST = 8
-/** Blocks that a peer may race for at the end. */
-const RACES_MOST = 8
+/** Minimum buffer share, in blocks, of a peer in slow start. */
+const MIN_SHARE = 8
+/** A peer gets duplicate requests only up to this many outstanding requests. */
+const MAX_DUPLICATES = 8
 /**
- * Where there was none it tries again so soon, and only where it is so many times faster than who was asked
- * first.
+ * Delay before searching again after finding no block to duplicate. A block is duplicated only if this peer
+ * is expected to be faster by the factor and margin below.
  */
-const RACE_MS = 250
-const RACE_GAIN = 2
-const RACE_LEAST_MS = 1000
-/** Of all blocks of a torrent, those that may be raced for: most of them come twice. */
-const RACES_SHARE = 0.01
-const RACES_LEAST = 8
+const ENDGAME_RETRY_MS = 250
+const ENDGAME_SPEEDUP = 2
+const ENDGAME_MARGIN_MS = 1000
+/** Maximum share of a torrent's blocks that is requested twice. Most of these also arrive twice. */
+const DUPLICATE_SHARE = 0.01
+const MIN_DUPLICATE_BUDGET = 8
 
-/** Fills up the requests of a peer, if enough of them are answered. */
-export function ask(t: Torrent, peer: Peer, effects: Effects): void {
+/** Refills the peer's request pipeline if enough of it is free. */
+export function fillPipeline(t: Torrent, peer: Peer, effects: Effects): void {
   if (t.paused || t.diskFault !== null) return
-  if (peer.refusals >= REFUSALS_MOST) return
+  if (peer.refusals >= MAX_REJECTS) return
   if (peer.choking) {
-    if (peer.allowed.length > 0) askAllowed(t, peer, effects)
+    if (peer.allowed.length > 0) requestAllowedFast(t, peer, effects)
     return
   }
-  const most = depthOf(t, peer)
-  let room = most - peer.asked
-  if (room < Math.min(BATCH_MOST, Math.floor(most * BATCH_SHARE) + 1)) return
+  const limit = depthOf(t, peer)
+  let slots = limit - peer.asked
+  if (slots < Math.min(MAX_BATCH, Math.floor(limit * BATCH_SHARE) + 1)) return
   if (peer.asked === 0) peer.movedMs = t.nowMs
   if (peer.webSeed && needsOrder(t, peer)) {
-    peer.hungry = askInOrder(t, peer, room, effects) > 0
+    peer.hungry = askInOrder(t, peer, slots, effects) > 0
     return
   }
   const rarity = peer.webSeed ? OWN_ONLY : rarityFor(t, peer)
-  room -= join(t, peer, room, rarity, effects)
-  if (room > 0 && t.readers.size > 0) room -= hurry(t, peer, room, effects)
-  while (room > 0 && canBegin(t, peer)) {
-    if (t.inFlight.full && !makeRoom(t, peer, effects)) break
+  slots -= requestFromPartials(t, peer, slots, rarity, effects)
+  if (slots > 0 && t.readers.size > 0) slots -= duplicateForReaders(t, peer, slots, effects)
+  while (slots > 0 && canBegin(t, peer)) {
+    if (t.inFlight.full && !evictStalledPiece(t, peer, effects)) break
     const piece = nextOf(t, peer)
     if (piece < 0) break
-    room -= askOf(t, peer, begin(t, peer, piece), room, effects)
+    slots -= requestBlocks(t, peer, begin(t, peer, piece), slots, effects)
   }
-  if (room > 0 && rarity < COMMON) room -= join(t, peer, room, COMMON, effects)
-  // On parole, with no piece to have for itself: better in company than idle, if there is nobody else.
+  if (slots > 0 && rarity < COMMON) slots -= requestFromPartials(t, peer, slots, COMMON, effects)
+  // An idle peer on parole that has no exclusive piece may join shared pieces.
   for (let i = t.inFlight.open.length - 1; i >= 0 && peer.parole && peer.asked === 0; i--) {
-    const begun = t.inFlight.open[i]!
-    if (has(peer, begun.piece)) room -= askOf(t, peer, begun, room, effects)
+    const partial = t.inFlight.open[i]!
+    if (has(peer, partial.piece)) slots -= requestBlocks(t, peer, partial, slots, effects)
   }
-  if (room > 0 && t.picker.open === 0 && t.inFlight.open.length === 0) race(t, peer, room, effects)
-  peer.hungry = room > 0
+  if (slots > 0 && t.picker.open === 0 && t.inFlight.open.length === 0)
+    requestEndgame(t, peer, slots, effects)
+  peer.hungry = slots > 0
 }
 
 /** Requests pieces in the torrent's order. Returns the room that is left. */
-function askInOrder(t: Torrent, peer: Peer, room: number, effects: Effects): number {
-  let left = room
+function askInOrder(t: Torrent, peer: Peer, slots: number, effects: Effects): number {
+  let left = slots
   while (left > 0) {
     const piece = nextInOrder(t, peer)
     if (piece < 0) break
     const known = t.inFlight.of(piece)
-    if (known === null && t.inFlight.full && !makeRoom(t, peer, effects)) break
-    const begun = known ?? begin(t, peer, piece)
-    begun.by = peer.number
+    if (known === null && t.inFlight.full && !evictStalledPiece(t, peer, effects)) break
+    const partial = known ?? begin(t, peer, piece)
+    partial.by = peer.number
     peer.lastPiece = piece
-    left -= askOf(t, peer, begun, left, effects)
+    left -= requestBlocks(t, peer, partial, left, effects)
   }
   return left
 }
 
 function depthOf(t: Torrent, peer: Peer): number {
-  // While its speed is not known, its share of the buffers is as large as anybody's.
-  const share = peer.starting ? Math.max(SHARE_LEAST, Math.floor(t.inFlight.room / t.peers.size)) : peer.depth
-  const most = Math.min(peer.depth, peer.requestsMost, share)
-  return peer.proven ? most : Math.min(most, Math.max(UNPROVEN_LEAST, UNPROVEN_PIECES * t.inFlight.blocks))
+  // During slow start, a peer gets an equal share of the buffers.
+  const releaseExclusivePieces = peer.starting
+    ? Math.max(MIN_SHARE, Math.floor(t.inFlight.room / t.peers.size))
+    : peer.depth
+  const limit = Math.min(peer.depth, peer.requestsMost, releaseExclusivePieces)
+  return peer.proven
+    ? limit
+    : Math.min(limit, Math.max(MIN_UNPROVEN_BLOCKS, UNPROVEN_PIECES * t.inFlight.blocks))
 }
 
-/** Blocks of pieces that this peer began, and of others' pieces that at most so many peers have. */
-function join(t: Torrent, peer: Peer, room: number, most: number, effects: Effects): number {
+/**
+ * Requests free blocks of partial pieces that this peer started or whose availability is within the limit.
+ * Returns the number requested.
+ */
+function requestFromPartials(t: Torrent, peer: Peer, slots: number, limit: number, effects: Effects): number {
   let count = 0
-  for (let i = 0; i < t.inFlight.open.length && count < room; ) {
-    const begun = t.inFlight.open[i]!
-    const fits = begun.by === peer.number || most === COMMON || t.picker.availabilityOf(begun.piece) <= most
-    if (fits && mayJoin(peer, begun) && !isInRun(t, peer, begun))
-      count += askOf(t, peer, begun, room - count, effects)
-    if (t.inFlight.open[i] === begun) i++
+  for (let i = 0; i < t.inFlight.open.length && count < slots; ) {
+    const partial = t.inFlight.open[i]!
+    const fits =
+      partial.by === peer.number || limit === COMMON || t.picker.availabilityOf(partial.piece) <= limit
+    if (fits && mayJoin(peer, partial) && !isInRun(t, peer, partial))
+      count += requestBlocks(t, peer, partial, slots - count, effects)
+    if (t.inFlight.open[i] === partial) i++
   }
   return count
 }
 
 /** A web seed is receiving the piece in a long response, and `peer` can begin another one instead. */
-function isInRun(t: Torrent, peer: Peer, begun: Begun): boolean {
-  if (begun.by === peer.number) return false
-  const owner = t.peers.get(begun.by)
-  if (owner === undefined || !owner.webSeed || owner.snubbed || owner.lastPiece !== begun.piece) return false
-  return has(owner, begun.piece) && t.readers.size === 0 && !t.inFlight.full && canBegin(t, peer)
+function isInRun(t: Torrent, peer: Peer, partial: PartialPiece): boolean {
+  if (partial.by === peer.number) return false
+  const owner = t.peers.get(partial.by)
+  if (owner === undefined || !owner.webSeed || owner.snubbed || owner.lastPiece !== partial.piece)
+    return false
+  return has(owner, partial.piece) && t.readers.size === 0 && !t.inFlight.full && canBegin(t, peer)
 }
 
 /**
- * Of the rarest piece that could be begun with this peer, how many have it; `COMMON` where that is no reason
- * to hurry. Else who has the only copy would be asked for what others could send, and might leave.
+ * Returns the availability of the rarest piece that this peer could start, or `COMMON` if rarity does not
+ * matter. Otherwise a peer with the only copy of a piece would be kept busy with common blocks, and might
+ * leave.
  */
 function rarityFor(t: Torrent, peer: Peer): number {
   if (!t.picker.hasRare || t.inFlight.full || t.readers.size > 0 || t.sequential !== null) return COMMON
@@ -133,7 +147,7 @@ function rarityFor(t: Torrent, peer: Peer): number {
   return rarity < RARE ? rarity : COMMON
 }
 
-/** The piece to begin with that peer, or -1: what somebody waits for, then what is rare. */
+/** Returns the next piece to start with this peer, or -1. In-order pieces come first, then the rarest. */
 function nextOf(t: Torrent, peer: Peer): number {
   const ahead = t.readers.size > 0 || t.sequential !== null ? nextAhead(t, peer) : -1
   if (ahead >= 0) return ahead
@@ -144,100 +158,120 @@ function nextOf(t: Torrent, peer: Peer): number {
   return t.picker.availabilityOf(suggested) <= t.picker.availabilityOf(best) ? suggested : best
 }
 
-/** Choked: only the pieces that it lets us have nonetheless (BEP 6). */
-function askAllowed(t: Torrent, peer: Peer, effects: Effects): void {
-  let room = Math.min(peer.depth, peer.requestsMost) - peer.asked
+/** While choked, requests only pieces from the peer's allowed fast set (BEP 6). */
+function requestAllowedFast(t: Torrent, peer: Peer, effects: Effects): void {
+  let slots = Math.min(peer.depth, peer.requestsMost) - peer.asked
   for (const piece of peer.allowed) {
-    if (room <= 0) return
+    if (slots <= 0) return
     if (!has(peer, piece)) continue
     const mayBegin = t.picker.isOpen(piece) && !t.inFlight.full
-    const begun = t.inFlight.of(piece) ?? (mayBegin ? begin(t, peer, piece) : null)
-    if (begun === null || begun.freeCount === 0 || !mayJoin(peer, begun)) continue
+    const partial = t.inFlight.of(piece) ?? (mayBegin ? begin(t, peer, piece) : null)
+    if (partial === null || partial.freeCount === 0 || !mayJoin(peer, partial)) continue
     if (peer.asked === 0) peer.movedMs = t.nowMs
-    room -= askOf(t, peer, begun, room, effects)
+    slots -= requestBlocks(t, peer, partial, slots, effects)
   }
 }
 
-function begin(t: Torrent, peer: Peer, piece: number): Begun {
+function begin(t: Torrent, peer: Peer, piece: number): PartialPiece {
   t.picker.take(piece)
   countOpen(t, piece, -1)
-  const begun = t.inFlight.begin(piece, t.lengthOf(piece), t.nowMs)
-  begun.by = peer.number
+  const partial = t.inFlight.begin(piece, t.lengthOf(piece), t.nowMs)
+  partial.by = peer.number
   peer.lastPiece = piece
-  if (peer.parole || t.isCase(piece)) begun.only = peer.number
-  return begun
+  if (peer.parole || t.isCase(piece)) partial.only = peer.number
+  return partial
 }
 
-/** As many of its free blocks as fit; how many that were. */
-function askOf(t: Torrent, peer: Peer, begun: Begun, room: number, effects: Effects): number {
-  const count = Math.min(room, begun.freeCount)
-  if (peer.webSeed) begun.sortFree()
+/** Requests as many free blocks of the piece as fit in the pipeline. Returns the number requested. */
+function requestBlocks(
+  t: Torrent,
+  peer: Peer,
+  partial: PartialPiece,
+  slots: number,
+  effects: Effects,
+): number {
+  const count = Math.min(slots, partial.freeCount)
+  if (peer.webSeed) partial.sortFree()
   for (let i = 0; i < count; i++) {
-    const block = begun.take(peer.number)
-    effects.request(peer.number, begun.piece, block * BLOCK_BYTES, begun.lengthOf(block))
+    const block = partial.take(peer.number)
+    effects.request(peer.number, partial.piece, block * BLOCK_BYTES, partial.lengthOf(block))
   }
   peer.asked += count
-  t.inFlight.list(begun)
+  t.inFlight.list(partial)
   return count
 }
 
-/** All blocks are asked for: those that others are slow with, a few at a time. */
-function race(t: Torrent, peer: Peer, room: number, effects: Effects): void {
-  if (t.nowMs < peer.raceMs || peer.asked >= RACES_MOST) return
+/** Endgame mode: sends a few duplicate requests for blocks that other peers are slow to deliver. */
+function requestEndgame(t: Torrent, peer: Peer, slots: number, effects: Effects): void {
+  if (t.nowMs < peer.raceMs || peer.asked >= MAX_DUPLICATES) return
   const before = t.counts.raced
-  const allowed = RACES_LEAST + RACES_SHARE * t.contents.piecesCount * t.inFlight.blocks - t.counts.raced
-  let left = Math.min(room, RACES_MOST - peer.asked, allowed)
-  for (const begun of t.inFlight) {
+  const allowed =
+    MIN_DUPLICATE_BUDGET + DUPLICATE_SHARE * t.contents.piecesCount * t.inFlight.blocks - t.counts.raced
+  let left = Math.min(slots, MAX_DUPLICATES - peer.asked, allowed)
+  for (const partial of t.inFlight) {
     if (left <= 0) break
-    if (!mayJoin(peer, begun)) continue
-    const count = raceIn(t, peer, begun, left, effects)
+    if (!mayJoin(peer, partial)) continue
+    const count = duplicateBlocks(t, peer, partial, left, effects)
     t.counts.raced += count
     left -= count
   }
-  // Whoever brings them goes on at once; where there was nothing, it is not looked for all the time.
-  if (t.counts.raced === before) peer.raceMs = t.nowMs + RACE_MS
+  // Back off only if nothing was found.
+  if (t.counts.raced === before) peer.raceMs = t.nowMs + ENDGAME_RETRY_MS
 }
 
-/** Somebody waits for a piece that others are slow with; how many of its blocks are asked for again. */
-function hurry(t: Torrent, peer: Peer, room: number, effects: Effects): number {
+/** Sends duplicate requests for slow pieces that a reader is blocked on. Returns the number requested. */
+function duplicateForReaders(t: Torrent, peer: Peer, slots: number, effects: Effects): number {
   let count = 0
   for (const reader of t.readers.values()) {
-    const begun = t.inFlight.of(awaited(t, reader))
-    if (begun === null || begun.freeCount > 0 || !mayJoin(peer, begun)) continue
-    count += raceIn(t, peer, begun, Math.min(room, RACES_MOST) - count, effects)
+    const partial = t.inFlight.of(awaited(t, reader))
+    if (partial === null || partial.freeCount > 0 || !mayJoin(peer, partial)) continue
+    count += duplicateBlocks(t, peer, partial, Math.min(slots, MAX_DUPLICATES) - count, effects)
   }
   return count
 }
 
-function raceIn(t: Torrent, peer: Peer, begun: Begun, most: number, effects: Effects): number {
+function duplicateBlocks(
+  t: Torrent,
+  peer: Peer,
+  partial: PartialPiece,
+  limit: number,
+  effects: Effects,
+): number {
   let count = 0
-  for (let block = 0; block < begun.blocks && count < most; block++) {
-    const holder = t.peers.get(begun.racedFor(block, peer.number))
-    if (holder === undefined || waitOf(t, holder) < RACE_GAIN * waitOf(t, peer) + RACE_LEAST_MS) continue
-    begun.race(block, peer.number)
+  for (let block = 0; block < partial.blocks && count < limit; block++) {
+    const holder = t.peers.get(partial.racedFor(block, peer.number))
+    if (
+      holder === undefined ||
+      expectedWaitMs(t, holder) < ENDGAME_SPEEDUP * expectedWaitMs(t, peer) + ENDGAME_MARGIN_MS
+    )
+      continue
+    partial.race(block, peer.number)
     peer.asked++
     count++
-    effects.request(peer.number, begun.piece, block * BLOCK_BYTES, begun.lengthOf(block))
+    effects.request(peer.number, partial.piece, block * BLOCK_BYTES, partial.lengthOf(block))
   }
   return count
 }
 
-/** Milliseconds until a peer has sent what it is asked for, if it goes on as before; at least its silence. */
-const waitOf = (t: Torrent, { asked, downRate, movedMs }: Peer): number =>
+/**
+ * Estimates the milliseconds until the peer delivers its outstanding requests. The result is at least the
+ * time since its last block.
+ */
+const expectedWaitMs = (t: Torrent, { asked, downRate, movedMs }: Peer): number =>
   Math.max(asked === 0 ? 0 : t.nowMs - movedMs, downRate === 0 ? 0 : (asked * BLOCK_BYTES * 1000) / downRate)
 
-/** Blocks or buffers have become free: those who had nothing to do are asked. */
-export function askHungry(t: Torrent, effects: Effects): void {
-  for (const peer of t.peers.values()) if (peer.hungry) ask(t, peer, effects)
+/** Refills the pipelines of starved peers after blocks or buffers became free. */
+export function fillStarvedPipelines(t: Torrent, effects: Effects): void {
+  for (const peer of t.peers.values()) if (peer.hungry) fillPipeline(t, peer, effects)
 }
 
-/** A block lies in its buffer. */
+/** Handles a block that has been stored in its piece buffer. */
 export function receive(t: Torrent, peer: Peer, piece: number, begin: number, effects: Effects): void {
-  const begun = t.inFlight.of(piece)
+  const partial = t.inFlight.of(piece)
   const block = begin / BLOCK_BYTES
-  if (begun === null || !begun.isAsked(peer.number, block)) return
-  const other = begun.receive(peer.number, block, t.nowMs)
-  const length = begun.lengthOf(block)
+  if (partial === null || !partial.isAsked(peer.number, block)) return
+  const other = partial.receive(peer.number, block, t.nowMs)
+  const length = partial.lengthOf(block)
   peer.asked--
   if (peer.refusals > 0) peer.refusals--
   peer.movedMs = t.nowMs
@@ -245,13 +279,13 @@ export function receive(t: Torrent, peer: Peer, piece: number, begin: number, ef
   peer.downBytes += length
   t.downBytes += length
   if (peer.starting) peer.depth++
-  if (other !== 0) takeBack(t, other, piece, block, length, effects)
-  if (begun.got === begun.blocks) effects.verify(piece, t.isCase(piece))
-  ask(t, peer, effects)
+  if (other !== 0) cancelRequest(t, other, piece, block, length, effects)
+  if (partial.got === partial.blocks) effects.verify(piece, t.isCase(piece))
+  fillPipeline(t, peer, effects)
 }
 
-/** The other one need not send it any more. */
-function takeBack(
+/** Cancels the other peer's request for a block that has arrived. */
+function cancelRequest(
   t: Torrent,
   number: PeerNumber,
   piece: number,
@@ -266,30 +300,30 @@ function takeBack(
   effects.cancel(number, piece, block * BLOCK_BYTES, length)
 }
 
-/** The peer will send nothing that it was asked for; with `effects` it is told. */
-export function takeAllBack(t: Torrent, peer: Peer, effects: Effects | null): void {
-  share(t, peer)
+/** Releases all of a peer's outstanding requests. Sends cancel messages if `effects` is given. */
+export function releaseRequests(t: Torrent, peer: Peer, effects: Effects | null): void {
+  releaseExclusivePieces(t, peer)
   if (peer.asked === 0) return
-  for (const begun of t.inFlight) {
-    for (let block = 0; block < begun.blocks; block++) {
-      if (!begun.isAsked(peer.number, block)) continue
-      begun.giveBack(peer.number, block)
+  for (const partial of t.inFlight) {
+    for (let block = 0; block < partial.blocks; block++) {
+      if (!partial.isAsked(peer.number, block)) continue
+      partial.giveBack(peer.number, block)
       peer.late++
-      effects?.cancel(peer.number, begun.piece, block * BLOCK_BYTES, begun.lengthOf(block))
+      effects?.cancel(peer.number, partial.piece, block * BLOCK_BYTES, partial.lengthOf(block))
     }
-    // Whoever had it for itself has left it.
-    if (begun.only === peer.number) begun.only = 0
-    t.inFlight.list(begun)
+    // Release the piece if it was reserved for this peer.
+    if (partial.only === peer.number) partial.only = 0
+    t.inFlight.list(partial)
   }
   peer.asked = 0
   t.freed = true
 }
 
-/** Others may go on with the pieces that the peer had for itself, as it does not. */
-export function share(t: Torrent, peer: Peer): void {
-  for (const begun of t.inFlight.open)
-    if (begun.only === peer.number) {
-      begun.only = 0
+/** Opens the pieces reserved for this peer to all peers. */
+export function releaseExclusivePieces(t: Torrent, peer: Peer): void {
+  for (const partial of t.inFlight.open)
+    if (partial.only === peer.number) {
+      partial.only = 0
       t.freed = true
     }
 }

@@ -1,7 +1,7 @@
 // Piece selection for web seeds (BEP 19). They get runs of consecutive pieces instead of the rarest ones, so
 // that one HTTP response covers many pieces.
 
-import type { Begun } from './begun.ts'
+import type { PartialPiece } from './begun.ts'
 import { canBegin, has } from './interest.ts'
 import type { Peer } from './peer.ts'
 import type { Torrent } from './torrent.ts'
@@ -24,7 +24,7 @@ export function nextInRun(t: Torrent, peer: Peer, best: number): number {
 }
 
 /** No block of this partial piece is requested from any peer. */
-const isAbandoned = (begun: Begun): boolean => begun.freeCount + begun.got === begun.blocks
+const isAbandoned = (begun: PartialPiece): boolean => begun.freeCount + begun.got === begun.blocks
 
 /**
  * Whether the web seed must get its pieces from `nextInOrder`. A new one also does while there are abandoned

@@ -1,27 +1,26 @@
-// A seeder that may be alone wants every piece to be elsewhere soon: it suggests to each peer that it serves
-// pieces that nobody else has and that it has given to nobody yet (BEP 6, "suggest piece"). Among equally
-// rare pieces peers choose those, instead of one that somebody else is being sent at the same time. Refuses:
-// to send anything that is not asked for; to go on once everything was given once.
+// Helps an initial seeder spread its pieces quickly. It suggests (BEP 6) to each unchoked peer pieces that no
+// other peer has and that have not been uploaded yet, so that peers do not download the same piece at the
+// same time. It stops once every piece has been uploaded or seen elsewhere.
 
 import { bytesOfBits, hasBit, setBit } from './bits.ts'
 import type { Effects } from './events.ts'
 import type { Peer } from './peer.ts'
 import type { Torrent } from './torrent.ts'
 
-/** Pieces that a peer knows in advance. */
+/** Number of pieces suggested when a peer is unchoked. */
 const SUGGESTED = 8
-/** Pieces looked at for one suggestion. */
-const LOOK_MOST = 256
+/** Maximum number of pieces scanned per suggestion. */
+const MAX_SCAN = 256
 
 export type Spread = {
-  /** Pieces that somebody was sent, or had. */
+  /** Bitfield of the pieces that have been uploaded or seen at another peer. */
   readonly given: Uint8Array
   left: number
-  /** Where the search goes on: so two peers are not suggested the same. */
+  /** Scan cursor, shared so that different peers get different suggestions. */
   next: number
 }
 
-/** The peer is going to be served. */
+/** Sends the initial suggestions to a peer that is about to be unchoked. */
 export function suggestFirst(t: Torrent, peer: Peer, effects: Effects): void {
   if (!t.seeding || !peer.fast || peer.bits === null) return
   const { piecesCount } = t.contents
@@ -30,7 +29,7 @@ export function suggestFirst(t: Torrent, peer: Peer, effects: Effects): void {
   for (let i = 0; i < SUGGESTED; i++) suggestOne(t, t.spread, peer, effects)
 }
 
-/** A peer asks for the beginning of a piece. */
+/** Records that a peer requested a piece's first block, and suggests another piece. */
 export function givenTo(t: Torrent, peer: Peer, piece: number, effects: Effects): void {
   const { spread } = t
   if (spread === null || spread.left === 0) return
@@ -45,7 +44,7 @@ function give(spread: Spread, piece: number): void {
 }
 
 function suggestOne(t: Torrent, spread: Spread, peer: Peer, effects: Effects): void {
-  for (let looks = 0; looks < LOOK_MOST && spread.left > 0; looks++) {
+  for (let scanned = 0; scanned < MAX_SCAN && spread.left > 0; scanned++) {
     const piece = spread.next
     spread.next = (piece + 1) % t.contents.piecesCount
     if (hasBit(spread.given, piece)) continue

@@ -1,32 +1,49 @@
-// One torrent's decisions: an event comes in, effects go out. One switch, one call a case; the work of an
-// event does not grow with the torrent. Refuses: sockets, files, clocks, chance.
+// The torrent state machine. `step` takes one event, updates the state and calls effects. It does no I/O and
+// has no clock or randomness of its own.
 
-import { connected, dial, disconnected, dropUseless, listensAt, rank, settleTwins } from './admission.ts'
+import {
+  connected,
+  dial,
+  disconnected,
+  dropUseless,
+  listensAt,
+  rank,
+  resolveDuplicates,
+} from './admission.ts'
 import { read } from './ahead.ts'
-import { ban, bother, convict, unasked } from './blame.ts'
-import { choke, chooseServed, fillSlots } from './choker.ts'
+import { ban, banCorruptSenders, chargeFloodCost, onUnrequestedBlock } from './blame.ts'
+import { choke, fillSlots, rechoke } from './choker.ts'
 import type { Effects, PeerNumber, TorrentEvent } from './events.ts'
-import { hint, welcome } from './fast.ts'
-import { takesPeers, tell, told } from './gossip.ts'
-import { learn, learnAll, learnBits, sayInterest, unlearnOne } from './interest.ts'
-import { pace } from './pace.ts'
-import { type Peer, REQUESTS_ASSUMED } from './peer.ts'
-import { finish, lost, restore, verified } from './pieces.ts'
+import { recordHint, sendAllowedFast } from './fast.ts'
+import { enablePex, onPex, sendPex } from './gossip.ts'
+import { addPeerPiece, applyBitfield, markSeeder, removePeerPiece, updateInterest } from './interest.ts'
+import { measurePeers } from './pace.ts'
+import { DEFAULT_PEER_REQQ, type Peer } from './peer.ts'
+import { lost, restore, updateCompletion, verified } from './pieces.ts'
 import { prioritize } from './priorities.ts'
-import { believe, believeInTime, refused } from './refusals.ts'
-import { ask, askHungry, receive, share, takeAllBack } from './requests.ts'
+import { onReject, restoreRejected, restoreRejectedIfDue } from './refusals.ts'
+import {
+  fillPipeline,
+  fillStarvedPipelines,
+  receive,
+  releaseExclusivePieces,
+  releaseRequests,
+} from './requests.ts'
 import { expire } from './stale.ts'
 import type { Torrent } from './torrent.ts'
 import { request, served } from './uploads.ts'
 
-/** To choke, unchoke, want or not want makes us look at all peers. */
-const TURN_COST = 50
+/** Flood cost of a choke, unchoke or interest message, each of which can make us scan all peers. */
+const STATE_CHANGE_COST = 50
 
 /**
- * Whether a block that arrives was asked of that peer. 0: no, read it over and tell `unasked`. 1: read it
- * straight into the piece's buffer. 2: somebody else may be writing there, read it aside. To be asked again
- * whenever a block goes on in a further chunk, and for a block read aside once more when it is whole: only a
- * 2 lets it be copied.
+ * Returns how to receive an incoming block.
+ * - 0: it was not requested from this peer. Discard it and send an `unasked` event.
+ * - 1: write it directly into the piece buffer.
+ * - 2: stage it first, because another peer may be writing the same block.
+ *
+ * Call this again for each further chunk of the block. Copy a staged block only if the result is still 2 when
+ * it is complete.
  */
 export const expects = (
   t: Torrent,
@@ -36,35 +53,35 @@ export const expects = (
   length: number,
 ): 0 | 1 | 2 => t.inFlight.of(piece)?.expects(peer, begin, length) ?? 0
 
-/** `nowMs`: a clock that never goes back. */
+/** Processes one event. `nowMs` must be monotonic. */
 export function step(t: Torrent, event: TorrentEvent, nowMs: number, effects: Effects): void {
-  // Whole numbers take no memory when they are handed on.
+  // V8 passes small integers without allocating.
   t.nowMs = Math.floor(nowMs)
   if ('peer' in event && event.kind !== 'connected') {
     const peer = t.peers.get(event.peer)
-    if (peer !== undefined) hear(t, peer, event, effects)
-  } else decide(t, event, effects)
+    if (peer !== undefined) onPeerEvent(t, peer, event, effects)
+  } else onTorrentEvent(t, event, effects)
   if (t.freed) {
     t.freed = false
-    askHungry(t, effects)
+    fillStarvedPipelines(t, effects)
   }
 }
 
 type PeerEvent = Exclude<Extract<TorrentEvent, { peer: PeerNumber }>, { kind: 'connected' }>
 
-/** What is not of one peer. */
-function decide(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, effects: Effects): void {
+/** Handles events that do not belong to a connected peer. */
+function onTorrentEvent(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, effects: Effects): void {
   switch (event.kind) {
     case 'tick':
-      pace(t, effects)
-      tryAgain(t, effects)
-      settleTwins(t, effects)
-      chooseServed(t, effects)
+      measurePeers(t, effects)
+      retryRequests(t, effects)
+      resolveDuplicates(t, effects)
+      rechoke(t, effects)
       dial(t, effects)
-      tell(t, effects)
+      sendPex(t, effects)
       break
     case 'right-sums':
-      convict(t, event.piece, event.sums, effects)
+      banCorruptSenders(t, event.piece, event.sums, effects)
       break
     case 'verified':
       verified(t, event.piece, event.ok, event.sums, effects)
@@ -97,8 +114,8 @@ function decide(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, effects: Ef
       break
     case 'wanted':
       prioritize(t, event.files, effects)
-      finish(t, effects)
-      askAll(t, effects)
+      updateCompletion(t, effects)
+      fillAllPipelines(t, effects)
       dial(t, effects)
       break
     case 'sequential':
@@ -106,14 +123,14 @@ function decide(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, effects: Ef
       break
     case 'read':
       read(t, event.reader, event.first, event.last)
-      askAll(t, effects)
+      fillAllPipelines(t, effects)
       break
     case 'disk-failed':
       t.diskFault = event.reason
       break
     case 'disk-ready':
       t.diskFault = null
-      askAll(t, effects)
+      fillAllPipelines(t, effects)
       break
     case 'pause':
       pause(t, effects)
@@ -123,8 +140,8 @@ function decide(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, effects: Ef
   }
 }
 
-/** What a connected peer said. */
-function hear(t: Torrent, peer: Peer, event: PeerEvent, effects: Effects): void {
+/** Handles events of a connected peer. */
+function onPeerEvent(t: Torrent, peer: Peer, event: PeerEvent, effects: Effects): void {
   switch (event.kind) {
     case 'block':
       receive(t, peer, event.piece, event.begin, effects)
@@ -136,7 +153,7 @@ function hear(t: Torrent, peer: Peer, event: PeerEvent, effects: Effects): void 
       served(t, peer, event.blocks, event.bytes)
       break
     case 'have':
-      has(t, peer, event.piece, effects)
+      onHave(t, peer, event.piece, effects)
       break
     case 'web-seed':
     case 'dont-have':
@@ -145,38 +162,38 @@ function hear(t: Torrent, peer: Peer, event: PeerEvent, effects: Effects): void 
     case 'bitfield':
     case 'have-all':
     case 'have-none':
-      hasAtFirst(t, peer, event, effects)
+      onInitialPieces(t, peer, event, effects)
       break
     case 'choke':
     case 'unchoke':
-      choked(t, peer, event.kind === 'choke', effects)
+      onChokeChange(t, peer, event.kind === 'choke', effects)
       break
     case 'interested':
     case 'not-interested':
-      bother(t, peer, TURN_COST, effects)
+      chargeFloodCost(t, peer, STATE_CHANGE_COST, effects)
       peer.interested = event.kind === 'interested'
-      if (peer.interested) welcome(t, peer, effects)
+      if (peer.interested) sendAllowedFast(t, peer, effects)
       fillSlots(t, effects)
       break
     case 'cancel':
       effects.withdraw(peer.number, event.piece, event.begin, event.length)
       break
     case 'reject':
-      if (refused(t, peer, event.piece, event.begin)) t.freed = true
+      if (onReject(t, peer, event.piece, event.begin)) t.freed = true
       else if (peer.late > 0) peer.late--
-      else bother(t, peer, 1, effects)
+      else chargeFloodCost(t, peer, 1, effects)
       break
     case 'extended-handshake':
       introduced(t, peer, event, effects)
       break
     case 'pex':
-      told(t, peer, event.added, effects)
+      onPex(t, peer, event.added, effects)
       break
     case 'disconnected':
       disconnected(t, peer, effects)
       break
     case 'unasked':
-      unasked(t, peer, event.bytes, effects)
+      onUnrequestedBlock(t, peer, event.bytes, effects)
       break
     case 'bad-hashes':
       ban(t, peer, 'sent hashes with an invalid proof', effects)
@@ -186,8 +203,8 @@ function hear(t: Torrent, peer: Peer, event: PeerEvent, effects: Effects): void 
       break
     case 'suggest':
     case 'allowed-fast':
-      if (!hint(t, peer, event.kind, event.piece)) bother(t, peer, 1, effects)
-      else if (event.kind === 'allowed-fast') ask(t, peer, effects)
+      if (!recordHint(t, peer, event.kind, event.piece)) chargeFloodCost(t, peer, 1, effects)
+      else if (event.kind === 'allowed-fast') fillPipeline(t, peer, effects)
   }
 }
 
@@ -200,7 +217,7 @@ function introduced(t: Torrent, peer: Peer, event: ExtendedHandshake, effects: E
   }
   peer.uploadOnly = event.uploadOnly
   listensAt(t, peer, event.listenPort)
-  if (event.pex) takesPeers(t, peer)
+  if (event.pex) enablePex(t, peer)
   dropUseless(t, peer, effects)
 }
 
@@ -212,82 +229,85 @@ function hearWebSeed(t: Torrent, peer: Peer, event: WebSeedEvent, effects: Effec
     peer.ignoresRange = event.ignoresRange
     return
   }
-  unlearnOne(t, peer, event.piece)
+  removePeerPiece(t, peer, event.piece)
   expire(t, event.piece)
-  sayInterest(t, peer, effects)
+  updateInterest(t, peer, effects)
 }
 
-function choked(t: Torrent, peer: Peer, choking: boolean, effects: Effects): void {
-  bother(t, peer, TURN_COST, effects)
+function onChokeChange(t: Torrent, peer: Peer, choking: boolean, effects: Effects): void {
+  chargeFloodCost(t, peer, STATE_CHANGE_COST, effects)
   if (peer.choking === choking) return
   peer.choking = choking
   if (!choking) {
-    ask(t, peer, effects)
+    fillPipeline(t, peer, effects)
     return
   }
-  // What it has refused just now it refused for that: some clients choke us after their refusals.
-  believe(t, peer)
+  // Some clients reject requests before they choke, so treat recent rejects as caused by the choke.
+  restoreRejected(t, peer)
   peer.doubtMs = 0
-  if (!peer.saysMost) peer.requestsMost = REQUESTS_ASSUMED
-  // With the fast extension each request is refused by a message of its own (BEP 6).
-  if (peer.fast) share(t, peer)
-  else takeAllBack(t, peer, null)
+  if (!peer.saysMost) peer.requestsMost = DEFAULT_PEER_REQQ
+  // With the fast extension, the peer rejects each request explicitly (BEP 6).
+  if (peer.fast) releaseExclusivePieces(t, peer)
+  else releaseRequests(t, peer, null)
 }
 
-type First = Extract<TorrentEvent, { kind: 'bitfield' | 'have-all' | 'have-none' }>
+type InitialPiecesEvent = Extract<TorrentEvent, { kind: 'bitfield' | 'have-all' | 'have-none' }>
 
-/** Only as the first message about pieces (BEP 3, 6). */
-function hasAtFirst(t: Torrent, peer: Peer, event: First, effects: Effects): void {
+/**
+ * Handles bitfield, have-all and have-none, which are valid only as the first message about pieces (BEP 3,
+ * 6).
+ */
+function onInitialPieces(t: Torrent, peer: Peer, event: InitialPiecesEvent, effects: Effects): void {
   if (peer.said || peer.pieces > 0) {
-    bother(t, peer, TURN_COST, effects)
+    chargeFloodCost(t, peer, STATE_CHANGE_COST, effects)
     return
   }
   peer.said = true
-  if (event.kind === 'bitfield' && !learnBits(t, peer, event.bits)) {
+  if (event.kind === 'bitfield' && !applyBitfield(t, peer, event.bits)) {
     ban(t, peer, 'sent an invalid bitfield', effects)
     return
   }
-  if (event.kind === 'have-all') learnAll(t, peer)
-  learnt(t, peer, effects)
+  if (event.kind === 'have-all') markSeeder(t, peer)
+  onNewPieces(t, peer, effects)
 }
 
-function has(t: Torrent, peer: Peer, piece: number, effects: Effects): void {
+function onHave(t: Torrent, peer: Peer, piece: number, effects: Effects): void {
   if (piece >= t.contents.piecesCount) ban(t, peer, 'announced a piece index out of range', effects)
-  else if (learn(t, peer, piece)) learnt(t, peer, effects)
-  else bother(t, peer, 1, effects)
+  else if (addPeerPiece(t, peer, piece)) onNewPieces(t, peer, effects)
+  else chargeFloodCost(t, peer, 1, effects)
 }
 
-function tryAgain(t: Torrent, effects: Effects): void {
-  for (const peer of t.peers.values()) if (believeInTime(t, peer)) learnt(t, peer, effects)
-  // Who has nothing to do may help those who are slow with the last blocks.
+function retryRequests(t: Torrent, effects: Effects): void {
+  for (const peer of t.peers.values()) if (restoreRejectedIfDue(t, peer)) onNewPieces(t, peer, effects)
+  // Let idle peers take over slow blocks in endgame mode or when the buffers are full.
   if (t.picker.missing > 0 && (t.picker.open === 0 || t.inFlight.full)) t.freed = true
 }
 
-/** The peer has more than before. */
-function learnt(t: Torrent, peer: Peer, effects: Effects): void {
-  sayInterest(t, peer, effects)
+/** Reacts to a peer having gained pieces. */
+function onNewPieces(t: Torrent, peer: Peer, effects: Effects): void {
+  updateInterest(t, peer, effects)
   if (peer.pieces === t.contents.piecesCount) dropUseless(t, peer, effects)
-  if (peer.hungry) ask(t, peer, effects)
+  if (peer.hungry) fillPipeline(t, peer, effects)
 }
 
-/** Nothing is asked, served or wanted any more from now on; connections stay. */
+/** Cancels all requests, chokes all peers and drops our interest. Connections stay open. */
 function pause(t: Torrent, effects: Effects): void {
   t.paused = true
   for (const peer of t.peers.values()) {
-    takeAllBack(t, peer, effects)
+    releaseRequests(t, peer, effects)
     choke(peer, effects)
-    sayInterest(t, peer, effects)
+    updateInterest(t, peer, effects)
   }
 }
 
 function resume(t: Torrent, effects: Effects): void {
   t.paused = false
-  for (const peer of t.peers.values()) sayInterest(t, peer, effects)
+  for (const peer of t.peers.values()) updateInterest(t, peer, effects)
   fillSlots(t, effects)
-  askAll(t, effects)
+  fillAllPipelines(t, effects)
   dial(t, effects)
 }
 
-function askAll(t: Torrent, effects: Effects): void {
-  for (const peer of t.peers.values()) ask(t, peer, effects)
+function fillAllPipelines(t: Torrent, effects: Effects): void {
+  for (const peer of t.peers.values()) fillPipeline(t, peer, effects)
 }

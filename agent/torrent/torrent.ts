@@ -1,10 +1,10 @@
-// What one torrent knows: its pieces, its peers, and what is under way. `step.ts` changes it, shells read it.
-// Refuses: sockets, files, clocks and chance; those are handed in.
+// The state of one torrent: its pieces, peers and transfers. `step.ts` modifies it, and the I/O layer only
+// reads it. Time and randomness are injected.
 
 import { type Contents, pieceBytes } from '@skep/wire/contents.ts'
 import type { Reader } from './ahead.ts'
 import { bytesOfBits, countBits, hasBit } from './bits.ts'
-import type { Case } from './blame.ts'
+import type { HashFailure } from './blame.ts'
 import { Candidates } from './candidates.ts'
 import type { PeerNumber, Rank } from './events.ts'
 import { InFlight } from './in-flight.ts'
@@ -14,15 +14,15 @@ import { priorityOfPieces } from './priorities.ts'
 import type { Spread } from './spread.ts'
 
 export type Settings = {
-  /** Peers that are served at once, the optimistic one included. */
+  /** Number of peers unchoked at once, including the optimistic unchoke. */
   uploadSlots: number
-  /** Connections of this torrent, both ways. */
+  /** Maximum number of connections, incoming and outgoing. */
   connectionsMost: number
-  /** As it calls itself in handshakes, 20 bytes: whoever calls itself the same is this agent. */
+  /** Our 20-byte peer ID, used to detect connections to ourselves. */
   peerId: Uint8Array
-  /** How much each file is wanted: 0 not, 1 low, 2 normal, 3 high; null: all normal. */
+  /** File priorities: 0 skip, 1 low, 2 normal, 3 high. Null means normal for all files. */
   files: readonly number[] | null
-  /** Names the pieces that newcomers may have (BEP 6); null: none. */
+  /** SHA-1 function for computing allowed fast sets (BEP 6). Null disables them. */
   sha1: ((bytes: Uint8Array) => Uint8Array) | null
 }
 
@@ -37,52 +37,52 @@ const DEFAULTS: Settings = {
 export class Torrent {
   readonly contents: Contents
   readonly settings: Settings
-  /** As it calls itself in handshakes; empty: not told. */
+  /** Our peer ID as a Latin-1 string, or empty if not set. */
   readonly peerId: string
-  /** 0 up to, not including, 1. */
+  /** Returns a random number in [0, 1). */
   readonly random: () => number
-  /** Pieces that are here and written, high bit first, as they are told to peers. */
+  /** Bitfield of the pieces that are verified and written, in wire order. */
   readonly have: Uint8Array
   havePieces: number
   readonly picker: Picker
   readonly inFlight: InFlight
   readonly peers = new Map<PeerNumber, Peer>()
   readonly candidates: Candidates
-  /** What the user says of addresses; others are normal. */
+  /** User-assigned ranks by address. Other addresses are `normal`. */
   readonly ranks = new Map<string, Rank>()
-  /** Wrong pieces of which it is not known yet who was to blame. */
-  cases: Case[] = []
-  /** Blocks or buffers have become free in this step: those who had nothing to do are asked at its end. */
+  /** Hash failures whose corrupt sender has not been identified yet. */
+  cases: HashFailure[] = []
+  /** True if blocks or buffers became free in this step. Starved peers then get requests at its end. */
   freed = false
-  /** Of pieces, 0 to 3; null: all are wanted alike. */
+  /** Piece priorities from 0 to 3, or null if all are normal. */
   priorities: Uint8Array | null
-  /** Who reads while pieces come, by numbers of the shell's. */
+  /** Streaming readers, by an ID that the I/O layer assigns. */
   readonly readers = new Map<number, Reader>()
-  /** In order instead of the rarest first; null: not so. */
+  /** The cursor of sequential mode, or null for rarest-first. */
   sequential: Reader | null = null
   paused = false
-  /** Why the disk does not take pieces; null: it does. */
+  /** The current disk error, or null if the disk is working. */
   diskFault: string | null = null
-  /** All that is wanted is here. */
+  /** True if all wanted pieces are complete. */
   complete: boolean
 
-  /** Of a seeder that serves somebody: which pieces have gone out. */
+  /** State for suggesting pieces while seeding (spread.ts), or null until first needed. */
   spread: Spread | null = null
 
-  /** Bytes of blocks that came, and of those that were worth nothing. */
+  /** Payload bytes downloaded, wasted and uploaded. */
   downBytes = 0
   wastedBytes = 0
   upBytes = 0
   readonly counts = { wrongPieces: 0, banned: 0, snubbed: 0, raced: 0 }
 
-  /** Of the step that is under way. */
+  /** Time of the current step. */
   nowMs = 0
-  /** When speeds were last measured, and when who is served was last decided. */
+  /** Times of the last rate measurement and the last choking round. */
   measuredMs = 0
   chokedMs = Number.NEGATIVE_INFINITY
-  /** When somebody was last tried in place of an idle peer. */
+  /** Time when a candidate was last dialed to replace an idle peer. */
   replacedMs = 0
-  /** Who has the slot for somebody new, and for how many rounds. */
+  /** The optimistically unchoked peer, and the number of rounds for which it has had the slot. */
   optimistic: PeerNumber = 0
   optimisticRounds = 0
 
@@ -106,12 +106,12 @@ export class Torrent {
     this.complete = this.picker.missing === 0
   }
 
-  /** What is wanted may have changed: looks at all pieces, and at what the peers have of them. */
+  /** Rebuilds the picker and the per-peer counters after the set of wanted pieces has changed. */
   search(): void {
     const { picker } = this
     const { piecesCount } = this.contents
     picker.wake(this.priorities)
-    for (const begun of this.inFlight) picker.take(begun.piece)
+    for (const partial of this.inFlight) picker.take(partial.piece)
     for (const peer of this.peers.values()) {
       peer.wanted = 0
       peer.open = 0
@@ -129,7 +129,7 @@ export class Torrent {
     return this.havePieces === this.contents.piecesCount
   }
 
-  /** It was wrong once, and it is not known yet by whom. */
+  /** True if the piece has an unresolved hash failure. */
   isCase(piece: number): boolean {
     return this.cases.length > 0 && this.cases.some((one) => one.piece === piece)
   }
@@ -139,7 +139,10 @@ export class Torrent {
   }
 }
 
-/** `have`: the pieces that are here, high bit first; null: none. `random`: 0 up to, not including, 1. */
+/**
+ * Creates a torrent. `have` is the bitfield of complete pieces, or null for none. `random` returns a number
+ * in [0, 1).
+ */
 export const newTorrent = (
   contents: Contents,
   have: Uint8Array | null,

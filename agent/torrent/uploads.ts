@@ -1,17 +1,17 @@
-// What peers ask of us: answered in their order, within a bound, and only where they are served. Refuses: to
-// choose who is served (choker.ts) and to read a byte.
+// Validates peers' block requests and queues them for upload. An invalid request gets the peer banned. A
+// request is rejected if the peer is choked, its queue is full or we lack the piece.
 
 import { hasBit } from './bits.ts'
-import { ban, bother } from './blame.ts'
+import { ban, chargeFloodCost } from './blame.ts'
 import type { Effects } from './events.ts'
 import type { Peer } from './peer.ts'
 import { givenTo } from './spread.ts'
 import type { Torrent } from './torrent.ts'
 
-/** Requests that a peer may have waiting here; we say so in `reqq` (BEP 10). */
-const SERVING_MOST = 1000
-/** Bytes in one request: clients that ask for more are dropped by most others, too. */
-const REQUEST_MOST_BYTES = 128 * 1024
+/** Maximum number of queued requests per peer, advertised as `reqq` (BEP 10). */
+const MAX_QUEUED_UPLOADS = 1000
+/** Maximum request length. Most other clients also drop peers that request more. */
+const MAX_REQUEST_BYTES = 128 * 1024
 
 export function request(
   t: Torrent,
@@ -24,17 +24,17 @@ export function request(
   if (
     piece >= t.contents.piecesCount ||
     length === 0 ||
-    length > REQUEST_MOST_BYTES ||
+    length > MAX_REQUEST_BYTES ||
     begin + length > t.lengthOf(piece)
   )
     ban(t, peer, 'requested a block out of range', effects)
   else if (
     (peer.choked && !peer.gifts?.includes(piece)) ||
-    peer.serving >= SERVING_MOST ||
+    peer.serving >= MAX_QUEUED_UPLOADS ||
     !hasBit(t.have, piece)
   ) {
-    // Requests may cross a choke on their way.
-    bother(t, peer, 1, effects)
+    // The request may have crossed our choke message, so the penalty is small.
+    chargeFloodCost(t, peer, 1, effects)
     if (peer.fast) effects.reject(peer.number, piece, begin, length)
   } else {
     peer.serving++

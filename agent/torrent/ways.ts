@@ -1,12 +1,13 @@
-// Which ways to peers a torrent may go: the one place that knows what private means (BEP 27). Whoever finds
-// peers, tells of them or takes them asks here. Refuses: exceptions.
+// Defines which peer sources a private torrent (BEP 27) may use. All code that discovers, shares or accepts
+// peers checks here.
 
 import type { Source } from './events.ts'
 
-/** `other-trackers`: those that the user has for all torrents. */
-type Way = Source | 'other-trackers'
+/** `other-trackers` are the trackers that the user has configured for all torrents. */
+type PeerSource = Source | 'other-trackers'
 
-/** A private torrent's peers come from its trackers, and from the user. */
-const PRIVATE: readonly Way[] = ['tracker', 'manual', 'incoming']
+/** A private torrent gets peers only from its own trackers, the user and incoming connections. */
+const PRIVATE_SOURCES: readonly PeerSource[] = ['tracker', 'manual', 'incoming']
 
-export const mayUse = (way: Way, isPrivate: boolean): boolean => !isPrivate || PRIVATE.includes(way)
+export const mayUse = (source: PeerSource, isPrivate: boolean): boolean =>
+  !isPrivate || PRIVATE_SOURCES.includes(source)

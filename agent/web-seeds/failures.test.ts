@@ -13,7 +13,7 @@ const info = { files, name: 'a', 'piece length': PIECE, pieces: new Uint8Array(2
 const { contents } = readTorrent(encode({ info })).file!
 const blocked = (failures: Failures): number[] => [...failures.unavailable()].sort((a, b) => a - b)
 
-test('four wrong pieces end a file for good, except for the pieces that its neighbors need', () => {
+test('four corrupt pieces block a file permanently, except for pieces shared with adjacent files', () => {
   const failures = new Failures(contents, () => {})
   for (const piece of [1, 2, 3]) failures.wrongPiece(piece)
   assert.deepEqual(blocked(failures), [1, 2, 3])

@@ -143,7 +143,7 @@ export class Reader {
     }
     // A signal for each request: listeners on the reader's own signal would pile up.
     const signal = AbortSignal.any([this.closing.signal])
-    const { answer: response } = await this.inTime(
+    const { answer: response } = await this.withTimeout(
       open(urlOf(url, contents, file), { reach, agents, headers, signal }),
     )
     const range = rangeOf(response, from, size, this.host)
@@ -169,7 +169,7 @@ export class Reader {
 
   /** Reads the next chunk. Resolves with false if the response broke off and a new request can continue. */
   private async fill(body: Body): Promise<boolean> {
-    const next = await this.inTime(body.chunks.next()).catch(() => null)
+    const next = await this.withTimeout(body.chunks.next()).catch(() => null)
     if (next !== null && !next.done) {
       body.buffered = next.value
       return true
@@ -186,7 +186,9 @@ export class Reader {
   /** Reads the end of a response, so that its connection can be used again. */
   private async finish(body: Body): Promise<void> {
     const next =
-      body.buffered.length > 0 ? { done: false } : await this.inTime(body.chunks.next()).catch(() => null)
+      body.buffered.length > 0
+        ? { done: false }
+        : await this.withTimeout(body.chunks.next()).catch(() => null)
     if (next?.done === false && body.partial)
       throw new ServerError(`${this.host} sent more than the requested range`)
     if (body.deliveredBytes >= this.rangeBytes)
@@ -202,7 +204,7 @@ export class Reader {
   }
 
   /** Closes the reader if `step` takes too long. */
-  private async inTime<T>(step: Promise<T>): Promise<T> {
+  private async withTimeout<T>(step: Promise<T>): Promise<T> {
     const timer = setTimeout(() => {
       this.timedOut = true
       this.close()

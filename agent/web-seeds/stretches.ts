@@ -34,8 +34,8 @@ export function* stretchesOf(
 }
 
 /**
- * Of several files, each lies below the URL under the torrent's name and its own path; of one, the URL is
- * that file, or its folder where it ends with `/`.
+ * Returns a file's URL on a web seed. For a multi-file torrent, the torrent name and the file's path are
+ * appended to `base`. For a single file, `base` is the file's URL, or its directory if it ends with `/`.
  */
 export function urlOf(base: string, { folder, name, files }: Contents, file: number): string {
   if (!folder) return base.endsWith('/') ? base + encodeURIComponent(name) : base

@@ -8,19 +8,19 @@ import {
   encodeLong,
   encodeShort,
   type Handshake,
+  MAX_SHORT_MESSAGE_BYTES,
   MESSAGE,
   PeerDecoder,
   type PeerMessages,
-  SHORT_MOST_BYTES,
 } from '@skep/wire/peer-wire.ts'
-import type { Hearer, Messenger } from '../net/messenger.ts'
+import type { PeerTransport, TransportListener } from '../net/messenger.ts'
 import { BLOCK_BYTES } from '../torrent/begun.ts'
 import type { Failures } from './failures.ts'
 import { FileError, Reader, type ReaderOptions, type ServerError } from './reader.ts'
 import { stretchesOf } from './stretches.ts'
 
-/** Blocks that may wait: 16 MiB. */
-const REQUESTS_MOST = 1000
+/** Maximum number of queued block requests, about 16 MiB. */
+const MAX_QUEUED_REQUESTS = 1000
 const KEEP_ALIVE = Buffer.alloc(4)
 const IGNORED: PeerMessages = {
   ...{ short: () => {}, long: () => {}, blockBegins: () => {}, blockBytes: () => true, blockEnds: () => {} },
@@ -33,29 +33,29 @@ type Block = {
   readonly piece: number
   readonly begin: number
   readonly length: number
-  /** It has to be refused then (BEP 6). */
+  /** A cancelled request must still get a `reject` message (BEP 6). */
   cancelled: boolean
 }
 
-export class WebSeed implements Messenger {
+export class WebSeed implements PeerTransport {
   readonly address: string
-  /** Nobody can dial it as a peer, so that nobody is told of it. */
+  /** Port 0 marks it as not connectable, which keeps it out of PEX. */
   readonly port = 0
   readonly incoming = true
   readonly encrypted: boolean
   readonly waitingBytes = 0
-  hears: Hearer = { bytes: () => {}, closed: () => {} }
-  /** Null: it was closed by the torrent. */
+  hears: TransportListener = { bytes: () => {}, closed: () => {} }
+  /** The error that ended the session. Null if it is still open or the torrent closed it. */
   failure: ServerError | null = null
-  /** Told once, when it is closed. */
+  /** Called once when the session closes. */
   ended: () => void = () => {}
-  /** Blocks' bytes that came. */
+  /** Block payload bytes received. */
   receivedBytes = 0
   private readonly o: ReaderOptions
   private readonly failures: Failures
   private readonly reader: Reader
   private closed = false
-  private readonly asked: Block[] = []
+  private readonly requests: Block[] = []
   private fetching = false
   private readonly decoder: PeerDecoder
   /** The `piece` message that is being assembled. */
@@ -68,33 +68,33 @@ export class WebSeed implements Messenger {
     this.reader = new Reader(options)
     this.address = addressOf(options.url)
     this.encrypted = new URL(options.url).protocol === 'https:'
-    this.decoder = new PeerDecoder({ ...IGNORED, short: (...said) => this.told(...said) }, null)
+    this.decoder = new PeerDecoder({ ...IGNORED, short: (...args) => this.onMessage(...args) }, null)
   }
 
   /** Sends `have all` and the extension handshake. */
   introduce(): void {
-    this.say(MESSAGE.haveAll)
+    this.deliverShort(MESSAGE.haveAll)
     const extended = encodeExtendedHandshake({
-      ...{ client: 'web seed', name: '', requestsMost: REQUESTS_MOST, uploadOnly: true },
+      ...{ client: 'web seed', name: '', requestsMost: MAX_QUEUED_REQUESTS, uploadOnly: true },
       ...{ metadata: 0, pex: 0, port: 0, yourAddress: null, metadataBytes: 0 },
     })
-    this.hand(Buffer.from(encodeLong(MESSAGE.extended, extended)))
+    this.deliver(Buffer.from(encodeLong(MESSAGE.extended, extended)))
   }
 
   unchoke(): void {
-    this.say(MESSAGE.unchoke)
+    this.deliverShort(MESSAGE.unchoke)
   }
 
   /** Keeps the session open while no block arrives. The reader has its own timeout. */
   keepAlive(): void {
-    if (this.paused === null) this.hand(KEEP_ALIVE)
+    if (this.paused === null) this.deliver(KEEP_ALIVE)
   }
 
   handshake(infoHash: Uint8Array, peerId: Uint8Array): Handshake {
     return { infoHash, peerId, dht: false, fast: true, extended: true, v2: false }
   }
 
-  // What the torrent says.
+  // Messages from the torrent.
 
   gather(): void {}
 
@@ -105,15 +105,15 @@ export class WebSeed implements Messenger {
     if (taken !== undefined) queueMicrotask(taken)
   }
 
-  private told(kind: number, piece: number, begin: number, length: number): void {
+  private onMessage(kind: number, piece: number, begin: number, length: number): void {
     if (kind === MESSAGE.request) {
-      this.asked.push({ piece, begin, length, cancelled: false })
+      this.requests.push({ piece, begin, length, cancelled: false })
       if (this.fetching) return
       this.fetching = true
-      // With what else is asked for in this turn.
+      // Defer, so that the other requests from this event loop iteration are queued first.
       setImmediate(() => void this.fetchAll())
     } else if (kind === MESSAGE.cancel) {
-      const block = this.asked.find((one) => one.piece === piece && one.begin === begin && !one.cancelled)
+      const block = this.requests.find((one) => one.piece === piece && one.begin === begin && !one.cancelled)
       if (block !== undefined) block.cancelled = true
     }
   }
@@ -136,16 +136,16 @@ export class WebSeed implements Messenger {
     this.ended()
   }
 
-  // What the server says.
+  // Data from the server.
 
   private async fetchAll(): Promise<void> {
-    while (this.asked.length > 0 && !this.closed) {
-      const { piece, begin, length, cancelled } = this.asked.shift()!
+    while (this.requests.length > 0 && !this.closed) {
+      const { piece, begin, length, cancelled } = this.requests.shift()!
       const fetched =
         !cancelled && this.failures.isAvailable(piece) && (await this.fetch(piece, begin, length))
       while (this.paused !== null) await this.paused.promise
-      if (fetched) this.hand(this.message.subarray(0, BLOCK_HEAD_BYTES + length))
-      else this.say(MESSAGE.reject, piece, begin, length)
+      if (fetched) this.deliver(this.message.subarray(0, BLOCK_HEAD_BYTES + length))
+      else this.deliverShort(MESSAGE.reject, piece, begin, length)
     }
     this.fetching = false
   }
@@ -178,12 +178,12 @@ export class WebSeed implements Messenger {
     this.failures.requestFailed(file, 0, null, performance.now())
   }
 
-  private say(kind: number, piece = 0, begin = 0, length = 0): void {
-    const message = Buffer.alloc(SHORT_MOST_BYTES)
-    this.hand(message.subarray(0, encodeShort(message, 0, kind, piece, begin, length)))
+  private deliverShort(kind: number, piece = 0, begin = 0, length = 0): void {
+    const message = Buffer.alloc(MAX_SHORT_MESSAGE_BYTES)
+    this.deliver(message.subarray(0, encodeShort(message, 0, kind, piece, begin, length)))
   }
 
-  private hand(message: Buffer): void {
+  private deliver(message: Buffer): void {
     if (!this.closed) this.hears.bytes(message, 0, message.length)
   }
 }

@@ -1,4 +1,5 @@
-// A torrent without peers comes from web servers, real ones; a file that fails does not stop the others.
+// Tests downloads from real HTTP servers without any peers, and that one failing file does not block the
+// others.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -36,10 +37,10 @@ function contents(): Contents {
   return read.contents
 }
 
-type Answer = (request: IncomingMessage, response: ServerResponse) => void
+type RequestHandler = (request: IncomingMessage, response: ServerResponse) => void
 
-/** As any server does it that knows ranges. */
-const honest: Answer = ({ url, headers }, response) => {
+/** A well-behaved server with `Range` support. */
+const honest: RequestHandler = ({ url, headers }, response) => {
   const path = decodeURIComponent(url!)
   const bytes = FILES[PATHS.findIndex((one) => path === `/pub/album/${one.join('/')}`)]
   const [, from, last] = /^bytes=(\d+)-(\d+)$/.exec(headers.range ?? '') ?? []
@@ -50,8 +51,8 @@ const honest: Answer = ({ url, headers }, response) => {
   }
 }
 
-async function serve(t: TestContext, host: string, answer: Answer): Promise<string> {
-  const server = createServer(answer).listen(0, '127.0.0.1')
+async function serve(t: TestContext, host: string, handler: RequestHandler): Promise<string> {
+  const server = createServer(handler).listen(0, '127.0.0.1')
   await once(server, 'listening')
   t.after(() => {
     server.closeAllConnections()
@@ -87,17 +88,17 @@ async function download(
   return { run, complete: promise, folder }
 }
 
-async function isWhole({ complete, folder }: Download): Promise<void> {
+async function assertDownloaded({ complete, folder }: Download): Promise<void> {
   await complete
   for (const [i, path] of PATHS.entries())
     assert.ok((await readFile(join(folder, 'album', ...path))).equals(FILES[i]!), path.join('/'))
 }
 
-test('files come by ranges from a server that knows nothing of torrents', async (t) => {
-  await isWhole(await download(t, [await serve(t, '127.0.0.1', honest)]))
+test('downloads all files with range requests from a plain HTTP server', async (t) => {
+  await assertDownloaded(await download(t, [await serve(t, '127.0.0.1', honest)]))
 })
 
-test('wrong pieces of one server are reported and come from the other', async (t) => {
+test('reports corrupt pieces from one server and downloads them from another', async (t) => {
   let lies = 0
   const lying = await serve(t, 'localhost', (request, response) => {
     const { end } = response
@@ -107,12 +108,12 @@ test('wrong pieces of one server are reported and come from the other', async (t
     honest(request, response)
   })
   const got = await download(t, [lying, await serve(t, '127.0.0.1', honest)])
-  await isWhole(got)
+  await assertDownloaded(got)
   assert.ok(lies > 0)
   assert.match(got.run.webSeeds!.view[0]!.failedFiles[0]!.problem, /fails the hash check/)
 })
 
-test('a server in trouble is asked again later, not at once', async (t) => {
+test('waits for `Retry-After` before retrying a server that responds with 503', async (t) => {
   let asked = 0
   const url = await serve(t, '127.0.0.1', (request, response) => {
     if (asked++ > 0) honest(request, response)
@@ -125,11 +126,11 @@ test('a server in trouble is asked again later, not at once', async (t) => {
   seeds.tick(performance.now() + 50_000)
   assert.equal(got.run.connections.size, 0)
   seeds.tick(performance.now() + 61_000)
-  await isWhole(got)
+  await assertDownloaded(got)
   assert.ok(asked > 1)
 })
 
-test('a server that goes on after its range is not heard any further', async (t) => {
+test('disconnects from a server that sends more than the requested range', async (t) => {
   const url = await serve(t, '127.0.0.1', (request, response) => {
     const more = (bytes: Buffer): unknown =>
       response.destroyed || response.write(bytes, () => setImmediate(more, bytes))
@@ -142,7 +143,7 @@ test('a server that goes on after its range is not heard any further', async (t)
   assert.equal(seeds.view[0]!.problem, '127.0.0.1 sent more than the requested range')
 })
 
-test('a torrent cannot make us ask this machine', async (t) => {
+test('does not contact a loopback URL that comes from the torrent', async (t) => {
   const url = await serve(t, '127.0.0.1', () => assert.fail('it was asked'))
   const { run } = await download(t, [url], [])
   const seeds = run.webSeeds!
@@ -160,17 +161,17 @@ async function settled({ torrent }: TorrentRun, count: number): Promise<void> {
 const PIECES = Math.ceil(DATA.length / PIECE_BYTES)
 const isSmall = ({ url }: IncomingMessage): boolean => url!.includes('/sub/')
 
-for (const [what, answer, problem] of [
+for (const [what, handler, problem] of [
   ['missing', (_, response) => response.writeHead(404).end(), /^HTTP status 404$/],
   ['a server error', (_, response) => response.writeHead(500).end(), /^HTTP status 500$/],
   ['too short', (_, response) => response.end('sorry'), /has 5 bytes instead of 100/],
   ['changed', (_, response) => response.end(Buffer.alloc(100)), /piece 6, which it shares .* hash check/],
-] as [string, Answer, RegExp][])
+] as [string, RequestHandler, RegExp][])
   test(`a file that is ${what} is reported once, and all other pieces arrive`, async (t) => {
     let requests = 0
     const url = await serve(t, '127.0.0.1', (request, response) => {
       requests += Number(isSmall(request))
-      ;(isSmall(request) ? answer : honest)(request, response)
+      ;(isSmall(request) ? handler : honest)(request, response)
     })
     const { run } = await download(t, [url])
     await settled(run, PIECES - 1)
@@ -190,7 +191,7 @@ test('a missing file is retried after its backoff', async (t) => {
   await settled(got.run, PIECES - 1)
   missing = false
   got.run.webSeeds!.tick(performance.now() + 11_000)
-  await isWhole(got)
+  await assertDownloaded(got)
   assert.equal(got.run.webSeeds!.view[0]!.failedFilesCount, 0)
 })
 
@@ -210,7 +211,7 @@ test('each file takes one request, with a User-Agent', async (t) => {
     requests.push([request.headers.range, request.headers['user-agent']])
     honest(request, response)
   })
-  await isWhole(await download(t, [url]))
+  await assertDownloaded(await download(t, [url]))
   assert.deepEqual(
     requests,
     FILES.map(({ length }) => [`bytes=0-${length - 1}`, 'Skep/1']),
@@ -246,5 +247,5 @@ test('shortened ranges and responses that break off are continued', async (t) =>
         response.write(bytes.subarray(0, 100_000), () => response.socket!.end())) as never
     honest(request, response)
   })
-  await isWhole(await download(t, [url]))
+  await assertDownloaded(await download(t, [url]))
 })

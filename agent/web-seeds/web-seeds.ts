@@ -8,31 +8,31 @@ import type { Contents } from '@skep/wire/contents.ts'
 import type { WebSeedRow } from '@skep/wire/control.ts'
 import type { Handshake } from '@skep/wire/peer-wire.ts'
 import type { Reach } from '../finding/reach.ts'
-import type { Messenger } from '../net/messenger.ts'
+import type { PeerTransport } from '../net/messenger.ts'
 import type { Allowances } from '../net/peer-connection.ts'
 import type { PeerNumber, TorrentEvent } from '../torrent/events.ts'
 import type { Torrent } from '../torrent/torrent.ts'
 import { backoffMs, Failures } from './failures.ts'
 import { addressOf, WebSeed } from './web-seed.ts'
 
-/** Of those that a torrent names. */
-const SEEDS_MOST = 16
+/** Maximum number of web seeds per torrent. */
+const MAX_WEB_SEEDS = 16
 const MAX_LISTED_FILES = 100
 
-/** The torrent that they are for. */
-export type Wanting = {
-  /** Something is missing, and may be asked for now. */
+/** The running torrent that the web seeds serve. */
+export type WebSeedHost = {
+  /** True if the torrent is running and still needs pieces. */
   readonly wants: boolean
   readonly torrent: Torrent
-  /** The number that `met` gave out last. */
+  /** The peer number that `met` assigned most recently. */
   readonly lastPeer: PeerNumber
   admits(address: string): boolean
   allowancesOf(address: string): Allowances
-  met(messenger: Messenger, said: Handshake): void
+  met(messenger: PeerTransport, handshake: Handshake): void
   hear(event: TorrentEvent): void
 }
 
-type Seat = {
+type WebSeedSlot = {
   readonly url: string
   readonly files: Failures
   seed: WebSeed | null
@@ -40,9 +40,9 @@ type Seat = {
   peer: PeerNumber
   ignoresRange: boolean
   failures: number
-  /** Not before. */
+  /** Earliest time of the next connection attempt. */
   nextMs: number
-  /** Why it failed last; null: it did not. */
+  /** The error that ended the last session, or null if there was none. */
   problem: string | null
 }
 
@@ -56,12 +56,12 @@ export type WebSeedsOptions = {
 
 export class WebSeeds {
   private readonly o: WebSeedsOptions
-  private readonly to: Wanting
-  private readonly seats: Seat[] = []
+  private readonly to: WebSeedHost
+  private readonly slots: WebSeedSlot[] = []
   /** Connection pools by protocol, created on first use. */
   private agents: Readonly<Record<string, HttpAgent>> | null = null
 
-  constructor(options: WebSeedsOptions, to: Wanting) {
+  constructor(options: WebSeedsOptions, to: WebSeedHost) {
     this.o = options
     this.to = to
     this.add(options.urls)
@@ -70,14 +70,14 @@ export class WebSeeds {
   /** Ignores URLs that are known or are not HTTP. */
   add(urls: readonly string[]): void {
     for (const url of urls) {
-      if (this.seats.length === SEEDS_MOST) return
-      if (!/^https?:$/.test(URL.parse(url)?.protocol ?? '') || this.seats.some((seat) => seat.url === url))
+      if (this.slots.length === MAX_WEB_SEEDS) return
+      if (!/^https?:$/.test(URL.parse(url)?.protocol ?? '') || this.slots.some((slot) => slot.url === url))
         continue
       const files = new Failures(this.o.contents, (piece, available) => {
-        if (seat.seed !== null)
-          this.to.hear({ kind: available ? 'have' : 'dont-have', peer: seat.peer, piece })
+        if (slot.seed !== null)
+          this.to.hear({ kind: available ? 'have' : 'dont-have', peer: slot.peer, piece })
       })
-      const seat: Seat = {
+      const slot: WebSeedSlot = {
         url,
         files,
         seed: null,
@@ -87,29 +87,29 @@ export class WebSeeds {
         nextMs: 0,
         problem: null,
       }
-      this.seats.push(seat)
+      this.slots.push(slot)
     }
   }
 
-  /** Once a second. `nowMs`: a clock that never goes back. */
+  /** Called once per second. `nowMs` comes from a monotonic clock. */
   tick(nowMs: number): void {
     if (!this.to.wants) return
-    for (const seat of this.seats) {
-      if (seat.seed === null && nowMs >= seat.nextMs) this.connect(seat)
-      seat.seed?.keepAlive()
+    for (const slot of this.slots) {
+      if (slot.seed === null && nowMs >= slot.nextMs) this.connect(slot)
+      slot.seed?.keepAlive()
       // Failed files are retried only when the server has nothing else to do.
-      if (this.to.torrent.peers.get(seat.peer)?.asked === 0) seat.files.retry(nowMs)
+      if (this.to.torrent.peers.get(slot.peer)?.asked === 0) slot.files.retry(nowMs)
     }
   }
 
   /** The web seed with this peer number has sent wrong bytes of the piece. */
   wrongPiece(peer: PeerNumber, piece: number): void {
-    this.seats.find((seat) => seat.peer === peer)?.files.wrongPiece(piece)
+    this.slots.find((slot) => slot.peer === peer)?.files.wrongPiece(piece)
   }
 
   get view(): readonly WebSeedRow[] {
     const { contents } = this.o
-    return this.seats.map(({ url, problem, seed, files }) => {
+    return this.slots.map(({ url, problem, seed, files }) => {
       const { origin, pathname } = new URL(url)
       const problems = [...files.problems()].sort(([a], [b]) => a - b)
       return {
@@ -124,9 +124,9 @@ export class WebSeeds {
     })
   }
 
-  private connect(seat: Seat): void {
+  private connect(slot: WebSeedSlot): void {
     const { to } = this
-    const { url, files } = seat
+    const { url, files } = slot
     const address = addressOf(url)
     if (!to.admits(address)) return
     this.agents ??= {
@@ -134,7 +134,7 @@ export class WebSeeds {
       'https:': new HttpsAgent({ keepAlive: true }),
     }
     const identify = (): void =>
-      to.hear({ kind: 'web-seed', peer: seat.peer, ignoresRange: seat.ignoresRange })
+      to.hear({ kind: 'web-seed', peer: slot.peer, ignoresRange: slot.ignoresRange })
     const options = {
       ...this.o,
       url,
@@ -142,34 +142,34 @@ export class WebSeeds {
       allowance: to.allowancesOf(address).down,
       needs: (piece: number) => to.torrent.picker.wants(piece) && files.isAvailable(piece),
       onRangeIgnored: () => {
-        seat.ignoresRange = true
+        slot.ignoresRange = true
         identify()
       },
     }
     const seed = new WebSeed(options, files)
-    // As a peer would call itself, and the same each time.
+    // Derive a stable, Azureus-style peer ID from the URL.
     const peerId = Buffer.concat([Buffer.from('-WS0000-'), hash('sha1', url, 'buffer').subarray(0, 12)])
-    seat.seed = seed
-    seed.ended = (): void => this.ended(seat, seed)
+    slot.seed = seed
+    seed.ended = (): void => this.ended(slot, seed)
     to.met(seed, seed.handshake(this.o.infoHash, peerId))
-    seat.peer = to.lastPeer
+    slot.peer = to.lastPeer
     identify()
     seed.introduce()
-    for (const piece of files.unavailable()) to.hear({ kind: 'dont-have', peer: seat.peer, piece })
+    for (const piece of files.unavailable()) to.hear({ kind: 'dont-have', peer: slot.peer, piece })
     seed.unchoke()
   }
 
-  private ended(seat: Seat, { failure, receivedBytes }: WebSeed): void {
-    seat.seed = null
-    seat.problem = failure?.message ?? null
-    if (receivedBytes > 0) seat.failures = 0
-    // Sent away by the torrent, it is not asked again at once, either.
-    const wait = backoffMs(seat.failures)
-    if (failure !== null) seat.failures++
-    seat.nextMs = performance.now() + Math.max(wait, 1000 * (failure?.retryAfterSeconds ?? 0))
+  private ended(slot: WebSeedSlot, { failure, receivedBytes }: WebSeed): void {
+    slot.seed = null
+    slot.problem = failure?.message ?? null
+    if (receivedBytes > 0) slot.failures = 0
+    // Also back off if the torrent closed the session.
+    const wait = backoffMs(slot.failures)
+    if (failure !== null) slot.failures++
+    slot.nextMs = performance.now() + Math.max(wait, 1000 * (failure?.retryAfterSeconds ?? 0))
   }
 
-  /** Its connections are closed by the torrent. */
+  /** Destroys the HTTP connection pools. The torrent closes the sessions itself. */
   stop(): void {
     for (const agent of Object.values(this.agents ?? {})) agent.destroy()
   }

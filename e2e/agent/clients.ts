@@ -1,6 +1,6 @@
-// Every client that is here seeds for our agent, and downloads from it: by a .torrent file, and by a magnet
-// link alone; version 2 and hybrid torrents (BEP 52) with libtorrent. Refuses: to find peers any other way
-// than through the tracker.
+// Interoperability scenarios. Every installed client seeds to the agent and downloads from it, from a
+// .torrent file and from a magnet link. v2 and hybrid torrents (BEP 52) are tested with libtorrent. Peers
+// find each other only through the tracker.
 
 import { spawnSync } from 'node:child_process'
 import { mkdirSync } from 'node:fs'
@@ -18,37 +18,37 @@ const OTHER = 1
 const magnetOf = ({ infoHash, name }: Content): string =>
   magnetLink({ infoHashV1: infoHash, infoHashV2: null, name, trackers: [TRACKER] })
 
-const seconds = (begun: number): string => `${((performance.now() - begun) / 1000).toFixed(1)} s`
+const seconds = (startMs: number): string => `${((performance.now() - startMs) / 1000).toFixed(1)} s`
 
-/** The agent downloads what the client seeds. */
+/** The client seeds and the agent downloads. Returns the elapsed time as text. */
 async function from(scene: Scene, client: Client, shared: Shared, source: string): Promise<string> {
   scene.client(client, OTHER, shared.torrent, shared.folder, true)
   await scene.seeded(shared.infoHash)
   const agent = await scene.agent('leecher', AGENT)
-  const begun = performance.now()
+  const startMs = performance.now()
   await agent.remote.addSource(source)
   await scene.downloaded(agent, shared)
-  return seconds(begun)
+  return seconds(startMs)
 }
 
-/** The client downloads what the agent seeds. */
+/** The agent seeds and the client downloads. Returns the elapsed time as text. */
 async function to(scene: Scene, client: Client, shared: Shared, source: string): Promise<string> {
   const agent = await scene.agent('seeder', AGENT, { downloads: shared.folder })
   await agent.remote.add(shared.torrent)
   await scene.seeded(shared.infoHash)
-  const begun = performance.now()
+  const startMs = performance.now()
   const content = join(scene.folder, 'arrives')
   await scene.arrived(content, shared, scene.client(client, OTHER, source, content, false))
-  return seconds(begun)
+  return seconds(startMs)
 }
 
-/** Of one client, four ways. */
-const ofClient = (client: Client): Scenario[] =>
+/** Returns the four scenarios for one client: both directions, by .torrent file and by magnet link. */
+const clientScenarios = (client: Client): Scenario[] =>
   (['torrent', 'magnet'] as const).flatMap((by) =>
-    Object.entries({ from, to }).map(([way, play]): Scenario => {
+    Object.entries({ from, to }).map(([direction, play]): Scenario => {
       const quick = by === 'torrent' && (client.name === 'libtorrent' || client.name === 'aria2')
       return {
-        name: `${by === 'magnet' ? 'magnet ' : ''}${way} ${client.name}`,
+        name: `${by === 'magnet' ? 'magnet ' : ''}${direction} ${client.name}`,
         ...(quick && { quick }),
         async play(scene) {
           const shared = await scene.share('content', BYTES)
@@ -58,10 +58,13 @@ const ofClient = (client: Client): Scenario[] =>
     }),
   )
 
-type Made = { readonly infoHash: string; readonly magnet: string }
+type CreatedTorrent = { readonly infoHash: string; readonly magnet: string }
 
-/** libtorrent writes the torrent, so that it is one as others make them. */
-async function made(scene: Scene, version: string): Promise<Shared & { readonly magnet: string }> {
+/** Creates the torrent with libtorrent, so that the agent is tested on metainfo that it did not write. */
+async function createWithLibtorrent(
+  scene: Scene,
+  version: string,
+): Promise<Shared & { readonly magnet: string }> {
   const [name, folder] = ['content', join(scene.folder, 'whole')]
   mkdirSync(folder)
   const content = await makeContent(join(folder, name), name, BYTES, scene.seed)
@@ -72,45 +75,45 @@ async function made(scene: Scene, version: string): Promise<Shared & { readonly 
     env: { ...process.env, PYTHONPATH: process.env[LIBTORRENT] },
   })
   if (done.status !== 0) throw new Error(`libtorrent made no torrent: ${done.stderr}`)
-  const { infoHash, magnet } = JSON.parse(done.stdout) as Made
+  const { infoHash, magnet } = JSON.parse(done.stdout) as CreatedTorrent
   return { ...content, infoHash: Uint8Array.fromHex(infoHash), torrent, folder, magnet }
 }
 
-const ofVersion = (version: 'v2' | 'hybrid'): Scenario[] =>
+const versionScenarios = (version: 'v2' | 'hybrid'): Scenario[] =>
   (['torrent', 'magnet'] as const).flatMap((by) => [
     {
       name: `${version} ${by} from libtorrent`,
       libtorrent: true as const,
       async play(scene: Scene) {
-        const shared = await made(scene, version)
+        const shared = await createWithLibtorrent(scene, version)
         scene.libtorrent(OTHER, { folder: shared.folder, sources: [shared.torrent] })
         await scene.seeded(shared.infoHash)
         const agent = await scene.agent('leecher', AGENT)
-        const begun = performance.now()
+        const startMs = performance.now()
         await agent.remote.addSource(by === 'magnet' ? shared.magnet : shared.torrent)
         await scene.downloaded(agent, shared)
-        return seconds(begun)
+        return seconds(startMs)
       },
     },
     {
       name: `${version} ${by} to libtorrent`,
       libtorrent: true as const,
       async play(scene: Scene) {
-        const shared = await made(scene, version)
+        const shared = await createWithLibtorrent(scene, version)
         const agent = await scene.agent('seeder', AGENT, { downloads: shared.folder })
         await agent.remote.add(shared.torrent)
         await scene.seeded(shared.infoHash)
-        const begun = performance.now()
+        const startMs = performance.now()
         const folder = join(scene.folder, 'arrives')
         const sources = [by === 'magnet' ? shared.magnet : shared.torrent]
         await scene.arrived(folder, shared, scene.libtorrent(OTHER, { folder, sources }))
-        return seconds(begun)
+        return seconds(startMs)
       },
     },
   ])
 
-export const withClients = (clients: readonly Client[]): Scenario[] => [
-  ...clients.flatMap(ofClient),
-  ...ofVersion('v2'),
-  ...ofVersion('hybrid'),
+export const interopScenarios = (clients: readonly Client[]): Scenario[] => [
+  ...clients.flatMap(clientScenarios),
+  ...versionScenarios('v2'),
+  ...versionScenarios('hybrid'),
 ]

@@ -1,5 +1,5 @@
-// One person's commands to two agents on two machines: publish there, add here, look at both, limit, export,
-// remove. As the command line has it, with --json. Refuses: to reach into an agent; what is printed counts.
+// Scenario in which one user controls two agents on different hosts from the command line: publish on one,
+// then add, list, limit and remove on the other. The checks use the `--json` output of the commands.
 
 import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
@@ -16,11 +16,11 @@ const BYTES = 8 << 20
 const DOWNLOAD_MS = 60_000
 const run = promisify(execFile)
 
-/** What `skep agent WORDS --json` prints. */
-export async function tell<T>(agent: Agent, ...words: readonly string[]): Promise<T> {
+/** Runs `skep agent ARGS --json` against `agent`. Returns the parsed output, or null if there is none. */
+export async function runAgentCommand<T>(agent: Agent, ...args: readonly string[]): Promise<T> {
   const program = join(import.meta.dirname, '../../skep.ts')
   const which = ['--agent', agent.control, '--data-dir', agent.dataDir, '--json']
-  const { stdout } = await run(process.execPath, [program, 'agent', ...words, ...which], {
+  const { stdout } = await run(process.execPath, [program, 'agent', ...args, ...which], {
     env: environment(),
   })
   return (stdout.trim() === '' ? null : JSON.parse(stdout)) as T
@@ -36,20 +36,23 @@ const controlled: Scenario = {
       await scene.agent('there', 0, { downloads: folder, more }),
       await scene.agent('here', 1, { more }),
     ]
-    const published = await tell<Published>(there, 'publish', join(folder, name))
+    const published = await runAgentCommand<Published>(there, 'publish', join(folder, name))
     if (!existsSync(published.torrent)) throw new Error(`no torrent at ${published.torrent}`)
     await scene.seeded(Uint8Array.fromHex(published.infoHash))
-    await tell(here, 'add', published.magnet)
+    await runAgentCommand(here, 'add', published.magnet)
     const row = await until('it is downloaded', DOWNLOAD_MS, async () =>
-      (await tell<TorrentRow[]>(here, 'list')).find(
+      (await runAgentCommand<TorrentRow[]>(here, 'list')).find(
         (one) => one.infoHash === published.infoHash && one.state === 'seeding',
       ),
     )
     const path = join(here.downloads, name)
     if ((await sha256Of(path)) !== sha256) throw new Error('the file differs')
-    await tell(here, 'limit', row.infoHash, '--down', '1MB')
-    await tell(here, 'remove', row.infoHash, '--data')
-    const left = [await tell<TorrentRow[]>(there, 'list'), await tell<TorrentRow[]>(here, 'list')]
+    await runAgentCommand(here, 'limit', row.infoHash, '--down', '1MB')
+    await runAgentCommand(here, 'remove', row.infoHash, '--data')
+    const left = [
+      await runAgentCommand<TorrentRow[]>(there, 'list'),
+      await runAgentCommand<TorrentRow[]>(here, 'list'),
+    ]
     if (left[0]!.length !== 1 || left[1]!.length !== 0 || existsSync(path))
       throw new Error(
         `after remove --data: ${JSON.stringify(left)}, the file ${existsSync(path) ? 'is there' : 'is gone'}`,
@@ -58,4 +61,4 @@ const controlled: Scenario = {
   },
 }
 
-export const CONTROLLED: readonly Scenario[] = [controlled]
+export const CONTROL_SCENARIOS: readonly Scenario[] = [controlled]

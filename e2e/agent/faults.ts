@@ -1,5 +1,5 @@
-// What happens in the middle of a download: the agent is killed, and goes on where it was; the leader of the
-// cluster of trackers is killed, and nobody notices. Refuses: to believe who was killed; the seeder counts.
+// Scenarios with a fault in the middle of a download. A killed agent must resume where it stopped, as
+// measured by the seeder's upload counter. Killing the tracker cluster's leader must not slow the transfer.
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -11,16 +11,16 @@ import type { Scenario } from './scenarios.ts'
 import { rowOf, UDP_PORT } from './scene.ts'
 
 const BYTES = 64 << 20
-/** So that there is a middle. */
+/** Download limit in bytes per second, low enough to inject a fault mid-transfer. */
 const RATE = 8_000_000
-const HALF_MS = 60_000
-const BIRTH_MS = 120_000
+const PROGRESS_TIMEOUT_MS = 60_000
+const BOOTSTRAP_MS = 120_000
 const REPLICAS = 3
-/** Fetched twice at most, beside what was on its way. */
-const TWICE_MOST = 0.02
-const FLIGHT_BYTES = 4 << 20
-/** A dip of the rate that nobody would call one. */
-const DIP_MOST = 0.15
+/** Maximum fraction of the content that may be downloaded twice, in addition to `IN_FLIGHT_BYTES`. */
+const MAX_DUPLICATE_FRACTION = 0.02
+const IN_FLIGHT_BYTES = 4 << 20
+/** Maximum tolerated drop in the download rate, as a fraction. */
+const MAX_RATE_DROP = 0.15
 
 const killed: Scenario = {
   name: 'kill -9 and resume',
@@ -33,7 +33,7 @@ const killed: Scenario = {
     const limited = ['--dht', 'off', '--lsd', 'off', '--max-down', String(2 * RATE)]
     const first = await scene.agent('leecher', 1, { more: limited })
     await first.remote.add(shared.torrent)
-    const half = await until('half of it is here', HALF_MS, async () => {
+    const half = await until('half of it is here', PROGRESS_TIMEOUT_MS, async () => {
       const { progress } = await rowOf(first)
       return progress > 0.4 ? progress : undefined
     })
@@ -41,14 +41,14 @@ const killed: Scenario = {
     await first.program.stop()
     const again = await scene.agent('leecher', 1)
     await scene.downloaded(again, shared)
-    // Its row is a moment behind.
-    const twice = await until('the seeder has counted it all', HALF_MS, async () => {
+    // The seeder's statistics lag slightly, so poll them.
+    const duplicateBytes = await until('the seeder has counted it all', PROGRESS_TIMEOUT_MS, async () => {
       const { uploadedBytes, peers } = await rowOf(seeder)
       return uploadedBytes >= BYTES && peers === 0 ? uploadedBytes - BYTES : undefined
     })
-    const said = `killed at ${(100 * half).toFixed(0)} %, ${(twice / 1e6).toFixed(1)} of ${BYTES / 1e6} MB sent twice`
-    if (twice > TWICE_MOST * BYTES + FLIGHT_BYTES) throw new Error(said)
-    return said
+    const summary = `killed at ${(100 * half).toFixed(0)} %, ${(duplicateBytes / 1e6).toFixed(1)} of ${BYTES / 1e6} MB sent twice`
+    if (duplicateBytes > MAX_DUPLICATE_FRACTION * BYTES + IN_FLIGHT_BYTES) throw new Error(summary)
+    return summary
   },
 }
 
@@ -60,7 +60,7 @@ const leaderKilled: Scenario = {
     const replicas = new Replicas(folder, scene.hosts.slice(2, 2 + REPLICAS), false, ['--interval', '1m'])
     try {
       replicas.begin(REPLICAS)
-      await until('the cluster serves', BIRTH_MS, async () => (await serving(replicas)) || undefined)
+      await until('the cluster serves', BOOTSTRAP_MS, async () => (await serving(replicas)) || undefined)
       const leader = (await replicas.leader())!
       const others = replicas.all.filter((one) => one !== leader)
       const urls = [leader, ...others].map(({ seat }) => `udp://${seat.address}:${UDP_PORT}/announce`)
@@ -73,7 +73,7 @@ const leaderKilled: Scenario = {
       await leecher.remote.add(shared.torrent)
       const arrived = async (): Promise<number> => (await rowOf(leecher)).downloadedBytes
       const reach = (part: number): Promise<true> =>
-        until(`${100 * part} % is here`, HALF_MS, async () =>
+        until(`${100 * part} % is here`, PROGRESS_TIMEOUT_MS, async () =>
           (await arrived()) > part * shared.bytes ? true : undefined,
         )
       const timed = async (to: number): Promise<number> => {
@@ -86,17 +86,21 @@ const leaderKilled: Scenario = {
       await replicas.kill(leader)
       const after = await timed(0.8)
       await scene.downloaded(leecher, shared)
-      await until('a replica that lives has heard of the completed download', HALF_MS, async () => {
-        const counts = await scrape(others[0]!.seat.address, UDP_PORT, shared.infoHash)
-        return counts?.seeders === 2 || undefined
-      })
-      const said = `${(before / 1e3).toFixed(2)} MB/s before, ${(after / 1e3).toFixed(2)} after; the others count two seeders`
-      if (after < before * (1 - DIP_MOST)) throw new Error(said)
-      return said
+      await until(
+        'a replica that lives has heard of the completed download',
+        PROGRESS_TIMEOUT_MS,
+        async () => {
+          const counts = await scrape(others[0]!.seat.address, UDP_PORT, shared.infoHash)
+          return counts?.seeders === 2 || undefined
+        },
+      )
+      const summary = `${(before / 1e3).toFixed(2)} MB/s before, ${(after / 1e3).toFixed(2)} after; the others count two seeders`
+      if (after < before * (1 - MAX_RATE_DROP)) throw new Error(summary)
+      return summary
     } finally {
       await replicas.end()
     }
   },
 }
 
-export const FAULTS: readonly Scenario[] = [killed, leaderKilled]
+export const FAULT_SCENARIOS: readonly Scenario[] = [killed, leaderKilled]

@@ -1,5 +1,6 @@
-// Limits hold within 3 % over 10 seconds, both ways, for an agent and for a torrent; and what is paused
-// stands still. Refuses: to ask the one that is limited; the other side counts.
+// Rate limit scenario. Upload and download limits, per agent and per torrent, must hold within 3 % over 10
+// seconds, and a paused torrent must stop transferring. Each rate is measured at the peer that is not
+// limited.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { until } from '../processes.ts'
@@ -9,10 +10,10 @@ import { type Agent, rowOf } from './scene.ts'
 const BYTES = 256 << 20
 const MEASURE_MS = 10_000
 const SETTLE_MS = 3000
-const OFF_MOST = 0.03
+const MAX_DEVIATION = 0.03
 const FLOW_MS = 20_000
 
-/** Bytes a second of payload. */
+/** Returns the payload rate in bytes per second, measured after a settling period. */
 async function rate(count: () => Promise<number>): Promise<number> {
   await sleep(SETTLE_MS)
   const [from, before] = [performance.now(), await count()]
@@ -32,7 +33,7 @@ const limits: Scenario = {
     const torrent = await seeder.remote.add(shared.torrent)
     const torrents = [torrent]
     await scene.seeded(shared.infoHash)
-    const ways: readonly [
+    const cases: readonly [
       string,
       number,
       (limit: number | null) => Promise<unknown>,
@@ -58,19 +59,19 @@ const limits: Scenario = {
         () => arrived(leecher),
       ],
     ]
-    await leecher.remote.ask({ command: 'settings', down: ways[0]![1] })
+    await leecher.remote.ask({ command: 'settings', down: cases[0]![1] })
     await leecher.remote.add(shared.torrent)
     await until('data flows', FLOW_MS, async () => ((await arrived(leecher)) > 0 ? true : undefined))
-    const said: string[] = []
+    const results: string[] = []
     const wrong: string[] = []
-    for (const [name, wanted, limit, count] of ways) {
+    for (const [name, wanted, limit, count] of cases) {
       await limit(wanted)
       const percent = 100 * ((await rate(count)) / wanted - 1)
       const text = `${name} ${wanted / 1e6} MB/s ${percent >= 0 ? '+' : ''}${percent.toFixed(1)} %`
-      said.push(text)
-      if (Math.abs(percent) > 100 * OFF_MOST) wrong.push(text)
-      // The next limit is in force before this one goes.
-      const next = ways[ways.findIndex((way) => way[0] === name) + 1]
+      results.push(text)
+      if (Math.abs(percent) > 100 * MAX_DEVIATION) wrong.push(text)
+      // Set the next limit before removing this one, so that the transfer is never unlimited.
+      const next = cases[cases.findIndex((entry) => entry[0] === name) + 1]
       await next?.[2](next[1])
       await limit(null)
     }
@@ -78,10 +79,10 @@ const limits: Scenario = {
     const still = await arrived(leecher)
     await sleep(1000)
     const more = (await arrived(leecher)) - still
-    said.push(`${more} bytes in the second after a pause`)
-    if (more > 0 || wrong.length > 0) throw new Error(`not as they should be: ${said.join(', ')}`)
-    return said.join(', ')
+    results.push(`${more} bytes in the second after a pause`)
+    if (more > 0 || wrong.length > 0) throw new Error(`not as they should be: ${results.join(', ')}`)
+    return results.join(', ')
   },
 }
 
-export const LIMITS: readonly Scenario[] = [limits]
+export const LIMIT_SCENARIOS: readonly Scenario[] = [limits]

@@ -7,7 +7,7 @@ import { dirname, join } from 'node:path'
 import type { Published } from '@skep/wire/control.ts'
 import type { Client } from '../clients/programs.ts'
 import { until } from '../processes.ts'
-import { tell } from './controlled.ts'
+import { runAgentCommand } from './controlled.ts'
 import type { Scenario } from './scenarios.ts'
 import { TRACKER } from './scene.ts'
 
@@ -39,7 +39,7 @@ export const defaultPublish = (client: Client): Scenario => ({
     }
     const more = ['--dht', 'off', '--lsd', 'off', '--tracker', TRACKER]
     const agent = await scene.agent('publisher', 0, { downloads, more })
-    const { infoHash, torrent } = await tell<Published>(agent, 'publish', join(downloads, 'set'))
+    const { infoHash, torrent } = await runAgentCommand<Published>(agent, 'publish', join(downloads, 'set'))
     await scene.seeded(Uint8Array.fromHex(infoHash))
     scene.client(client, 1, torrent, target, false)
     // Transmission 3.00 accepts empty files and completes the torrent, but does not create them.

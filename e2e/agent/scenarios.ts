@@ -1,30 +1,29 @@
-// All scenarios of `npm run e2e:agent`, in the order in which they are played. Refuses: one without a name by
-// which it can be played alone.
+// Lists the scenarios of `npm run e2e:agent` in execution order. Each has a name that `--only` can select.
 
 import type { Client } from '../clients/programs.ts'
-import { withClients } from './clients.ts'
-import { CONTROLLED } from './controlled.ts'
-import { FAULTS } from './faults.ts'
-import { FINDING } from './finding.ts'
-import { LIMITS } from './limits.ts'
+import { interopScenarios } from './clients.ts'
+import { CONTROL_SCENARIOS } from './controlled.ts'
+import { FAULT_SCENARIOS } from './faults.ts'
+import { DISCOVERY_SCENARIOS } from './finding.ts'
+import { LIMIT_SCENARIOS } from './limits.ts'
 import { defaultPublish } from './publishing.ts'
 import type { Scene } from './scene.ts'
 
 export type Scenario = {
   readonly name: string
-  /** Quick and steady: for each change of the sources. */
+  /** True if the scenario is fast and stable enough for `--quick`, which runs on every change. */
   readonly quick?: true
-  /** Needs libtorrent's binding. */
+  /** True if the scenario needs libtorrent's Python binding. */
   readonly libtorrent?: true
-  /** Resolves to what was seen, in a few words; rejects with what was not. */
+  /** Runs the scenario. Resolves to a short summary, or rejects with the expectation that failed. */
   play(scene: Scene): Promise<string>
 }
 
 export const scenariosWith = (clients: readonly Client[]): Scenario[] => [
-  ...withClients(clients),
+  ...interopScenarios(clients),
   ...clients.filter(({ name }) => name !== 'webtorrent').map(defaultPublish),
-  ...FINDING,
-  ...LIMITS,
-  ...CONTROLLED,
-  ...FAULTS,
+  ...DISCOVERY_SCENARIOS,
+  ...LIMIT_SCENARIOS,
+  ...CONTROL_SCENARIOS,
+  ...FAULT_SCENARIOS,
 ]

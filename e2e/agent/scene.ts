@@ -1,11 +1,11 @@
-// What a scenario of `npm run e2e:agent` plays with: hosts, a tracker, agents, other people's clients, and
-// torrents of chance. All that it starts ends with it. Refuses: to know what is tried.
+// Fixture for the scenarios of `npm run e2e:agent`. Creates torrents with pseudo-random content, starts
+// agents and third-party clients on the test hosts, and stops all of them when the scenario ends.
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { Remote } from '@skep/load/agent/remote.ts'
 import type { TorrentRow } from '@skep/wire/control.ts'
-import { isThere } from '../clients/pairs.ts'
+import { hasContent } from '../clients/pairs.ts'
 import { type Client, LIBTORRENT } from '../clients/programs.ts'
 import { type Host, HUB_4 } from '../network.ts'
 import { logTail, type Program, startProgram, until } from '../processes.ts'
@@ -16,13 +16,13 @@ import { environment } from '../tracker-process.ts'
 export const UDP_PORT = 6969
 export const HTTP_PORT = 8168
 export const TRACKER = `udp://${HUB_4}:${UDP_PORT}/announce`
-/** Waits: a seeder to be announced (clients check the file first), a download. */
+/** Time allowed for a seeder to announce. Clients verify the file first. */
 const SEED_MS = 90_000
 const DOWNLOAD_MS = 60_000
 const PORT = 7001
 const CONTROL_PORT = 5550
 
-/** A file, its torrent, and the folder in which it lies whole. */
+/** A generated file, the path of its .torrent file, and the folder that holds the complete file. */
 export type Shared = Content & { readonly torrent: string; readonly folder: string }
 
 export type Agent = {
@@ -32,13 +32,13 @@ export type Agent = {
   readonly remote: Remote
   readonly dataDir: string
   readonly downloads: string
-  /** `ADDRESS:PORT`. */
+  /** Control endpoint, as `ADDRESS:PORT`. */
   readonly control: string
   readonly peer: string
 }
 
 type AgentOptions = {
-  /** Where its downloads go, or lie. */
+  /** The agent's download directory. It may already hold content to seed. */
   readonly downloads?: string
   readonly more?: readonly string[]
 }
@@ -47,7 +47,7 @@ export class Scene {
   readonly folder: string
   readonly hosts: readonly Host[]
   private readonly programs: Program[] = []
-  /** No two scenarios have equal bytes: a tracker remembers the peers of the one before. */
+  /** Seed for generated content. It is unique per scenario, because the tracker remembers earlier swarms. */
   readonly seed: number
 
   constructor(folder: string, hosts: readonly Host[], seed: number) {
@@ -57,7 +57,7 @@ export class Scene {
     mkdirSync(folder, { recursive: true })
   }
 
-  /** Something that runs until the scenario is over. */
+  /** Registers a process to be stopped when the scenario ends. */
   keep(program: Program): Program {
     this.programs.push(program)
     return program
@@ -76,7 +76,7 @@ export class Scene {
     return { ...content, torrent, folder }
   }
 
-  /** `number`: of its host. Started again under its name it has its folders again. */
+  /** Starts an agent on the host with index `number`. Reusing a name reuses that agent's directories. */
   async agent(name: string, number: number, options: AgentOptions = {}): Promise<Agent> {
     const host = this.hosts[number]!
     const home = join(this.folder, name)
@@ -95,7 +95,10 @@ export class Scene {
     return { name, host, program, remote, dataDir, downloads, control, peer: `${host.address4}:${PORT}` }
   }
 
-  /** Another client, by its trackers only; `source`: a .torrent file or a magnet link. */
+  /**
+   * Starts a third-party client that finds peers only through trackers. `source` is a .torrent file or a
+   * magnet link.
+   */
   client(client: Client, number: number, source: string, content: string, seeding: boolean): Program {
     const home = join(this.folder, `${client.name}-${number}`)
     for (const path of [home, content]) mkdirSync(path, { recursive: true })
@@ -105,8 +108,8 @@ export class Scene {
     return this.keep(startProgram(command, { log: `${home}.log`, env }))
   }
 
-  /** libtorrent with settings of its own; it writes what it hears to its log. */
-  libtorrent(number: number, wish: LibtorrentWish): Program {
+  /** Starts libtorrent with custom settings. It writes its alerts to its log file. */
+  libtorrent(number: number, wish: LibtorrentOptions): Program {
     const host = this.hosts[number]!
     const script = join(import.meta.dirname, 'libtorrent-peer.py')
     mkdirSync(wish.folder, { recursive: true })
@@ -121,7 +124,7 @@ export class Scene {
     return this.keep(startProgram(command, { log: join(this.folder, `libtorrent-${number}.log`), env }))
   }
 
-  /** The tracker knows a seeder of it. `infoHash`: 20 bytes. */
+  /** Waits until the tracker reports a seeder for the 20-byte `infoHash`. */
   seeded(infoHash: Uint8Array, address = HUB_4): Promise<true> {
     return until('a seeder is announced', SEED_MS, async () => {
       const counts = await scrape(address, UDP_PORT, infoHash)
@@ -129,7 +132,7 @@ export class Scene {
     })
   }
 
-  /** The agent says that it has all, and the bytes are right. */
+  /** Waits until the agent reports that it is seeding, then verifies the file's contents. */
   async downloaded(agent: Agent, { infoHash, name, ...content }: Content): Promise<void> {
     const hash = Buffer.from(infoHash).toString('hex')
     await until(
@@ -137,22 +140,25 @@ export class Scene {
       DOWNLOAD_MS,
       async () => (await rowOf(agent, hash)).state === 'seeding' || undefined,
     )
-    if ((await isThere(join(agent.downloads, name), { infoHash, name, ...content })) !== true)
+    if ((await hasContent(join(agent.downloads, name), { infoHash, name, ...content })) !== true)
       throw new Error(`${agent.name} says that it has all, but the file differs`)
   }
 
-  /** Whole and right below `folder`; some clients end then. */
+  /**
+   * Waits until the complete, correct file is in `folder`. Some clients exit on completion, which is not an
+   * error.
+   */
   arrived(folder: string, content: Content, program: Program): Promise<true> {
     const path = join(folder, content.name)
     return until(`${content.name} is downloaded`, DOWNLOAD_MS, async () => {
       const end = program.ended()
-      const there = await isThere(path, content)
+      const there = await hasContent(path, content)
       if (there === undefined && end !== undefined) throw new Error(`the client ended: ${end}`)
       return there
     })
   }
 
-  /** Last words of all that ran, for people. */
+  /** Returns the log tails of all started processes, for failure reports. */
   lastWords(): string {
     const logs = [...new Set(this.programs.map(({ log }) => log))]
     return logs.map((log) => `--- ${log}\n${logTail(log, 12)}`).join('\n')
@@ -163,11 +169,11 @@ export class Scene {
   }
 }
 
-export type LibtorrentWish = {
+export type LibtorrentOptions = {
   readonly folder: string
   /** .torrent files and magnet links. */
   readonly sources?: readonly string[]
-  /** Of its session, over none but trackers. */
+  /** libtorrent session settings. They override defaults that disable every peer source except trackers. */
   readonly settings?: Readonly<Record<string, unknown>>
   /** ADDRESS:PORT of a DHT node. */
   readonly node?: string

@@ -1,5 +1,5 @@
-// WebTorrent in Node.js as one more peer of the agent, over TCP. Refuses: to be among the project's
-// dependencies; its packages lie in the cache.
+// Runs WebTorrent under Node.js as another TCP peer for the agent. Its packages are installed in the tool
+// cache and are not a project dependency.
 
 import { join } from 'node:path'
 import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
@@ -7,12 +7,12 @@ import type { Client } from '../clients/programs.ts'
 
 const PEER = join(import.meta.dirname, '../../load/agent/webtorrent-peer.ts')
 
-/** Where they lie is said by a variable, which the scenarios' own world inherits. */
-export async function installWebTorrent(say: (line: string) => void): Promise<void> {
+/** Installs WebTorrent and stores its path in `WEBTORRENT`, which the namespaced child process inherits. */
+export async function installWebTorrent(print: (line: string) => void): Promise<void> {
   try {
     process.env.WEBTORRENT = await webTorrentPackages()
   } catch (error) {
-    say(`left out: webtorrent (${(error as Error).message})`)
+    print(`left out: webtorrent (${(error as Error).message})`)
   }
 }
 
@@ -23,4 +23,4 @@ const WEBTORRENT: Client = {
   ],
 }
 
-export const webTorrentHere = (): Client[] => (process.env.WEBTORRENT ? [WEBTORRENT] : [])
+export const availableWebTorrent = (): Client[] => (process.env.WEBTORRENT ? [WEBTORRENT] : [])

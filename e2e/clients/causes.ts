@@ -1,6 +1,6 @@
-// Trackers of ours that fail in one way each, and what ends that: a leader that stands still, a disk or a
-// table that is full, connections that are all taken, a list, a setting, a proxy that says nothing. Refuses:
-// to know clients.
+// Fault injection for the client failure matrix. Each entry puts a Skep tracker into one failure state and
+// later recovers it: no leader, full disk, full peer table, connection limit, denied torrent, rejected
+// address, or a trusted proxy that forwards no client address.
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
@@ -11,45 +11,45 @@ import { type Replica, Replicas } from '../cluster-replicas.ts'
 import { type Host, HUB_4 } from '../network.ts'
 import { until } from '../processes.ts'
 import { openUdpClient, type UdpClient } from '../udp-client.ts'
-import { type Heard, knock } from './knock.ts'
+import { type ProbeResult, probeAnnounce } from './knock.ts'
 
 const READY_MS = 120_000
 const UDP_PORT = 6969
 const HTTP_PORT = 8168
-/** Connections that are open at most, and all held; one address may have so many. */
+/** The tracker's HTTP connection limit. It is low enough for one address to hold every connection. */
 const CONNECTIONS = 16
-/** A held connection asks so often, and so is never one that is silent. */
+/** Request interval on a held connection, so that the tracker never considers it idle. */
 const HOLD_MS = 1000
-/** And is there again so soon where it was ended. */
-const AGAIN_MS = 50
-/** Peers of the hub that fill a table of 16 MiB: asked at once, and in all at most. */
-const ABREAST = 500
-const PEERS_MOST = 400_000
-/** As many leave at the end. */
-const LEAVE = 2000
-const ANSWER_MS = 5000
+/** Delay before a held connection is reopened after the tracker closes it. */
+const RECONNECT_MS = 50
+/** Number of concurrent announces sent from the hub to fill a 16 MiB peer table. */
+const BATCH_SIZE = 500
+const MAX_PEERS = 400_000
+/** Number of peers removed to recover from a full table. */
+const PEERS_TO_REMOVE = 2000
+const RESPONSE_TIMEOUT_MS = 5000
 
-type Tools = {
+type FaultContext = {
   readonly replicas: Replicas
-  /** Whom the clients know. */
+  /** Returns the replica that the clients announce to. */
   at(): Replica
   readonly folder: string
-  /** Info_hashes of the clients' torrents, in hex. */
+  /** Info hashes of the clients' torrents, in hex. */
   readonly hashes: readonly string[]
 }
-type Trouble = {
+type Fault = {
   readonly hosts: number
-  /** Options that make it fail, or let it. */
+  /** Returns the tracker flags that cause the failure or make it possible. */
   options?(tools: { folder: string; hashes: readonly string[] }): readonly string[]
-  begin(tools: Tools): Promise<void>
-  end(tools: Tools): Promise<void>
+  begin(tools: FaultContext): Promise<void>
+  end(tools: FaultContext): Promise<void>
 }
 
 const denyList = (folder: string): string => join(folder, 'denied')
 const held: { destroy(): void }[] = []
 const filled = new Map<Replicas, { client: UdpClient; numbers: number }>()
 
-const TROUBLES: Record<string, Trouble> = {
+const FAULTS: Record<string, Fault> = {
   'no leader': {
     hosts: 3,
     async begin({ replicas, at }) {
@@ -58,35 +58,35 @@ const TROUBLES: Record<string, Trouble> = {
           replica.trouble = 'paused'
           replica.program.kill('SIGSTOP')
         }
-      await hears(at(), 'busy')
+      await waitForOutcome(at(), 'busy')
     },
     async end({ replicas, at }) {
       for (const replica of replicas.all) {
         replica.program.kill('SIGCONT')
         replica.trouble = undefined
       }
-      await hears(at(), 'stored')
+      await waitForOutcome(at(), 'stored')
     },
   },
   'full disk': {
     hosts: 1,
     async begin({ replicas, at }) {
       replicas.fill(at(), true)
-      await hears(at(), 'busy')
+      await waitForOutcome(at(), 'busy')
     },
     async end({ replicas, at }) {
       replicas.fill(at(), false)
-      await hears(at(), 'stored')
+      await waitForOutcome(at(), 'stored')
     },
   },
   'full table': {
     hosts: 1,
-    // One address fills it, which is a flood otherwise.
+    // A single address fills the table, so flood detection must be off.
     options: () => ['--memory', '16MiB', '--flood-threshold', '0'],
     begin: async ({ replicas, at }) => void filled.set(replicas, await fillTable(at().seat.address)),
     async end({ replicas }) {
       const { client, numbers } = filled.get(replicas)!
-      for (let i = numbers - LEAVE; i < numbers; i++) await announce(client, i, EVENT_STOPPED)
+      for (let i = numbers - PEERS_TO_REMOVE; i < numbers; i++) await announce(client, i, EVENT_STOPPED)
       client.close()
     },
   },
@@ -95,11 +95,11 @@ const TROUBLES: Record<string, Trouble> = {
     options: () => ['--max-http-connections', String(CONNECTIONS)],
     async begin({ at }) {
       for (let i = 0; i < CONNECTIONS; i++) held.push(hold(at().seat.address))
-      await hears(at(), 'nothing')
+      await waitForOutcome(at(), 'nothing')
     },
     async end({ at }) {
       for (const socket of held.splice(0)) socket.destroy()
-      await hears(at(), 'stored')
+      await waitForOutcome(at(), 'stored')
     },
   },
   'denied torrent': {
@@ -108,54 +108,54 @@ const TROUBLES: Record<string, Trouble> = {
       writeFileSync(denyList(folder), `${hashes.join('\n')}\n`)
       return ['--deny-list', denyList(folder)]
     },
-    begin: async ({ at, hashes }) => hears(at(), 'refused', hashes[0]),
+    begin: async ({ at, hashes }) => waitForOutcome(at(), 'refused', hashes[0]),
     async end({ at, folder, hashes }) {
       writeFileSync(denyList(folder), '# nobody\n')
       await until('the torrents are allowed', READY_MS, async () =>
-        (await looks(at(), hashes[0]!)) ? true : undefined,
+        (await isAllowed(at(), hashes[0]!)) ? true : undefined,
       )
     },
   },
   'refused address': {
     hosts: 1,
     options: () => ['--allow-private-ips', 'off'],
-    begin: ({ at }) => hears(at(), 'refused'),
+    begin: ({ at }) => waitForOutcome(at(), 'refused'),
     async end({ replicas, at }) {
       await replicas.control(at(), 'ChangeSettings', { allowPrivateIps: 'ALLOW_PRIVATE_IPS_ON' })
-      await hears(at(), 'stored')
+      await waitForOutcome(at(), 'stored')
     },
   },
   'mute proxy': {
     hosts: 1,
     options: () => ['--trusted-proxies', '10.87.0.0/24'],
-    begin: ({ at }) => hears(at(), 'refused'),
+    begin: ({ at }) => waitForOutcome(at(), 'refused'),
     async end({ replicas, at }) {
       await replicas.kill(at())
       replicas.more = []
       replicas.restart(at())
       await until('it serves again', READY_MS, async () => (await serving(replicas)) || undefined)
-      await hears(at(), 'stored')
+      await waitForOutcome(at(), 'stored')
     },
   },
 }
 
-export const hostsFor = (failure: string): number => TROUBLES[failure]!.hosts
+export const hostsFor = (failure: string): number => FAULTS[failure]!.hosts
 
-/** A tracker that is well so far. */
-export class Cause {
-  private readonly trouble: Trouble
-  private readonly tools: Tools
+/** A tracker cluster with one injectable failure. `begin` injects the failure and `end` recovers from it. */
+export class FaultyTracker {
+  private readonly trouble: Fault
+  private readonly tools: FaultContext
   private readonly replicas: Replicas
 
   constructor(failure: string, hosts: readonly Host[], folder: string, hashes: readonly string[]) {
     mkdirSync(folder, { recursive: true })
-    this.trouble = TROUBLES[failure]!
+    this.trouble = FAULTS[failure]!
     this.replicas = new Replicas(folder, hosts, false, this.trouble.options?.({ folder, hashes }) ?? [])
     this.tools = { replicas: this.replicas, at: () => this.replicas.all[0]!, folder, hashes }
     this.replicas.begin(hosts.length)
   }
 
-  /** Its address, once it fails. */
+  /** Injects the failure and returns the tracker's address once the failure is observable. */
   async begin(): Promise<string> {
     const { replicas } = this
     await until('it serves', READY_MS, async () => (await serving(replicas)) || undefined)
@@ -172,38 +172,41 @@ export class Cause {
   }
 }
 
-/** Waits until a stranger gets what is expected. */
-async function hears({ seat }: Replica, expected: Heard, hash?: string): Promise<void> {
+/** Waits until an announce from a new peer has the `expected` outcome. */
+async function waitForOutcome({ seat }: Replica, expected: ProbeResult, hash?: string): Promise<void> {
   const bytes = hash?.replace(/../g, '%$&')
-  let last: Heard | undefined
+  let last: ProbeResult | undefined
   await until(`the tracker at ${seat.address} answers "${expected}"`, READY_MS, async () => {
-    last = await knock(seat.address, bytes)
+    last = await probeAnnounce(seat.address, bytes)
     return last === expected ? true : undefined
   }).catch((error: Error) => {
     throw new Error(`${error.message}, but "${last}"`)
   })
 }
 
-/** Whether somebody who cannot be a peer (port 0) is answered; nothing is stored. */
-async function looks({ seat }: Replica, hash: string): Promise<boolean> {
+/**
+ * Returns true if the tracker accepts an announce for `hash`. The announce uses port 0, so no peer is stored.
+ */
+async function isAllowed({ seat }: Replica, hash: string): Promise<boolean> {
   const query = `info_hash=${hash.replace(/../g, '%$&')}&peer_id=-XX0000-000000000000&port=0&left=1`
-  const answer = await fetch(`http://${seat.address}:${HTTP_PORT}/announce?${query}`)
-  return answer.ok && !(await answer.text()).includes('failure reason')
+  const response = await fetch(`http://${seat.address}:${HTTP_PORT}/announce?${query}`)
+  return response.ok && !(await response.text()).includes('failure reason')
 }
 
-/** A connection that goes on asking, so that nobody ends it. */
-/** Takes a place, and takes it again at once where the tracker has ended it, until it is let go. */
+/**
+ * Holds one connection slot until destroyed. Sends periodic requests and reconnects if the tracker closes it.
+ */
 function hold(address: string): { destroy(): void } {
   let wanted = true
   let socket: Socket
   const take = (): void => {
     socket = connect(HTTP_PORT, address)
-    const ask = (): void => void socket.write(`GET /livez HTTP/1.1\r\nHost: ${address}\r\n\r\n`)
-    const timer = setInterval(ask, HOLD_MS)
-    socket.on('connect', ask).on('error', () => {})
+    const sendRequest = (): void => void socket.write(`GET /livez HTTP/1.1\r\nHost: ${address}\r\n\r\n`)
+    const timer = setInterval(sendRequest, HOLD_MS)
+    socket.on('connect', sendRequest).on('error', () => {})
     socket.on('close', () => {
       clearInterval(timer)
-      if (wanted) setTimeout(take, AGAIN_MS)
+      if (wanted) setTimeout(take, RECONNECT_MS)
     })
     socket.resume()
   }
@@ -236,18 +239,18 @@ const announce = (client: UdpClient, number: number, event: number) =>
       port: 7777,
       urlData: new Uint8Array(),
     }
-  }, ANSWER_MS)
+  }, RESPONSE_TIMEOUT_MS)
 
-/** New torrents until one is answered and not counted. */
+/** Announces new torrents until a response shows that the peer was not stored. */
 async function fillTable(address: string): Promise<{ client: UdpClient; numbers: number }> {
   const client = await openUdpClient(HUB_4, address, UDP_PORT)
-  for (let numbers = 0; numbers < PEERS_MOST; ) {
-    const answers = await Promise.all(
-      Array.from({ length: ABREAST }, (_, i) => announce(client, numbers + i, EVENT_STARTED)),
+  for (let numbers = 0; numbers < MAX_PEERS; ) {
+    const responses = await Promise.all(
+      Array.from({ length: BATCH_SIZE }, (_, i) => announce(client, numbers + i, EVENT_STARTED)),
     )
-    const full = answers.some((answer) => answer?.kind === 'announce' && answer.leechers === 0)
+    const full = responses.some((response) => response?.kind === 'announce' && response.leechers === 0)
     if (full) return { client, numbers }
-    numbers += ABREAST
+    numbers += BATCH_SIZE
   }
-  throw new Error(`${PEERS_MOST} torrents did not fill a table of 16 MiB`)
+  throw new Error(`${MAX_PEERS} torrents did not fill a table of 16 MiB`)
 }

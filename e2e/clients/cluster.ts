@@ -1,33 +1,35 @@
-// Real clients at a cluster of three: all disks are full for a while, its leader is killed while all are
-// attached, one replica is cut off. Whatever happens, each of them must find the others and download. The
-// torrents name each replica in a tier of its own. Refuses: to judge how long a client waits; that is
-// printed.
+// Runs real clients against a three-replica cluster under three faults: the leader is killed, one replica is
+// partitioned, and all disks are temporarily full. Every client must still find its seeder and download. The
+// torrents list each replica in its own tier (BEP 12). Download times are printed but not asserted.
 
 import { existsSync, mkdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { serving } from '../cluster-life.ts'
 import { type Replica, Replicas } from '../cluster-replicas.ts'
-import { type Host, loseTo } from '../network.ts'
+import { dropTrafficTo, type Host } from '../network.ts'
 import { logTail, type Program, until } from '../processes.ts'
 import { scrape } from '../scrape.ts'
 import { type Content, makeContent, sha256Of, writeTorrent } from '../torrent.ts'
-import { Crew } from './crew.ts'
-import { announcePath, knock } from './knock.ts'
+import { ClientGroup } from './crew.ts'
+import { announcePath, probeAnnounce } from './knock.ts'
 import type { Client } from './programs.ts'
 
 const REPLICAS = 3
 const BYTES = 1 << 20
 const UDP_PORT = 6969
 const HTTP_PORT = 8168
-const BIRTH_MS = 120_000
-// Transmission is away for five minutes when one datagram is lost.
+const BOOTSTRAP_MS = 120_000
+// Transmission backs off for five minutes after one lost datagram.
 const SEED_MS = 360_000
 const DOWNLOAD_MS = 360_000
-/** Long enough that every client has asked and been refused. */
+/** How long the disks stay full. Every client announces and is rejected within this time. */
 const FULL_MS = 4000
-/** aria2 waits two minutes after whatever it was refused with, transmission five after a second time. */
-const SLOW = ['aria2', 'transmission']
+/**
+ * Clients that retry too slowly for the full-disk round. aria2 waits two minutes after any failure, and
+ * Transmission five minutes after the second.
+ */
+const SLOW_RETRY_CLIENTS = ['aria2', 'transmission']
 
 export const hostsNeeded = (clients: number): number => REPLICAS + (1 + ROUNDS.length) * clients
 
@@ -35,7 +37,7 @@ type Swarm = {
   readonly seeder: Client
   readonly content: Content
   readonly host: Host
-  /** Tiers of a torrent for UDP, and for HTTP. */
+  /** Paths of the .torrent files with UDP tiers and with HTTP tiers. */
   readonly udp: string
   readonly http: string
 }
@@ -54,23 +56,23 @@ const nameOf = (round: string): string => `cluster, ${round}`
 export const clusterRounds = (only: string | undefined): readonly string[] =>
   ROUNDS.filter((round) => nameOf(round).includes(only ?? ''))
 
-/** What came of each round. */
-export async function playCluster(options: ClusterOptions): Promise<Outcome[]> {
+/** Runs the selected rounds and returns their outcomes. Stops at the first failure. */
+export async function runClusterRounds(options: ClusterOptions): Promise<Outcome[]> {
   const { hosts, folder, say } = options
   const rounds = clusterRounds(options.only)
   mkdirSync(folder)
-  // The usual interval: several clients come every five minutes at most, whatever they are told.
+  // Use the default interval. Several clients never re-announce more often than every five minutes anyway.
   const replicas = new Replicas(folder, hosts.slice(0, REPLICAS), false, [])
-  const field = new Field(options, replicas)
+  const run = new ClusterRun(options, replicas)
   const outcomes: Outcome[] = []
   try {
     replicas.begin(REPLICAS)
-    await field.whole()
-    await field.seed()
+    await run.whole()
+    await run.seed()
     for (const round of rounds) {
       try {
-        const took = await field.play(round)
-        say(`ok      ${nameOf(round)}: ${took.join(', ')}`)
+        const durations = await run.play(round)
+        say(`ok      ${nameOf(round)}: ${durations.join(', ')}`)
         outcomes.push({ name: nameOf(round), failure: undefined })
       } catch (error) {
         outcomes.push({ name: nameOf(round), failure: (error as Error).message })
@@ -80,18 +82,18 @@ export async function playCluster(options: ClusterOptions): Promise<Outcome[]> {
   } catch (error) {
     outcomes.push({ name: 'cluster, begin', failure: (error as Error).message })
   } finally {
-    await field.crew.end()
+    await run.crew.end()
     await replicas.end()
   }
   return outcomes
 }
 
-class Field {
+class ClusterRun {
   private readonly options: ClusterOptions
   private readonly replicas: Replicas
-  readonly crew = new Crew()
+  readonly crew = new ClientGroup()
   private swarms: readonly Swarm[] = []
-  /** Whom the torrents name first: the leader when they were made. */
+  /** The replica in the torrents' first tier. It was the leader when they were created. */
   private first: Replica | undefined
 
   constructor(options: ClusterOptions, replicas: Replicas) {
@@ -100,13 +102,13 @@ class Field {
   }
 
   whole(): Promise<unknown> {
-    return until('the cluster serves', BIRTH_MS, async () => (await serving(this.replicas)) || undefined)
+    return until('the cluster serves', BOOTSTRAP_MS, async () => (await serving(this.replicas)) || undefined)
   }
 
-  /** Each client seeds a torrent of its own, whose tiers begin with the leader. */
+  /** Starts each client as the seeder of its own torrent, with the leader in the first tier. */
   async seed(): Promise<void> {
     const { clients, hosts, folder } = this.options
-    this.first = await until('a leader', BIRTH_MS, () => this.replicas.leader())
+    this.first = await until('a leader', BOOTSTRAP_MS, () => this.replicas.leader())
     const leader = this.first.seat.address
     const others = this.replicas.all.map(({ seat }) => seat.address).filter((address) => address !== leader)
     const tiers = (scheme: string, port: number): [string, ...string[]] => [
@@ -133,7 +135,7 @@ class Field {
       })
   }
 
-  /** Resolves to what each client took. */
+  /** Runs one round and returns each client's download time as text. */
   async play(round: string): Promise<string[]> {
     await this.whole()
     if (round === 'leader killed') return this.killed()
@@ -144,19 +146,19 @@ class Field {
   private async killed(): Promise<string[]> {
     const leader = this.first!
     await this.replicas.kill(leader)
-    const took = await this.downloads('killed', 1, 'udp')
+    const durations = await this.downloads('killed', 1, 'udp')
     this.replicas.restart(leader)
-    return took
+    return durations
   }
 
-  /** Nobody reaches the replica that the torrents name first, and it reaches nobody. */
+  /** Partitions the first-tier replica from all other hosts, in both directions. */
   private async cutOff(): Promise<string[]> {
     const first = this.first!
     const others = this.options.hosts.filter((host) => host !== first.seat.host)
     const cut = (lost: boolean): Promise<unknown> =>
       Promise.all([
-        loseTo(first.seat.host, others, lost),
-        ...others.map((host) => loseTo(host, [first.seat.host], lost)),
+        dropTrafficTo(first.seat.host, others, lost),
+        ...others.map((host) => dropTrafficTo(host, [first.seat.host], lost)),
       ])
     await cut(true)
     try {
@@ -166,29 +168,36 @@ class Field {
     }
   }
 
-  /** New peers cannot be stored for a while; who knocked then must not stay away after it. */
+  /**
+   * Fills all disks for a while, so that new peers cannot be stored. Rejected clients must retry afterwards.
+   */
   private async full(): Promise<string[]> {
     const { replicas } = this
     for (const each of replicas.all) replicas.fill(each, true)
     const { address } = this.first!.seat
     await until('a new peer is refused', FULL_MS * 10, async () =>
-      (await knock(address)) !== 'stored' ? true : undefined,
+      (await probeAnnounce(address)) !== 'stored' ? true : undefined,
     )
     const free = sleep(FULL_MS).then(() => {
       for (const each of replicas.all) replicas.fill(each, false)
     })
-    const took = await this.downloads('full', 3, 'http', ({ name }) => !SLOW.includes(name))
+    const durations = await this.downloads(
+      'full',
+      3,
+      'http',
+      ({ name }) => !SLOW_RETRY_CLIENTS.includes(name),
+    )
     await free
-    return took
+    return durations
   }
 
-  /** All peers of a swarm, as a replica that was not touched tells. */
+  /** Returns all peers of a swarm, as reported by a replica outside the first tier. */
   private async peersOf({ infoHash }: Content): Promise<string[]> {
     const { address } = this.replicas.all.find((each) => each !== this.first)!.seat
     const hash = [...infoHash].map((byte) => `%${byte.toString(16).padStart(2, '0')}`).join('')
     const path = announcePath(hash, 'numwant=50')
-    const answer = await fetch(`http://${address}:${HTTP_PORT}${path}`)
-    const bytes = Buffer.from(await answer.arrayBuffer())
+    const response = await fetch(`http://${address}:${HTTP_PORT}${path}`)
+    const bytes = Buffer.from(await response.arrayBuffer())
     const at = /5:peers(\d+):/.exec(bytes.toString('latin1'))
     if (at === null) return [bytes.toString('latin1')]
     const first = at.index + at[0].length
@@ -198,7 +207,9 @@ class Field {
     })
   }
 
-  /** The client `shift` places further downloads what each seeds, on a host that nobody knows yet. */
+  /**
+   * Downloads the torrent of seeder `i` with client `i + shift`, on a host that the tracker has not seen yet.
+   */
   private async downloads(
     what: string,
     shift: number,
@@ -206,7 +217,7 @@ class Field {
     able: (client: Client) => boolean = () => true,
   ): Promise<string[]> {
     const { clients, hosts, folder } = this.options
-    const begun = performance.now()
+    const startMs = performance.now()
     const programs: Program[] = []
     try {
       return await Promise.all(
@@ -228,7 +239,7 @@ class Field {
             const where = `${swarm.seeder.name} seeds at ${swarm.host.address4}; the tracker knows ${known}`
             throw new Error(`${error.message}: ${where}\n--- ${program.log}\n${logTail(program.log)}`)
           })
-          return `${client.name} ${((performance.now() - begun) / 1000).toFixed(1)} s`
+          return `${client.name} ${((performance.now() - startMs) / 1000).toFixed(1)} s`
         }),
       )
     } finally {

@@ -1,21 +1,23 @@
-// Clients that play at a cluster: started on hosts of their own, ended together.
-// Refuses: to judge how they do.
+// A group of client processes, each on its own host, that are stopped together.
 
 import { mkdirSync } from 'node:fs'
 import type { Host } from '../network.ts'
 import { type Program, startProgram } from '../processes.ts'
 import type { Client } from './programs.ts'
 
-const PORT_FIRST = 7001
+const FIRST_PORT = 7001
 
-export class Crew {
+export class ClientGroup {
   private readonly programs: Program[] = []
 
-  /** On a port that nobody has had: who left without a word is another peer. */
+  /**
+   * Starts a client on a fresh port, so that it is not confused with an earlier peer that never sent
+   * `stopped`.
+   */
   start(client: Client, host: Host, torrent: string, folder: string, seeding: boolean): Program {
     const home = `${folder}-home-${this.programs.length}`
     mkdirSync(home, { recursive: true })
-    const task = { host, torrent, content: folder, home, port: PORT_FIRST + this.programs.length, seeding }
+    const task = { host, torrent, content: folder, home, port: FIRST_PORT + this.programs.length, seeding }
     const env = { ...process.env, HOME: home, TERM: 'xterm' }
     const program = startProgram([...host.enter, ...client.command(task)], { log: `${home}.log`, env })
     this.programs.push(program)

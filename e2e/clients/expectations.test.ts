@@ -1,10 +1,10 @@
-// The tables of docs/reference/http.md say what the clients were seen to do. Refuses: to run a client; `npm
-// run e2e:clients` does.
+// Checks that the tables in docs/reference/http.md match expectations.ts. `npm run e2e:clients` checks the
+// same data against real clients.
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { FAILURES, REACTIONS, reactionsTable, SAID } from './expectations.ts'
+import { FAILURES, REACTIONS, reactionsTable, SYMPTOM_TEXT } from './expectations.ts'
 
 const lines = readFileSync(new URL('../../docs/reference/http.md', import.meta.url), 'utf8').split('\n')
 const cells = (line: string): string[] =>
@@ -13,25 +13,26 @@ const cells = (line: string): string[] =>
     .slice(1, -1)
     .map((cell) => cell.trim())
 
-test('what operators read of how clients react is what the client run holds against real clients', () => {
+test('the documented client retry table matches the expectations', () => {
   const from = lines.findIndex((line) => line.startsWith('| client |'))
   const table = reactionsTable()
   assert.deepEqual(lines.slice(from, from + table.length), table)
 })
 
-test('each failure that is caused with real clients has its row, and looks as it says', () => {
+test('every tested failure has one documented row with the expected HTTP and UDP symptoms', () => {
   for (const { cause, looks } of FAILURES) {
     const rows = lines.filter((line) => line.startsWith(`| ${cause}`))
     assert.equal(rows.length, 1, `one row begins with "${cause}"`)
     const [, http, udp] = cells(rows[0]!)
-    if (looks.http !== undefined) assert.ok(http!.startsWith(SAID[looks.http]), `${cause} by HTTP: ${http}`)
+    if (looks.http !== undefined)
+      assert.ok(http!.startsWith(SYMPTOM_TEXT[looks.http]), `${cause} by HTTP: ${http}`)
     const byUdp = udp === 'the same' ? http! : udp!
     if (looks.udp === undefined) assert.equal(udp, '', `${cause} is no failure by UDP`)
-    else assert.ok(byUdp.startsWith(SAID[looks.udp]), `${cause} by UDP: ${udp}`)
+    else assert.ok(byUdp.startsWith(SYMPTOM_TEXT[looks.udp]), `${cause} by UDP: ${udp}`)
   }
 })
 
-test('the first try that a table names is the one that is held against the client', () => {
+test('each table cell mentions the retry delay that is asserted for the client', () => {
   for (const [look, clients] of Object.entries(REACTIONS))
     for (const [client, { first, text, repeats }] of Object.entries(clients)) {
       assert.match(

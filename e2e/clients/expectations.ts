@@ -1,29 +1,35 @@
-// What each real client makes of each failure: the data that `npm run e2e:clients` holds against the clients,
-// and of which the tables of docs/reference/http.md are made. Refuses: what nobody measured; times are the
-// clients' own plans.
+// Expected reaction of each real client to each tracker failure. `npm run e2e:clients` checks this data
+// against the clients, and the tables in docs/reference/http.md are generated from it. All times were
+// measured from the clients' own retry schedules.
 
 export type ClientName = 'libtorrent' | 'qbittorrent' | 'transmission' | 'rtorrent' | 'aria2'
 
-/** How a failure looks to a client. */
-export type Look = 'busy' | 'closed' | 'refused' | 'error' | 'silence' | 'unstored'
+/** How a tracker failure appears to a client. */
+export type Symptom = 'busy' | 'closed' | 'refused' | 'error' | 'silence' | 'unstored'
 
-/** Seconds from the first failure to the next try; or when the tracker, or the file, tells it to come. */
-type First = number | 'interval'
+/**
+ * Seconds from the first failure to the first retry, or 'interval' if the client waits for the announce
+ * interval.
+ */
+type FirstRetry = number | 'interval'
 type Reaction = {
-  readonly first: First
-  /** Of this many seconds after its first datagram it sends the same again, and that one is heard. */
+  readonly first: FirstRetry
+  /** Seconds after which the client retransmits an unanswered UDP request. */
   readonly repeats?: number
-  /** The cell of the table: the first try, and later ones as they were measured once. */
+  /**
+   * Text of the table cell: the first retry delay, then later delays, which were measured once and are not
+   * asserted.
+   */
   readonly text: string
 }
 
-const row = (first: First, text: string, repeats?: number): Reaction => ({
+const row = (first: FirstRetry, text: string, repeats?: number): Reaction => ({
   first,
   text,
   ...(repeats !== undefined && { repeats }),
 })
 
-export const REACTIONS: Record<Look, Record<ClientName, Reaction>> = {
+export const REACTIONS: Record<Symptom, Record<ClientName, Reaction>> = {
   busy: {
     libtorrent: row(17, '17, 55, 117, 205 s'),
     qbittorrent: row(17, '17, 55, 117, 205 s'),
@@ -71,12 +77,12 @@ export const REACTIONS: Record<Look, Record<ClientName, Reaction>> = {
 export type Transport = 'udp' | 'http'
 export type Failure = {
   readonly name: string
-  /** Its row in docs/reference/http.md begins so. */
+  /** Start of this failure's row in docs/reference/http.md. */
   readonly cause: string
-  readonly looks: Partial<Record<Transport, Look>>
+  readonly looks: Partial<Record<Transport, Symptom>>
 }
 
-/** Those that a test can cause; what the others look like is the same as one of these. */
+/** Failures that a test can inject. Every other failure has the same symptom as one of these. */
 export const FAILURES: readonly Failure[] = [
   { name: 'no leader', cause: 'no leader', looks: { udp: 'silence', http: 'busy' } },
   { name: 'full disk', cause: 'the disk is full', looks: { udp: 'error', http: 'busy' } },
@@ -87,8 +93,8 @@ export const FAILURES: readonly Failure[] = [
   { name: 'mute proxy', cause: 'a trusted proxy does not say', looks: { http: 'refused' } },
 ]
 
-/** How the table of causes says it. */
-export const SAID: Record<Look, string> = {
+/** The wording of each symptom in the documented table of causes. */
+export const SYMPTOM_TEXT: Record<Symptom, string> = {
   busy: '503',
   closed: 'connects are refused',
   refused: '200, failure',
@@ -104,7 +110,7 @@ const NAMES: readonly (readonly [ClientName, string])[] = [
   ['rtorrent', 'rtorrent 0.9.8'],
   ['aria2', 'aria2 1.36'],
 ]
-const COLUMNS: readonly (readonly [Look, string])[] = [
+const COLUMNS: readonly (readonly [Symptom, string])[] = [
   ['busy', '503'],
   ['closed', 'connect refused'],
   ['refused', 'failure with an interval'],
@@ -113,12 +119,14 @@ const COLUMNS: readonly (readonly [Look, string])[] = [
   ['unstored', 'answered, not stored'],
 ]
 
-/** Lines of the table of docs/reference/http.md. */
+/** Returns the Markdown lines of the client retry table in docs/reference/http.md. */
 export function reactionsTable(): string[] {
   const line = (cells: readonly string[]): string => `| ${cells.join(' | ')} |`
   return [
     line(['client', ...COLUMNS.map(([, title]) => title)]),
     line(['---', ...COLUMNS.map(() => '---')]),
-    ...NAMES.map(([name, shown]) => line([shown, ...COLUMNS.map(([look]) => REACTIONS[look][name].text)])),
+    ...NAMES.map(([name, shown]) =>
+      line([shown, ...COLUMNS.map(([symptom]) => REACTIONS[symptom][name].text)]),
+    ),
   ]
 }

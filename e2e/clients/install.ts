@@ -1,32 +1,35 @@
-// Brings the real clients that are missing: Debian's packages where we are root, libtorrent from PyPI, kept
-// in the cache. Refuses: to change a Python of the system, and to hide what could not be had.
+// Installs missing clients: Debian packages when running as root, and libtorrent from PyPI into the tool
+// cache. The system's Python is not modified. Installation failures are printed.
 
 import { spawnSync } from 'node:child_process'
 import { LIBTORRENT_VERSION, libtorrentPackage } from '@skep/testing/tools/packages.ts'
-import { has } from '../processes.ts'
-import { clientsHere, LIBTORRENT } from './programs.ts'
+import { hasProgram } from '../processes.ts'
+import { detectClients, LIBTORRENT } from './programs.ts'
 
-export async function installClients(say: (line: string) => void): Promise<void> {
-  if (has('python3'))
+export async function installClients(print: (line: string) => void): Promise<void> {
+  if (hasProgram('python3'))
     await libtorrentPackage()
       .then((folder) => {
         process.env[LIBTORRENT] = folder
       })
-      .catch((error: Error) => say(`libtorrent ${LIBTORRENT_VERSION} could not be had: ${error.message}`))
+      .catch((error: Error) => print(`libtorrent ${LIBTORRENT_VERSION} could not be had: ${error.message}`))
   installPackages(
-    clientsHere().missing.flatMap(({ client }) => client.debian ?? []),
-    say,
+    detectClients().missing.flatMap(({ client }) => client.debian ?? []),
+    print,
   )
 }
 
-/** Of Debian, where we are root; otherwise what needs them is left out. */
-export function installPackages(packages: readonly string[], say: (line: string) => void): void {
-  if (packages.length === 0 || process.getuid?.() !== 0 || !has('apt-get')) return
-  say(`installing ${packages.join(', ')}`)
+/**
+ * Installs Debian packages. Does nothing without root or apt-get, and the tests that need them are then
+ * skipped.
+ */
+export function installPackages(packages: readonly string[], print: (line: string) => void): void {
+  if (packages.length === 0 || process.getuid?.() !== 0 || !hasProgram('apt-get')) return
+  print(`installing ${packages.join(', ')}`)
   spawnSync('apt-get', ['update', '-qq'], { stdio: 'ignore' })
   const done = spawnSync('apt-get', ['install', '-y', '-qq', '--no-install-recommends', ...packages], {
     env: { ...process.env, DEBIAN_FRONTEND: 'noninteractive' },
     encoding: 'utf8',
   })
-  if (done.status !== 0) say(`apt-get could not install them: ${done.stderr.trim().split('\n').at(-1)}`)
+  if (done.status !== 0) print(`apt-get could not install them: ${done.stderr.trim().split('\n').at(-1)}`)
 }

@@ -1,28 +1,30 @@
-// Asks a tracker by HTTP whether it takes a peer that nobody knows. Refuses: to be a client that anybody
-// finds.
+// Probes a tracker over HTTP to see whether it accepts a new peer.
 
 const HTTP_PORT = 8168
-const ANSWER_MS = 10_000
+const RESPONSE_TIMEOUT_MS = 10_000
 
-export const announcePath = (hash: string, more: string): string =>
-  `/announce?info_hash=${hash}&peer_id=-XX0000-000000000000&port=7777&left=1&compact=1&${more}`
+export const announcePath = (hash: string, extraQuery: string): string =>
+  `/announce?info_hash=${hash}&peer_id=-XX0000-000000000000&port=7777&left=1&compact=1&${extraQuery}`
 
-let knocks = 0
+let probeCount = 0
 
-export type Heard = 'stored' | 'busy' | 'refused' | 'nothing'
+export type ProbeResult = 'stored' | 'busy' | 'refused' | 'nothing'
 
-/** Announces a torrent that nobody has asked for before. */
-export async function knock(
+/**
+ * Announces a peer and classifies the response. By default it uses a new info hash, so that no client finds
+ * the peer.
+ */
+export async function probeAnnounce(
   address: string,
-  hash = `knock${String(knocks++).padStart(15, '0')}`,
-): Promise<Heard> {
+  hash = `knock${String(probeCount++).padStart(15, '0')}`,
+): Promise<ProbeResult> {
   const url = `http://${address}:${HTTP_PORT}${announcePath(hash, 'event=started')}`
-  const answer = await fetch(url, {
+  const response = await fetch(url, {
     headers: { connection: 'close' },
-    signal: AbortSignal.timeout(ANSWER_MS),
+    signal: AbortSignal.timeout(RESPONSE_TIMEOUT_MS),
   }).catch(() => undefined)
-  const text = await answer?.text().catch(() => undefined)
-  if (answer === undefined || text === undefined) return 'nothing'
-  if (answer.status === 503) return 'busy'
+  const text = await response?.text().catch(() => undefined)
+  if (response === undefined || text === undefined) return 'nothing'
+  if (response.status === 503) return 'busy'
   return text.includes('failure reason') ? 'refused' : 'stored'
 }

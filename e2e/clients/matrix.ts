@@ -1,7 +1,7 @@
-// Each failure that a tracker can have, each real client: what the client makes of it is caused, read from
-// the client itself, and held against expectations.ts; then the cause ends, and the client must come back.
-// All at once, a torrent a cell. Refuses: to wait for what a client plans for much later; it is asked then,
-// as a person would.
+// The failure matrix: every tracker failure against every real client. Each cell has its own torrent, and all
+// cells run concurrently. The test injects the failure, reads the client's retry schedule from its API and
+// compares it with expectations.ts. It then ends the failure and requires the client to announce again. If
+// the retry is scheduled far ahead, the test forces a re-announce instead of waiting.
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,53 +10,58 @@ import type { Host } from '../network.ts'
 import { logTail, type Program, startProgram, until } from '../processes.ts'
 import { scrape } from '../scrape.ts'
 import { makeContent, writeTorrent } from '../torrent.ts'
-import { Cause, hostsFor } from './causes.ts'
+import { FaultyTracker, hostsFor } from './causes.ts'
 import {
   type ClientName,
   FAILURES,
   type Failure,
-  type Look,
   REACTIONS,
+  type Symptom,
   type Transport,
 } from './expectations.ts'
-import type { Many, Steered, Told } from './steered.ts'
+import type { AnnounceStatus, ClientDriver, ClientInstance } from './steered.ts'
 import { aria2 } from './steered-aria2.ts'
 import { libtorrent } from './steered-libtorrent.ts'
 import { qbittorrent } from './steered-qbittorrent.ts'
 import { rtorrent } from './steered-rtorrent.ts'
 import { transmission } from './steered-transmission.ts'
 
-const STEERED: readonly Steered[] = [libtorrent, qbittorrent, transmission, rtorrent, aria2]
+const CLIENTS: readonly ClientDriver[] = [libtorrent, qbittorrent, transmission, rtorrent, aria2]
 const BYTES = 64 << 10
 const UDP_PORT = 6969
 const HTTP_PORT = 8168
 const PEER_PORT = 7001
-const ASK_PORT = 9091
+const API_PORT = 9091
 const POLL_MS = 400
-/** aria2 does not say when it has tried; by then it has. */
-const FLOOR_MS = 8000
-/** transmission says after a minute that nobody answered. */
-const TOLD_MS = 100_000
-/** aria2 comes after two minutes, and transmission may not be asked sooner after a success. */
+/** Minimum duration of a failure. aria2 does not report its announces, but has made one by then. */
+const MIN_FAILURE_MS = 8000
+/**
+ * Time allowed for a client to report its first announce. Transmission takes a minute to report a timeout.
+ */
+const STATUS_TIMEOUT_MS = 100_000
+/**
+ * Time allowed for a client to announce again. aria2 retries after two minutes, and Transmission refuses a
+ * manual announce for as long after a success.
+ */
 const RETURN_MS = 170_000
-/** A plan further away than this is not awaited. */
+/** A retry scheduled later than this is forced instead of awaited. */
 const SOON_SECONDS = 60
-/** Between two times that a person presses the button. */
-const AGAIN_MS = 5000
-/** What "at the interval" of half an hour may be, stretched and spread. */
+/** Delay between forced re-announces. */
+const REANNOUNCE_MS = 5000
+/** Accepted range for a retry "at the interval": 30 minutes, with interval scaling and jitter. */
 const INTERVAL_SECONDS = [1500, 3700] as const
 
 type Cell = {
   readonly failure: Failure
   readonly transport: Transport
-  readonly look: Look
-  readonly client: Steered
+  readonly look: Symptom
+  readonly client: ClientDriver
   readonly hash: string
   readonly infoHash: Uint8Array
   readonly torrent: string
 }
 export type MatrixOptions = {
-  /** Of `clientsHere`. */
+  /** Names of the installed clients. */
   readonly clients: readonly string[]
   readonly hosts: readonly Host[]
   readonly folder: string
@@ -68,24 +73,24 @@ type Outcome = { readonly name: string; readonly failure: string | undefined }
 const nameOf = ({ name }: Failure): string => `failure, ${name}`
 const failuresOf = (only: string | undefined): readonly Failure[] =>
   FAILURES.filter((failure) => nameOf(failure).includes(only ?? ''))
-/** None where no failure is meant. */
+/** Returns the number of hosts that the matrix needs, or 0 if `only` selects no failure. */
 export function matrixHosts(only: string | undefined): number {
   const failures = failuresOf(only)
-  const trackers = failures.reduce((sum, { name }) => sum + hostsFor(name), 0)
-  return failures.length === 0 ? 0 : trackers + STEERED.length
+  const trackers = failures.reduce((total, { name }) => total + hostsFor(name), 0)
+  return failures.length === 0 ? 0 : trackers + CLIENTS.length
 }
 
-/** What came of each failure. */
-export async function playMatrix(options: MatrixOptions): Promise<Outcome[]> {
+/** Runs the matrix, prints the result table and returns one outcome per failure. */
+export async function runMatrix(options: MatrixOptions): Promise<Outcome[]> {
   const { folder, say } = options
   mkdirSync(folder)
-  const clients = STEERED.filter(({ name }) => options.clients.includes(name))
-  const field = new Field(options, clients)
+  const clients = CLIENTS.filter(({ name }) => options.clients.includes(name))
+  const run = new MatrixRun(options, clients)
   try {
-    await field.begin()
-    const rows = await Promise.all(field.failures.map((failure) => field.play(failure)))
+    await run.begin()
+    const rows = await Promise.all(run.failures.map((failure) => run.play(failure)))
     for (const line of table(clients, rows.flat())) say(line)
-    return field.failures.map((failure, i) => {
+    return run.failures.map((failure, i) => {
       const wrong = rows[i]!.filter(({ fault }) => fault !== undefined)
       const said = wrong.map(({ cell, fault }) => `  ${cell.client.name} by ${cell.transport}: ${fault}`)
       return { name: nameOf(failure), failure: wrong.length === 0 ? undefined : said.join('\n') }
@@ -93,32 +98,32 @@ export async function playMatrix(options: MatrixOptions): Promise<Outcome[]> {
   } catch (error) {
     return [{ name: 'failure, begin', failure: (error as Error).stack }]
   } finally {
-    await field.end()
+    await run.end()
   }
 }
 
-/** What it planned is as old as this at most. */
-type Heard = Told & { readonly lateSeconds: number }
+/** A client's announce status. `lateSeconds` is the maximum age of the retry schedule when it was read. */
+type ObservedStatus = AnnounceStatus & { readonly lateSeconds: number }
 type Result = { readonly cell: Cell; readonly said: string; readonly fault: string | undefined }
 
-class Field {
+class MatrixRun {
   readonly failures: readonly Failure[]
   private readonly options: MatrixOptions
-  private readonly clients: readonly Steered[]
+  private readonly clients: readonly ClientDriver[]
   private readonly cells: Cell[] = []
-  private readonly causes = new Map<Failure, Cause>()
+  private readonly causes = new Map<Failure, FaultyTracker>()
   private readonly addresses = new Map<Failure, string>()
-  private readonly running = new Map<Steered, { program: Program; many: Many }>()
-  private begun = 0
+  private readonly running = new Map<ClientDriver, { program: Program; many: ClientInstance }>()
+  private startMs = 0
   private started: Promise<unknown> = Promise.resolve()
 
-  constructor(options: MatrixOptions, clients: readonly Steered[]) {
+  constructor(options: MatrixOptions, clients: readonly ClientDriver[]) {
     this.options = options
     this.clients = clients
     this.failures = failuresOf(options.only)
   }
 
-  /** All trackers fail; then all clients start. */
+  /** Puts every tracker into its failure state, then starts the clients. */
   async begin(): Promise<void> {
     const { hosts, folder } = this.options
     let taken = this.clients.length
@@ -128,27 +133,27 @@ class Field {
       return { failure, own }
     })
     for (const { failure, own } of placed)
-      for (const [transport, look] of Object.entries(failure.looks) as [Transport, Look][])
+      for (const [transport, look] of Object.entries(failure.looks) as [Transport, Symptom][])
         for (const client of this.clients)
           this.cells.push(await this.makeCell(failure, transport, look, client, own[0]!.address4))
     for (const { failure, own } of placed) {
       const hashes = this.cells.filter((cell) => cell.failure === failure).map(({ hash }) => hash)
-      this.causes.set(failure, new Cause(failure.name, own, join(folder, failure.name), hashes))
+      this.causes.set(failure, new FaultyTracker(failure.name, own, join(folder, failure.name), hashes))
     }
     await Promise.all(
       [...this.causes].map(async ([failure, cause]) => this.addresses.set(failure, await cause.begin())),
     )
-    this.begun = performance.now()
+    this.startMs = performance.now()
     this.started = Promise.all(this.clients.map((client, i) => this.start(client, hosts[i]!)))
-    // Who waits for it hears of it.
+    // Avoid an unhandled rejection. Code that awaits `started` still sees the error.
     this.started.catch(() => {})
   }
 
   private async makeCell(
     failure: Failure,
     transport: Transport,
-    look: Look,
-    client: Steered,
+    look: Symptom,
+    client: ClientDriver,
     address: string,
   ): Promise<Cell> {
     const number = this.cells.length
@@ -161,22 +166,25 @@ class Field {
     return { failure, transport, look, client, hash, infoHash: content.infoHash, torrent }
   }
 
-  private async start(client: Steered, host: Host): Promise<void> {
+  private async start(client: ClientDriver, host: Host): Promise<void> {
     const home = join(this.options.folder, client.name)
     const content = `${home}-content`
     for (const path of [home, content]) mkdirSync(path)
     const torrents = this.cells.filter((cell) => cell.client === client).map(({ torrent }) => torrent)
-    const many: Many = { host, torrents, content, home, port: PEER_PORT, askPort: ASK_PORT }
+    const many: ClientInstance = { host, torrents, content, home, port: PEER_PORT, askPort: API_PORT }
     const program = startProgram([...host.enter, ...client.command(many)], {
       log: `${home}.log`,
       env: { ...process.env, HOME: home, TERM: 'xterm' },
     })
     this.running.set(client, { program, many })
-    // What it says is asked for from now on; transmission is given most of its torrents later.
+    // Status polling can start now. Transmission receives its torrents in `begin`.
     await client.begin?.(many)
   }
 
-  /** All clients at one failure; the cause ends once those that say so at once have said it. */
+  /**
+   * Tests all clients against one failure. The failure ends once the clients that report promptly have
+   * reported it.
+   */
   async play(failure: Failure): Promise<Result[]> {
     const cells = this.cells.filter((cell) => cell.failure === failure)
     let over = (): void => {}
@@ -186,81 +194,91 @@ class Field {
       gone = fail
     })
     ended.catch(() => {})
-    const told = cells.map((cell) => this.hear(cell))
-    const prompt = told.filter((_, i) => isPrompt(cells[i]!))
+    const told = cells.map((cell) => this.pollStatus(cell))
+    const prompt = told.filter((_, i) => reportsPromptly(cells[i]!))
     const end = async (): Promise<void> => {
-      await Promise.all([this.started, sleep(FLOOR_MS), Promise.allSettled(prompt)])
+      await Promise.all([this.started, sleep(MIN_FAILURE_MS), Promise.allSettled(prompt)])
       await this.causes.get(failure)!.end()
     }
     end().then(over, gone)
-    return Promise.all(cells.map((cell, i) => this.judge(cell, told[i]!, ended)))
+    return Promise.all(cells.map((cell, i) => this.checkCell(cell, told[i]!, ended)))
   }
 
-  /** What the client says of its first try; undefined: it says nothing, or was answered in the meantime. */
-  private async hear(cell: Cell): Promise<Heard | undefined> {
+  /**
+   * Polls the client for the result of its first announce. Returns undefined if the client has no status API.
+   */
+  private async pollStatus(cell: Cell): Promise<ObservedStatus | undefined> {
     const { client, hash } = cell
     if (client.told === undefined) return undefined
     const { many, program } = this.running.get(client)!
     let last = ''
-    let askedMs = this.begun
-    const until = performance.now() + TOLD_MS
+    let lastRequestMs = this.startMs
+    const until = performance.now() + STATUS_TIMEOUT_MS
     while (performance.now() < until) {
       if (program.ended() !== undefined)
         throw new Error(`it ended: ${program.ended()}\n${logTail(program.log)}`)
       const nowMs = performance.now()
       const said = await client.told(many, hash).catch((error: Error) => void (last = error.message))
-      if (said !== undefined) return { ...said, lateSeconds: (performance.now() - askedMs) / 1000 }
-      askedMs = nowMs
+      if (said !== undefined) return { ...said, lateSeconds: (performance.now() - lastRequestMs) / 1000 }
+      lastRequestMs = nowMs
       await sleep(POLL_MS)
     }
     throw new Error(`it says nothing of a first try (${last})`)
   }
 
-  private async judge(
+  private async checkCell(
     cell: Cell,
-    hearing: Promise<Heard | undefined>,
+    pendingStatus: Promise<ObservedStatus | undefined>,
     ended: Promise<void>,
   ): Promise<Result> {
     try {
-      const told = await hearing
+      const told = await pendingStatus
       const { first, repeats } = REACTIONS[cell.look][cell.client.name as ClientName]
-      // A repeat that was heard once the cause was over leaves nothing to complain of.
+      // If a retransmission succeeded after the failure ended, the client has no error to report.
       const heard = repeats !== undefined && told?.failed === false
-      const fault = told === undefined || heard ? undefined : faultOf(told, cell.look, first)
+      const fault = told === undefined || heard ? undefined : findMismatch(told, cell.look, first)
       await ended
       const plan = told?.nextSeconds
       const due = heard || (plan === undefined ? first !== 'interval' : plan <= SOON_SECONDS)
-      const soon = due && !(await this.cameTooEarly(cell))
+      const soon = due && !(await this.retriedDuringFailure(cell))
       const planned = plan === undefined ? '' : `${plan.toFixed(0)} s, `
-      await this.comesBack(cell, soon).catch((error: Error) => {
+      await this.waitForReannounce(cell, soon).catch((error: Error) => {
         throw new Error(`${planned}${error.message}`)
       })
-      const tookSeconds = (performance.now() - this.begun) / 1000
+      const tookSeconds = (performance.now() - this.startMs) / 1000
       const at = `${tookSeconds.toFixed(0)} s`
       if (told === undefined && first !== 'interval' && tookSeconds < first * 0.9)
         throw new Error(`it came at ${at}, and not ${first} s after it had failed`)
-      const way = heard ? `heard again at ${at}` : `${planned}${soon ? `came at ${at}` : 'came when asked'}`
-      return { cell, said: way, fault }
+      const summary = heard
+        ? `heard again at ${at}`
+        : `${planned}${soon ? `came at ${at}` : 'came when asked'}`
+      return { cell, said: summary, fault }
     } catch (error) {
       return { cell, said: 'FAILED', fault: (error as Error).message }
     }
   }
 
-  /** The cause took so long to end that its second try has failed, too, and its third is far. */
-  private async cameTooEarly({ client, hash }: Cell): Promise<boolean> {
+  /**
+   * Returns true if the failure lasted so long that the first retry also failed and the next one is far
+   * ahead.
+   */
+  private async retriedDuringFailure({ client, hash }: Cell): Promise<boolean> {
     const told = await client.told?.(this.running.get(client)!.many, hash).catch(() => undefined)
     return client.again !== undefined && told?.failed === true && (told.nextSeconds ?? 0) > SOON_SECONDS
   }
 
-  /** Until the tracker counts it; by itself, or because somebody presses the button. */
-  private async comesBack({ client, failure, infoHash, hash }: Cell, soon: boolean): Promise<void> {
+  /**
+   * Waits until the tracker counts the client as a leecher. Unless `soon` is set, forces re-announces
+   * meanwhile.
+   */
+  private async waitForReannounce({ client, failure, infoHash, hash }: Cell, soon: boolean): Promise<void> {
     const { many } = this.running.get(client)!
     const address = this.addresses.get(failure)!
-    let askedMs = 0
+    let lastRequestMs = 0
     const how = soon ? 'by itself' : 'when asked'
     await until(`it comes back ${how} once the cause is over`, RETURN_MS, async () => {
-      if (!soon && performance.now() - askedMs > AGAIN_MS) {
-        askedMs = performance.now()
+      if (!soon && performance.now() - lastRequestMs > REANNOUNCE_MS) {
+        lastRequestMs = performance.now()
         await client.again!(many, hash)
       }
       await sleep(POLL_MS)
@@ -275,25 +293,31 @@ class Field {
   }
 }
 
-/** Those who take a minute to see that nobody answers are not waited for: the cause ends before. */
-const isPrompt = ({ client, look }: Cell): boolean =>
+/**
+ * True if the client reports the failure quickly. The failure is not held for clients that take a minute to
+ * time out.
+ */
+const reportsPromptly = ({ client, look }: Cell): boolean =>
   client.told !== undefined &&
   !(look === 'silence' && (client.name === 'transmission' || client.name === 'rtorrent'))
 
-/** What the client plans is what the table says, less the time since it was made. */
-function faultOf(heard: Heard, look: Look, first: number | 'interval'): string | undefined {
+/**
+ * Compares the client's retry schedule with the expectation, allowing for the age of the reading. Returns a
+ * description of the mismatch, or undefined.
+ */
+function findMismatch(heard: ObservedStatus, look: Symptom, first: number | 'interval'): string | undefined {
   const { failed, nextSeconds, text, lateSeconds } = heard
-  const words = text === '' ? '' : ` ("${text}")`
-  if (failed === (look === 'unstored')) return failed ? `it failed${words}` : 'it saw no failure'
+  const detail = text === '' ? '' : ` ("${text}")`
+  if (failed === (look === 'unstored')) return failed ? `it failed${detail}` : 'it saw no failure'
   if (nextSeconds === undefined) return undefined
   const slack = first === 'interval' ? 0 : Math.max(2, first * 0.1) + 1
   const [from, to] = first === 'interval' ? INTERVAL_SECONDS : [first - slack - lateSeconds, first + slack]
   if (nextSeconds >= from && nextSeconds <= to) return undefined
-  return `its next try is in ${nextSeconds.toFixed(1)} s${words}, not ${first === 'interval' ? 'at the interval' : `in ${first} s`}`
+  return `its next try is in ${nextSeconds.toFixed(1)} s${detail}, not ${first === 'interval' ? 'at the interval' : `in ${first} s`}`
 }
 
-/** What each client did, for people. */
-function table(clients: readonly Steered[], results: readonly Result[]): string[] {
+/** Formats the results as a text table with one column per client. */
+function table(clients: readonly ClientDriver[], results: readonly Result[]): string[] {
   const rows = new Map<string, Result[]>()
   for (const result of results) {
     const { failure, transport, look } = result.cell

@@ -1,5 +1,5 @@
-// Pairs of real clients that find each other through one tracker only: a seeder, a downloader, a transport.
-// Refuses: to find peers any other way; downloads are compared byte for byte.
+// Runs pairs of real clients, one seeding and one downloading, that can find each other only through one
+// tracker over a given transport. Downloads are verified by SHA-256.
 
 import { existsSync, mkdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
@@ -11,22 +11,22 @@ import type { Client, Transport } from './programs.ts'
 
 export const UDP_PORT = 6969
 export const HTTP_PORT = 8168
-/** The tracker's name that has an IPv6 address only. */
+/** A tracker host name that resolves only to an IPv6 address. */
 export const NAME_6 = 'tracker6.test'
 const LARGE_BYTES = 64 << 20
 const SMALL_BYTES = 4 << 20
-/** Waits: a seeder to be announced (clients check the file first), a download. */
+/** Time allowed for a seeder to announce. Clients verify the file first. */
 const SEED_MS = 120_000
 const DOWNLOAD_MS = 90_000
-/** Pairs on loopback share its ports, so each has its own. */
-const PORT_FIRST = 7001
+/** First peer port. Each pair has its own ports, because pairs on loopback share one port space. */
+const FIRST_PORT = 7001
 
 export type Run = {
   readonly seeder: Client
   readonly leecher: Client
   readonly transport: Transport
   readonly bytes: number
-  /** Both on the tracker's own machine, the tracker at 127.0.0.1 or ::1. */
+  /** True if both clients run on the tracker's host and reach it at 127.0.0.1 or ::1. */
   readonly local: boolean
 }
 
@@ -34,15 +34,16 @@ export const pairName = (run: Run): string =>
   `${run.transport}${run.local ? ' loopback' : ''} ${run.seeder.name} -> ${run.leecher.name} ${run.bytes >> 20} MiB`
 
 /**
- * Each client seeds and downloads the large file once; then every transport with every client that knows it.
+ * Returns the runs. Each client seeds and downloads the large file once over UDP/IPv4. Each other transport
+ * is then tested with a small file and every client that supports it.
  */
 export function planPairs(clients: readonly Client[], hosts: boolean): Run[] {
   const runs: Run[] = []
   const ring = (transport: Transport, bytes: number, able: readonly Client[], local: boolean): void => {
-    const hearing = able.filter((client) => client.deaf?.[transport] === undefined)
+    const downloaders = able.filter((client) => client.deaf?.[transport] === undefined)
     for (const seeder of able) {
-      const next = (hearing.indexOf(seeder) + 1) % hearing.length
-      runs.push({ seeder, leecher: hearing[next]!, transport, bytes, local })
+      const next = (downloaders.indexOf(seeder) + 1) % downloaders.length
+      runs.push({ seeder, leecher: downloaders[next]!, transport, bytes, local })
     }
   }
   const anywhere = clients.filter((client) => hosts || !client.needsHost)
@@ -54,11 +55,11 @@ export function planPairs(clients: readonly Client[], hosts: boolean): Run[] {
       anywhere.filter((client) => client.lacks[transport] === undefined),
       !hosts,
     )
-  // With hosts, loopback is the exception that must work too: people try a tracker there first.
-  const near = clients.filter((client) => !client.needsHost)
+  // Also test loopback when namespaces are available, because users try a tracker there first.
+  const loopbackClients = clients.filter((client) => !client.needsHost)
   if (hosts)
     for (const transport of ['udp4', 'http6', 'udp6'] as const) {
-      const able = near.filter((client) => client.lacks[transport] === undefined)
+      const able = loopbackClients.filter((client) => client.lacks[transport] === undefined)
       if (able.length > 0)
         runs.push({
           seeder: able[0]!,
@@ -72,23 +73,23 @@ export function planPairs(clients: readonly Client[], hosts: boolean): Run[] {
 }
 
 function announceUrl(run: Run): string {
-  const six = run.transport.endsWith('6')
-  // Who asks for the name of one with IPv6 only gets that; transmission takes IPv6 from nothing else.
-  const far = run.transport === 'udp6' ? NAME_6 : six ? `[${HUB_6}]` : HUB_4
-  const address = run.local ? (six ? '[::1]' : '127.0.0.1') : far
+  const ipv6 = run.transport.endsWith('6')
+  // Transmission announces over UDP/IPv6 only to a host name that has no IPv4 address.
+  const remote = run.transport === 'udp6' ? NAME_6 : ipv6 ? `[${HUB_6}]` : HUB_4
+  const address = run.local ? (ipv6 ? '[::1]' : '127.0.0.1') : remote
   return run.transport.startsWith('udp')
     ? `udp://${address}:${UDP_PORT}/announce`
     : `http://${address}:${HTTP_PORT}/announce`
 }
 
-/** Is the content there, whole? Sizes are cheap and come first. */
-export async function isThere(path: string, content: Content): Promise<true | undefined> {
+/** Returns true if the file at `path` has the expected size and SHA-256, and undefined otherwise. */
+export async function hasContent(path: string, content: Content): Promise<true | undefined> {
   if (!existsSync(path) || statSync(path).size !== content.bytes) return undefined
   return (await sha256Of(path)) === content.sha256 ? true : undefined
 }
 
-/** Seconds that it took. `hosts` are the seeder's and the downloader's. */
-export async function playPair(
+/** Runs one pair and returns the elapsed seconds. `hosts` holds the seeder's host, then the downloader's. */
+export async function runPair(
   run: Run,
   number: number,
   folder: string,
@@ -110,7 +111,7 @@ export async function playPair(
       torrent,
       content: seeding ? from : to,
       home: join(here, side),
-      port: PORT_FIRST + 2 * number + (seeding ? 0 : 1),
+      port: FIRST_PORT + 2 * number + (seeding ? 0 : 1),
       seeding,
     }
     const command = [...host.enter, ...client.command(task)]
@@ -129,10 +130,10 @@ export async function playPair(
     })
     const leecher = start(run.leecher, 'leecher')
     await until(`${run.leecher.name} downloads`, DOWNLOAD_MS, async () => {
-      const there = await isThere(join(to, name), content)
+      const there = await hasContent(join(to, name), content)
       if (there !== undefined || leecher.ended() === undefined) return there
-      // Some end once they have all: then it may have come since we looked.
-      if ((await isThere(join(to, name), content)) === true) return true
+      // Some clients exit on completion, so the file may have been finished since the last check.
+      if ((await hasContent(join(to, name), content)) === true) return true
       throw new Error(`${run.leecher.name} ended: ${leecher.ended()}`)
     })
     return (performance.now() - begin) / 1000

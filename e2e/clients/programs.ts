@@ -1,17 +1,18 @@
-// Real BitTorrent clients, each told to use the tracker only: no DHT, no peer exchange, no local discovery.
-// Refuses: to hide a client's gaps; what a client cannot do is written down with the reason.
+// Command lines and configuration for real BitTorrent clients. Each is set up to find peers only through the
+// tracker, without the DHT, PEX or local service discovery. Known client limitations are recorded with their
+// reasons.
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Host } from '../network.ts'
-import { has } from '../processes.ts'
+import { hasProgram } from '../processes.ts'
 
 export type Task = {
   readonly host: Host
   readonly torrent: string
-  /** Where the content lies, or shall lie. */
+  /** Directory that holds or receives the content. */
   readonly content: string
-  /** The client's own files. */
+  /** Directory for the client's configuration and state. */
   readonly home: string
   readonly port: number
   readonly seeding: boolean
@@ -21,14 +22,14 @@ export type Transport = 'udp4' | 'udp6' | 'http4' | 'http6'
 
 export type Client = {
   readonly name: string
-  /** Debian package, program; libtorrent's binding is a package of PyPI's instead. */
+  /** Debian package name. Absent for libtorrent, whose Python binding comes from PyPI. */
   readonly debian?: string
   readonly program: string
-  /** Transports it cannot use, with the reason. */
+  /** Transports that the client does not support, each with the reason. */
   readonly lacks: Partial<Record<Transport, string>>
-  /** Transports by which it announces, but learns of nobody. */
+  /** Transports over which the client announces but ignores the returned peers, each with the reason. */
   readonly deaf?: Partial<Record<Transport, string>>
-  /** Ignores trackers on 127.0.0.0/8, so it needs a host. */
+  /** True if the client ignores trackers on 127.0.0.0/8 and therefore needs its own network namespace. */
   readonly needsHost: boolean
   command(task: Task): readonly string[]
 }
@@ -39,8 +40,8 @@ const aria2: Client = {
   program: 'aria2c',
   lacks: { udp6: 'its UDP tracker client was never seen to use IPv6' },
   needsHost: false,
-  // Its UDP tracker client only exists beside its DHT; with no entry point and a private torrent that stays
-  // mute.
+  // aria2 supports UDP trackers only with the DHT enabled. The DHT stays silent, because it has no bootstrap
+  // node and the torrent is private.
   command: ({ torrent, content, home, port, seeding }) => [
     'aria2c',
     ...['--no-conf', '--enable-dht=true', '--enable-dht6=false', '--bt-enable-lpd=false'],
@@ -54,8 +55,8 @@ const aria2: Client = {
 }
 
 /**
- * It ends by itself, with 0, when it happens to look between verifying and starting (seen on a busy machine);
- * then it is started again, unless it was told to end.
+ * Returns a command that runs transmission-cli in a restart loop until SIGTERM. On a busy machine
+ * transmission-cli can exit with status 0 if it polls the torrent between verifying and starting.
  */
 export const transmissionCommand = (...args: readonly string[]): string[] => {
   const again = 'trap "ended=1" TERM; while [ -z "$ended" ]; do transmission-cli "$@" || exit; done'
@@ -66,7 +67,8 @@ const transmission: Client = {
   name: 'transmission',
   debian: 'transmission-cli',
   program: 'transmission-cli',
-  // By IPv6 and UDP only to a name that has no IPv4 address, from an address of 2000::/3.
+  // It uses UDP over IPv6 only for a host name without an IPv4 address, and from a source address in
+  // 2000::/3.
   lacks: {},
   deaf: { udp6: 'version 3.00 takes no IPv6 peers from a UDP answer (findings/)' },
   needsHost: true,
@@ -82,7 +84,7 @@ const transmission: Client = {
       'rpc-enabled': false,
     }
     writeFileSync(join(home, 'settings.json'), JSON.stringify(settings))
-    // What lies there is verified without being told to.
+    // Transmission verifies existing data without a flag.
     return transmissionCommand('-g', home, '-w', content, '-p', String(port), '-M', torrent)
   },
 }
@@ -142,7 +144,9 @@ const rtorrent: Client = {
   },
 }
 
-/** In this folder lies its Python package (clients-install.ts). */
+/**
+ * Name of the environment variable that holds the directory of libtorrent's Python package (see install.ts).
+ */
 export const LIBTORRENT = 'SKEP_E2E_LIBTORRENT'
 
 const libtorrent: Client = {
@@ -159,10 +163,10 @@ const libtorrent: Client = {
 
 const ALL: readonly Client[] = [aria2, transmission, rtorrent, qbittorrent, libtorrent]
 
-/** The clients that are here, and the others with the reason. */
-export function clientsHere(): { here: Client[]; missing: { client: Client; why: string }[] } {
+/** Returns the installed clients, and the missing ones with the reason. */
+export function detectClients(): { here: Client[]; missing: { client: Client; why: string }[] } {
   const why = (client: Client): string | undefined => {
-    if (!has(client.program)) return `no ${client.program} here`
+    if (!hasProgram(client.program)) return `no ${client.program} here`
     if (client === libtorrent && !process.env[LIBTORRENT]) return 'PyPI did not give it'
     return undefined
   }

@@ -1,8 +1,9 @@
-// aria2 with many torrents. It says nothing of its announces, so it can only be waited for.
+// Driver for aria2 with many torrents. It has no announce status or forced re-announce, so tests can only
+// wait for it.
 
-import type { Steered } from './steered.ts'
+import type { ClientDriver } from './steered.ts'
 
-export const aria2: Steered = {
+export const aria2: ClientDriver = {
   name: 'aria2',
   command: ({ torrents, content, home, port }) => [
     'aria2c',

@@ -1,21 +1,22 @@
-// libtorrent's binding with many torrents, asked through the small web server of libtorrent-client.py.
+// Driver for libtorrent's Python binding with many torrents, controlled through the HTTP server in
+// libtorrent-client.py.
 
 import { join } from 'node:path'
 import { LIBTORRENT } from './programs.ts'
-import type { Many, Steered } from './steered.ts'
+import type { ClientDriver, ClientInstance } from './steered.ts'
 
-const ask = async ({ host, askPort }: Many, path: string): Promise<unknown> =>
+const request = async ({ host, askPort }: ClientInstance, path: string): Promise<unknown> =>
   (await fetch(`http://${host.address4}:${askPort}${path}`)).json()
 
-export const libtorrent: Steered = {
+export const libtorrent: ClientDriver = {
   name: 'libtorrent',
   command: ({ host, torrents, content, port, askPort }) => [
     ...['env', `PYTHONPATH=${process.env[LIBTORRENT] ?? ''}`, 'python3', '-u'],
     ...[join(import.meta.dirname, 'libtorrent-client.py'), content, `${host.address4}:${port}`],
     ...[`${host.address4}:${askPort}`, ...torrents],
   ],
-  async told(many, hash) {
-    const { fails, next, text } = (await ask(many, `/told/${hash}`)) as {
+  async told(instance, hash) {
+    const { fails, next, text } = (await request(instance, `/told/${hash}`)) as {
       fails: number
       next: number | null
       text: string
@@ -23,7 +24,7 @@ export const libtorrent: Steered = {
     if (next === null) return undefined
     return { failed: fails > 0, nextSeconds: next, text }
   },
-  async again(many, hash) {
-    await ask(many, `/again/${hash}`)
+  async again(instance, hash) {
+    await request(instance, `/again/${hash}`)
   },
 }

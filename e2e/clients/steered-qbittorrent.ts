@@ -1,32 +1,39 @@
-// qBittorrent with many torrents, asked through its web API.
+// Driver for qBittorrent with many torrents, controlled through its Web API.
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Many, Steered } from './steered.ts'
+import type { ClientDriver, ClientInstance } from './steered.ts'
 
-/** What its API calls a tracker that works, and one that does not. */
+/** Tracker status code in qBittorrent's Web API. */
 const WORKING = 2
 const NOT_WORKING = 4
-/** The time of the next announce is told from a copy that is this old at most, with room. */
+/**
+ * The API reports the next announce time from a cached status. This is the cache's maximum age, with a
+ * margin.
+ */
 const STALE_MS = 2500
 /**
- * The copy is made when something of the torrent changes: a plan that is made later than this is not in it.
+ * The cached status is refreshed only when the torrent changes, so it misses a retry that is scheduled later
+ * than this.
  */
 const LATE_MS = 3000
-/** When each torrent was first asked for, and first seen to have been tried. */
-const asked = new Map<string, number>()
+/**
+ * Time at which each torrent's status was first requested. `tried` holds when its first announce result was
+ * seen.
+ */
+const firstPolledAt = new Map<string, number>()
 const tried = new Map<string, number>()
 
-const ask = async ({ host, askPort }: Many, call: string, body?: string): Promise<Response> => {
-  const answer = await fetch(`http://${host.address4}:${askPort}/api/v2/torrents/${call}`, {
+const request = async ({ host, askPort }: ClientInstance, call: string, body?: string): Promise<Response> => {
+  const response = await fetch(`http://${host.address4}:${askPort}/api/v2/torrents/${call}`, {
     ...(body !== undefined && { method: 'POST', body }),
     headers: { 'content-type': 'application/x-www-form-urlencoded' },
   })
-  if (!answer.ok) throw new Error(`qbittorrent ${call}: ${answer.status}`)
-  return answer
+  if (!response.ok) throw new Error(`qbittorrent ${call}: ${response.status}`)
+  return response
 }
 
-export const qbittorrent: Steered = {
+export const qbittorrent: ClientDriver = {
   name: 'qbittorrent',
   command({ host, torrents, content, home, port, askPort }) {
     const folder = join(home, 'qBittorrent', 'config')
@@ -41,7 +48,7 @@ export const qbittorrent: Steered = {
       'Session\\QueueingSystemEnabled=false',
       'Session\\Interface=eth0',
       'Session\\InterfaceName=eth0',
-      // Its other address would be a second peer with plans of its own.
+      // Bind to IPv4 only. The IPv6 address would announce as a second peer with its own retry schedule.
       `Session\\InterfaceAddress=${host.address4}`,
       `Session\\Port=${port}`,
       `Session\\DefaultSavePath=${content}`,
@@ -57,26 +64,26 @@ export const qbittorrent: Steered = {
     const where = [`--profile=${home}`, `--save-path=${content}`, `--webui-port=${askPort}`]
     return ['qbittorrent-nox', ...where, ...torrents]
   },
-  async told(many, hash) {
-    const trackers = (await (await ask(many, `trackers?hash=${hash}`)).json()) as {
+  async told(instance, hash) {
+    const trackers = (await (await request(instance, `trackers?hash=${hash}`)).json()) as {
       url: string
       status: number
       msg: string
     }[]
-    if (!asked.has(hash)) asked.set(hash, performance.now())
+    if (!firstPolledAt.has(hash)) firstPolledAt.set(hash, performance.now())
     const own = trackers.find(({ url }) => url.includes('://'))
     if (own === undefined || (own.status !== WORKING && own.status !== NOT_WORKING)) return undefined
     const since = tried.get(hash) ?? performance.now()
     tried.set(hash, since)
     const passedMs = performance.now() - since
     if (passedMs < STALE_MS) return undefined
-    const { reannounce } = (await (await ask(many, `properties?hash=${hash}`)).json()) as {
+    const { reannounce } = (await (await request(instance, `properties?hash=${hash}`)).json()) as {
       reannounce: number
     }
-    const nextSeconds = since - asked.get(hash)! > LATE_MS ? undefined : reannounce + passedMs / 1000
+    const nextSeconds = since - firstPolledAt.get(hash)! > LATE_MS ? undefined : reannounce + passedMs / 1000
     return { failed: own.status === NOT_WORKING, nextSeconds, text: own.msg }
   },
-  async again(many, hash) {
-    await ask(many, 'reannounce', `hashes=${hash}`)
+  async again(instance, hash) {
+    await request(instance, 'reannounce', `hashes=${hash}`)
   },
 }

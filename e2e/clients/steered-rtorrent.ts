@@ -1,30 +1,30 @@
-// rtorrent with many torrents, asked by XML-RPC over SCGI.
+// Driver for rtorrent with many torrents, controlled by XML-RPC over SCGI.
 
 import { once } from 'node:events'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
-import type { Many, Steered } from './steered.ts'
+import type { ClientDriver, ClientInstance } from './steered.ts'
 
-const ASK_MS = 5000
+const REQUEST_TIMEOUT_MS = 5000
 
-/** All numbers and texts of the answer, in order. */
-async function call(many: Many, method: string, ...parameters: string[]): Promise<string[]> {
+/** Calls an XML-RPC method and returns all integers and strings of the response, in order. */
+async function call(instance: ClientInstance, method: string, ...parameters: string[]): Promise<string[]> {
   const values = parameters.map((text) => `<param><value><string>${text}</string></value></param>`)
   const body = `<?xml version="1.0"?><methodCall><methodName>${method}</methodName><params>${values.join('')}</params></methodCall>`
   const headers = `CONTENT_LENGTH\0${Buffer.byteLength(body)}\0SCGI\x001\0`
-  const socket = connect(many.askPort, many.host.address4)
-  socket.setTimeout(ASK_MS, () => socket.destroy(new Error(`rtorrent ${method}: no answer`)))
+  const socket = connect(instance.askPort, instance.host.address4)
+  socket.setTimeout(REQUEST_TIMEOUT_MS, () => socket.destroy(new Error(`rtorrent ${method}: no answer`)))
   socket.write(`${headers.length}:${headers},${body}`)
   const pieces: Buffer[] = []
   socket.on('data', (piece: Buffer) => pieces.push(piece))
   await once(socket, 'close')
-  const answer = Buffer.concat(pieces).toString('utf8')
-  if (!answer.includes('<params>')) throw new Error(`rtorrent ${method}: ${answer.slice(0, 300)}`)
-  return [...answer.matchAll(/<(?:i4|i8|string)>([^<]*)<\/|<(?:string)\/>/g)].map((match) => match[1] ?? '')
+  const response = Buffer.concat(pieces).toString('utf8')
+  if (!response.includes('<params>')) throw new Error(`rtorrent ${method}: ${response.slice(0, 300)}`)
+  return [...response.matchAll(/<(?:i4|i8|string)>([^<]*)<\/|<(?:string)\/>/g)].map((match) => match[1] ?? '')
 }
 
-export const rtorrent: Steered = {
+export const rtorrent: ClientDriver = {
   name: 'rtorrent',
   command({ host, torrents, content, home, port, askPort }) {
     mkdirSync(home, { recursive: true })
@@ -42,17 +42,17 @@ export const rtorrent: Steered = {
     writeFileSync(join(home, 'rtorrent.rc'), `${lines.join('\n')}\n`)
     return ['rtorrent', '-n', '-o', `import=${join(home, 'rtorrent.rc')}`]
   },
-  async told(many, hash) {
+  async told(instance, hash) {
     const fields = ['t.failed_counter=', 't.failed_time_next=', 't.success_counter=', 't.success_time_next=']
     const [failed, failedNext, succeeded, succeededNext] = (
-      await call(many, 't.multicall', hash.toUpperCase(), '', ...fields)
+      await call(instance, 't.multicall', hash.toUpperCase(), '', ...fields)
     ).map(Number)
     if (failed === undefined || (failed === 0 && succeeded === 0)) return undefined
     const next = failed > 0 ? failedNext! : succeededNext!
-    const [text] = await call(many, 'd.message', hash.toUpperCase())
+    const [text] = await call(instance, 'd.message', hash.toUpperCase())
     return { failed: failed > 0, nextSeconds: next - Date.now() / 1000, text: text ?? '' }
   },
-  async again(many, hash) {
-    await call(many, 'd.tracker_announce', hash.toUpperCase())
+  async again(instance, hash) {
+    await call(instance, 'd.tracker_announce', hash.toUpperCase())
   },
 }

@@ -1,33 +1,33 @@
-// transmission with many torrents, asked through its RPC.
+// Driver for Transmission with many torrents, controlled through its RPC API.
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { until } from '../processes.ts'
 import { writeTorrent } from '../torrent.ts'
 import { transmissionCommand } from './programs.ts'
-import type { Many, Steered } from './steered.ts'
+import type { ClientDriver, ClientInstance } from './steered.ts'
 
 const SESSION = 'x-transmission-session-id'
-/** What it calls a torrent that has started and is not whole. */
+/** Transmission's status code for a torrent that is started and incomplete. */
 const DOWNLOADING = 4
-const BEGIN_MS = 60_000
+const START_TIMEOUT_MS = 60_000
 const sessions = new Map<string, string>()
 
-async function rpc(many: Many, method: string, given: object): Promise<Record<string, unknown>> {
-  const url = `http://${many.host.address4}:${many.askPort}/transmission/rpc`
-  const body = JSON.stringify({ method, arguments: given })
+async function rpc(instance: ClientInstance, method: string, args: object): Promise<Record<string, unknown>> {
+  const url = `http://${instance.host.address4}:${instance.askPort}/transmission/rpc`
+  const body = JSON.stringify({ method, arguments: args })
   for (;;) {
     const session = sessions.get(url) ?? ''
-    const answer = await fetch(url, { method: 'POST', body, headers: { [SESSION]: session } })
-    const fresh = answer.headers.get(SESSION)
-    if (answer.status === 409 && fresh !== null && fresh !== session) {
+    const response = await fetch(url, { method: 'POST', body, headers: { [SESSION]: session } })
+    const fresh = response.headers.get(SESSION)
+    if (response.status === 409 && fresh !== null && fresh !== session) {
       sessions.set(url, fresh)
       continue
     }
-    if (!answer.ok) throw new Error(`transmission ${method}: ${answer.status}`)
-    const said = (await answer.json()) as { result: string; arguments: Record<string, unknown> }
-    if (said.result !== 'success') throw new Error(`transmission ${method}: ${said.result}`)
-    return said.arguments
+    if (!response.ok) throw new Error(`transmission ${method}: ${response.status}`)
+    const reply = (await response.json()) as { result: string; arguments: Record<string, unknown> }
+    if (reply.result !== 'success') throw new Error(`transmission ${method}: ${reply.result}`)
+    return reply.arguments
   }
 }
 
@@ -40,9 +40,9 @@ type Tracker = {
 }
 
 /**
- * The program wants a torrent on its command line, and handles it otherwise than those that are added later:
- * after a lost first announce its next one was answered, and the tracker counted nobody. This one is
- * nobody's.
+ * Writes a placeholder torrent and returns its path. transmission-cli requires a torrent on its command line
+ * and treats it differently from torrents added later: after a lost first announce, its retry got a response
+ * but the tracker counted no peer.
  */
 function decoy(home: string): string {
   const path = join(home, 'decoy.torrent')
@@ -51,7 +51,7 @@ function decoy(home: string): string {
   return path
 }
 
-export const transmission: Steered = {
+export const transmission: ClientDriver = {
   name: 'transmission',
   command({ content, home, port, askPort }) {
     mkdirSync(home, { recursive: true })
@@ -72,21 +72,21 @@ export const transmission: Steered = {
     writeFileSync(join(home, 'settings.json'), JSON.stringify(settings))
     return transmissionCommand('-g', home, '-w', content, '-p', String(port), '-M', decoy(home))
   },
-  async begin(many) {
-    await until('transmission can be asked', BEGIN_MS, () =>
-      rpc(many, 'torrent-get', { fields: ['status'] }).then(
-        // Before the decoy has started, the program may still end and be started again.
+  async begin(instance) {
+    await until('transmission can be asked', START_TIMEOUT_MS, () =>
+      rpc(instance, 'torrent-get', { fields: ['status'] }).then(
+        // Until the placeholder torrent has started, transmission-cli may still exit and be restarted.
         ({ torrents }) => (torrents as { status: number }[])[0]?.status === DOWNLOADING || undefined,
         () => undefined,
       ),
     )
-    const { content, torrents } = many
+    const { content, torrents } = instance
     await Promise.all(
-      torrents.map((filename) => rpc(many, 'torrent-add', { filename, 'download-dir': content })),
+      torrents.map((filename) => rpc(instance, 'torrent-add', { filename, 'download-dir': content })),
     )
   },
-  async told(many, hash) {
-    const { torrents } = await rpc(many, 'torrent-get', { ids: [hash], fields: ['trackerStats'] })
+  async told(instance, hash) {
+    const { torrents } = await rpc(instance, 'torrent-get', { ids: [hash], fields: ['trackerStats'] })
     const stats = (torrents as { trackerStats: Tracker[] }[])[0]?.trackerStats[0]
     if (stats === undefined || !stats.hasAnnounced || stats.nextAnnounceTime === 0) return undefined
     return {
@@ -95,7 +95,7 @@ export const transmission: Steered = {
       text: stats.lastAnnounceResult,
     }
   },
-  async again(many, hash) {
-    await rpc(many, 'torrent-reannounce', { ids: [hash] })
+  async again(instance, hash) {
+    await rpc(instance, 'torrent-reannounce', { ids: [hash] })
   },
 }

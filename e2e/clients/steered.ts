@@ -1,33 +1,36 @@
-// Real clients that hold many torrents at once and can be asked: what came of the last announce, when is the
-// next one, announce now. Refuses: to know trackers; matrix.ts gives the torrents.
+// Driver interface for real clients that run many torrents at once. A driver reports the result of the last
+// announce and the time of the next, and can force a re-announce. matrix.ts supplies the torrents.
 
 import type { Host } from '../network.ts'
 
-export type Many = {
+export type ClientInstance = {
   readonly host: Host
   readonly torrents: readonly string[]
   readonly content: string
   readonly home: string
   readonly port: number
-  /** Where it is asked. */
+  /** Port of the client's control API. */
   readonly askPort: number
 }
 
-/** What a client says of a torrent's only tracker. */
-export type Told = {
+/** A client's announce status for a torrent's only tracker. */
+export type AnnounceStatus = {
   readonly failed: boolean
-  /** From now; undefined: it does not say. */
+  /** Seconds until the next announce, or undefined if the client does not report it. */
   readonly nextSeconds: number | undefined
   readonly text: string
 }
 
-export type Steered = {
+export type ClientDriver = {
   readonly name: string
-  command(many: Many): readonly string[]
-  /** Once it runs: gives it what its command line could not. */
-  begin?(many: Many): Promise<void>
-  /** Undefined: it has not tried yet, or does not say. Rejects while it cannot be asked. */
-  told?(many: Many, hash: string): Promise<Told | undefined>
-  /** A person presses the button. */
-  again?(many: Many, hash: string): Promise<void>
+  command(instance: ClientInstance): readonly string[]
+  /** Finishes the setup that the command line cannot express. Called after the process has started. */
+  begin?(instance: ClientInstance): Promise<void>
+  /**
+   * Returns the announce status, or undefined if none is available yet. Rejects while the client's API is
+   * unreachable.
+   */
+  told?(instance: ClientInstance, hash: string): Promise<AnnounceStatus | undefined>
+  /** Forces a re-announce, as a user would. */
+  again?(instance: ClientInstance, hash: string): Promise<void>
 }

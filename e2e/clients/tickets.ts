@@ -1,7 +1,7 @@
-// A private tracker with clients that nobody changed: three replicas that ask for tickets, and each client is
-// refused without one, and seeds and downloads with its own. A client that puts the URL's path into its UDP
-// announces (BEP 41) seeds by UDP, the others by HTTP. Then a ticket leaks and is revoked; how long until
-// every replica refuses it is printed.
+// Tests unmodified clients against a three-replica private tracker that requires passkeys. Each client is
+// rejected without a passkey, then seeds and downloads with its own. Clients that send the URL path in UDP
+// announces (BEP 41) seed over UDP, and the others over HTTP. Finally a passkey is revoked, and the time
+// until each replica rejects it is printed.
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -11,21 +11,21 @@ import { type Replica, Replicas } from '../cluster-replicas.ts'
 import type { Host } from '../network.ts'
 import { logTail, type Program, until } from '../processes.ts'
 import { type Content, makeContent, writeTorrent } from '../torrent.ts'
-import { Crew } from './crew.ts'
+import { ClientGroup } from './crew.ts'
 import { announcePath } from './knock.ts'
-import { isThere } from './pairs.ts'
+import { hasContent } from './pairs.ts'
 import type { Client } from './programs.ts'
 
 const REPLICAS = 3
 const BYTES = 1 << 20
 const UDP_PORT = 6969
 const HTTP_PORT = 8168
-const BIRTH_MS = 120_000
+const BOOTSTRAP_MS = 120_000
 const CLIENT_MS = 180_000
 const REVOKED_MS = 10_000
-/** What is seen of a swarm is seen with this ticket. */
+/** Name of the passkey that the test uses to scrape swarms. */
 const WATCHER = 'watcher'
-/** They send URL data; UDP announces of the others have no place for a ticket. */
+/** Clients that send URL data (BEP 41). The others cannot send a passkey over UDP. */
 const BEP_41 = ['qbittorrent', 'libtorrent']
 
 const NAMES = ['passkeys, clients', 'passkeys, revoked'] as const
@@ -46,17 +46,17 @@ export async function playPasskeys(options: PasskeyOptions): Promise<Outcome[]> 
   const { hosts, folder, say } = options
   mkdirSync(folder)
   const replicas = new Replicas(folder, hosts.slice(0, REPLICAS), false, ['--passkeys', 'required'])
-  const world = new World(options, replicas)
+  const run = new PasskeyRun(options, replicas)
   const outcomes: Outcome[] = []
   try {
     replicas.begin(REPLICAS)
-    await until('the cluster serves', BIRTH_MS, async () => (await serving(replicas)) || undefined)
+    await until('the cluster serves', BOOTSTRAP_MS, async () => (await serving(replicas)) || undefined)
     for (const [name, play] of [
-      [NAMES[0], () => world.clients()],
-      [NAMES[1], () => world.revoked()],
+      [NAMES[0], () => run.clients()],
+      [NAMES[1], () => run.revoked()],
     ] as const) {
       const failure = await play().then(
-        (told) => void say(`ok      ${name}: ${told}`),
+        (summary) => void say(`ok      ${name}: ${summary}`),
         (error: Error) => error.message,
       )
       outcomes.push({ name, failure })
@@ -64,7 +64,7 @@ export async function playPasskeys(options: PasskeyOptions): Promise<Outcome[]> 
   } catch (error) {
     outcomes.push({ name: 'passkeys, begin', failure: (error as Error).message })
   } finally {
-    await world.crew.end()
+    await run.crew.end()
     await replicas.end()
   }
   return outcomes
@@ -76,14 +76,14 @@ type Swarm = {
   readonly leecher: Client
   readonly content: Content
   readonly from: string
-  /** The seeder's host, and the other one's. */
+  /** The seeder's host and the leecher's host. */
   readonly places: readonly [Host, Host]
 }
 
-class World {
+class PasskeyRun {
   private readonly options: PasskeyOptions
   private readonly replicas: Replicas
-  readonly crew = new Crew()
+  readonly crew = new ClientGroup()
   private readonly passkeys = new Map<string, string>()
 
   constructor(options: PasskeyOptions, replicas: Replicas) {
@@ -91,13 +91,13 @@ class World {
     this.replicas = replicas
   }
 
-  /** The text of somebody's ticket. */
+  /** Returns the passkey for `name`, creating it on first use. */
   private async passkeyOf(name: string): Promise<string> {
     const known = this.passkeys.get(name)
     if (known !== undefined) return known
-    const leader = await until('a leader', BIRTH_MS, () => this.replicas.leader())
+    const leader = await until('a leader', BOOTSTRAP_MS, () => this.replicas.leader())
     const { text } = await this.replicas.control<{ text: string }>(leader, 'AddPasskey', { name })
-    // The replica that the clients ask may hear of it a moment after the leader.
+    // The replica that the clients use may apply the new passkey slightly after the leader.
     const url = `http://${this.address}:${HTTP_PORT}/t/${text}/scrape?info_hash=${'x'.repeat(20)}`
     await until(`${name}'s passkey is known`, REVOKED_MS, async () =>
       (await (await fetch(url)).text()).includes('failure') ? undefined : true,
@@ -106,7 +106,10 @@ class World {
     return text
   }
 
-  /** Each is refused without a ticket; then it seeds with its own, and the next one downloads. */
+  /**
+   * Checks that each client is rejected without a passkey, then seeds with its own while the next client
+   * downloads.
+   */
   async clients(): Promise<string> {
     const { clients, hosts, folder } = this.options
     const swarms: Swarm[] = []
@@ -117,10 +120,10 @@ class World {
       const places = hosts.slice(REPLICAS + 2 * i, REPLICAS + 2 * i + 2) as [Host, Host]
       swarms.push({ number: i, seeder, leecher: clients[(i + 1) % clients.length]!, content, from, places })
     }
-    // One after the other: the tracker counts refusals, and not whose.
+    // Run sequentially, because the tracker's rejection counter is not per client.
     for (const swarm of swarms) await this.refused(swarm)
-    const told = await Promise.all(swarms.map((swarm) => this.served(swarm)))
-    return `refused without a passkey, served with one: ${told.join(', ')}`
+    const summary = await Promise.all(swarms.map((swarm) => this.served(swarm)))
+    return `refused without a passkey, served with one: ${summary.join(', ')}`
   }
 
   private torrent({ number, content }: Swarm, name: string, url: string): string {
@@ -157,12 +160,12 @@ class World {
     const theirs = `http://${this.address}:${HTTP_PORT}/t/${await this.passkeyOf(leecher.name)}/announce`
     const second = this.crew.start(leecher, places[1], this.torrent(swarm, 'leecher', theirs), to, false)
     await this.until(`${leecher.name} downloads from ${seeder.name}`, second, () =>
-      isThere(join(to, content.name), content),
+      hasContent(join(to, content.name), content),
     )
     return `${seeder.name} by ${byUdp ? 'UDP' : 'HTTP'}`
   }
 
-  /** All of them announce to the first replica. */
+  /** Address of the first replica, to which all clients announce. */
   private get address(): string {
     return this.replicas.all[0]!.seat.address
   }
@@ -171,50 +174,52 @@ class World {
     return BEP_41.includes(name) ? `udp://${this.address}:${UDP_PORT}` : `http://${this.address}:${HTTP_PORT}`
   }
 
-  private async until(what: string, program: Program, look: () => Promise<true | undefined>): Promise<void> {
-    await until(what, CLIENT_MS, look).catch((error: Error) => {
+  private async until(what: string, program: Program, check: () => Promise<true | undefined>): Promise<void> {
+    await until(what, CLIENT_MS, check).catch((error: Error) => {
       throw new Error(`${error.message}\n--- ${program.log}\n${logTail(program.log)}`)
     })
   }
 
-  /** Announces and scrapes that the first replica has refused for want of a ticket. */
+  /**
+   * Returns the number of announces and scrapes that the first replica rejected for lack of a valid passkey.
+   */
   private async refusals(): Promise<number> {
-    const answer = await fetch(`http://${this.address}:${HTTP_PORT}/stats`)
-    const { udp, http } = (await answer.json()) as Record<'udp' | 'http', { refusedPasskey: number }>
+    const response = await fetch(`http://${this.address}:${HTTP_PORT}/stats`)
+    const { udp, http } = (await response.json()) as Record<'udp' | 'http', { refusedPasskey: number }>
     return udp.refusedPasskey + http.refusedPasskey
   }
 
-  /** Of a swarm, as somebody with a ticket sees it. */
+  /** Returns the number of peers in a swarm, scraped with a valid passkey. */
   private async peers({ infoHash }: Content): Promise<number> {
     const path = `/t/${await this.passkeyOf(WATCHER)}/scrape?info_hash=${percentEncode(infoHash)}`
-    const answer = await fetch(`http://${this.address}:${HTTP_PORT}${path}`)
-    const reply = strictScrapeReply(new Uint8Array(await answer.arrayBuffer()))
+    const response = await fetch(`http://${this.address}:${HTTP_PORT}${path}`)
+    const reply = strictScrapeReply(new Uint8Array(await response.arrayBuffer()))
     if (reply.kind !== 'scrape') throw new Error(`the watcher's scrape: ${JSON.stringify(reply)}`)
     const counts = reply.files.get(Buffer.from(infoHash).toString('hex'))
     return counts === undefined ? 0 : counts.complete + counts.incomplete
   }
 
-  /** Somebody else has got hold of a ticket: how long may it be used once it is revoked? */
+  /** Revokes a passkey and measures how long each replica keeps accepting it. */
   async revoked(): Promise<string> {
     const passkey = await this.passkeyOf('leaked')
-    const ask = async ({ seat }: Replica): Promise<string> => {
+    const announce = async ({ seat }: Replica): Promise<string> => {
       const url = `http://${seat.address}:${HTTP_PORT}/t/${passkey}${announcePath('leaked-leaked-leaked', 'numwant=0')}`
       const reply = strictAnnounceReply(new Uint8Array(await (await fetch(url)).arrayBuffer()))
       return reply.kind === 'failure' ? reply.reason : ''
     }
     for (const replica of this.replicas.all)
       await until(`${replica.name} takes the passkey`, REVOKED_MS, async () =>
-        (await ask(replica)) === '' ? true : undefined,
+        (await announce(replica)) === '' ? true : undefined,
       )
-    const leader = await until('a leader', BIRTH_MS, () => this.replicas.leader())
-    const begun = performance.now()
+    const leader = await until('a leader', BOOTSTRAP_MS, () => this.replicas.leader())
+    const startMs = performance.now()
     const committed = this.replicas.control(leader, 'RevokePasskey', { name: 'leaked' })
     const took = await Promise.all(
       this.replicas.all.map(async (replica) => {
-        while ((await ask(replica)) === '')
-          if (performance.now() - begun > REVOKED_MS)
+        while ((await announce(replica)) === '')
+          if (performance.now() - startMs > REVOKED_MS)
             throw new Error(`${replica.name} takes a revoked passkey`)
-        return `${replica.name} ${(performance.now() - begun).toFixed(0)} ms`
+        return `${replica.name} ${(performance.now() - startMs).toFixed(0)} ms`
       }),
     )
     await committed

@@ -1,67 +1,71 @@
-// One cluster through all scenes, under a load that never waits. Clients are sent as a Service sends them: to
-// whoever answered its last probe. Refuses: to go on with a cluster that does not heal.
+// Runs one cluster through the selected fault scenarios under open-loop load. Like a Kubernetes Service, it
+// routes clients to the replicas that passed their last readiness probe. The run fails if the cluster does
+// not recover.
 
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Random } from '@skep/testing/random.ts'
-import { ClusterClient, type Outcome, type Place } from '../cluster-client.ts'
+import { ClusterClient, type Outcome, type ReplicaEndpoint } from '../cluster-client.ts'
 import { History } from '../cluster-history.ts'
-import { leaseOf, orEnded, serving } from '../cluster-life.ts'
+import { assertNoneExited, leaseOf, serving } from '../cluster-life.ts'
 import { Load } from '../cluster-load.ts'
 import { type Replica, Replicas } from '../cluster-replicas.ts'
 import type { Host } from '../network.ts'
 import { until } from '../processes.ts'
-import { type Noticed, noticed } from './record.ts'
+import { type ClientStats, clientStats } from './record.ts'
 import { SCENES } from './scenes.ts'
 
 const TORRENTS = 400
-/** Before each scene, so that the plot shows what it was like. */
-const CALM_MS = 3000
-/** After it was mended. */
+/** Fault-free time before each scenario, which gives the plot a baseline. */
+const BASELINE_MS = 3000
+/** Time to keep measuring after recovery. */
 const AFTER_MS = 2000
 const HEAL_MS = 120_000
-/** As a load balancer does: who does not say in time that it is ready gets no more requests. */
+/**
+ * Readiness probe interval. As with a load balancer, a replica that fails or times out gets no more requests.
+ */
 const PROBE_MS = 200
 const PROBE_WAIT_MS = 300
 const ENTRY = join(import.meta.dirname, '../../skep.ts')
 
-export type CourseOptions = {
+export type BenchmarkOptions = {
   readonly folder: string
   readonly hosts: readonly Host[]
   readonly sources: readonly string[]
   readonly scenes: readonly string[]
   readonly times: number
-  /** Requests a second, over all replicas. */
+  /** Total requests per second over all replicas. */
   readonly rate: number
   readonly keepaliveMs: number
   readonly say: (line: string) => void
 }
 
 export type Mark = { readonly atMs: number; readonly text: string }
-export type Act = {
+export type ScenarioRun = {
   readonly scene: string
-  readonly noticed: Noticed
+  readonly noticed: ClientStats
   /**
-   * From the loss of the leader until another replica missed it, and from then until a change was answered.
+   * Time from the loss of the leader until a follower detected it. `onTopMs` is the further time until a
+   * write was acknowledged.
    */
   readonly missedMs: number
   readonly onTopMs: number
-  /** Since the act began. */
+  /** Events, with times relative to the start of this scenario run. */
   readonly marks: readonly Mark[]
 }
-export type Course = {
+export type BenchmarkResult = {
   readonly replicas: number
   readonly clients: number
   readonly rate: number
   readonly keepaliveMs: number
-  readonly acts: readonly Act[]
+  readonly acts: readonly ScenarioRun[]
   readonly checked: number
-  /** Answers that cannot be true. */
+  /** Consistency violations found by the history checker. */
   readonly wrong: readonly string[]
 }
 
-export async function play(options: CourseOptions): Promise<Course> {
+export async function runBenchmark(options: BenchmarkOptions): Promise<BenchmarkResult> {
   const { hosts, rate, keepaliveMs, say } = options
   const leaseMs = leaseOf(keepaliveMs)
   const history = new History(TORRENTS, leaseMs)
@@ -70,29 +74,29 @@ export async function play(options: CourseOptions): Promise<Course> {
   const outcomes: Outcome[] = []
   client.outcome = (one) => void outcomes.push(one)
   const ready = new Set<string>()
-  const targets = (): Place[] => {
-    const all = replicas.targets().map((place) => ({ ...place, disturbed: false }))
+  const targets = (): ReplicaEndpoint[] => {
+    const all = replicas.targets().map((endpoint) => ({ ...endpoint, disturbed: false }))
     const answering = all.filter(({ name }) => ready.has(name))
-    // While none is ready, clients ask all the same.
+    // If no replica is ready, clients try all of them.
     return answering.length > 0 ? answering : all
   }
   const probing = setInterval(() => probe(replicas, ready), PROBE_MS)
   const load = new Load(client, new Random(1), {
     ...{ boundMs: leaseMs + 100, perSecond: () => rate, targets },
   })
-  const acts: Act[] = []
+  const acts: ScenarioRun[] = []
   try {
     replicas.begin(hosts.length)
     await client.open(options.sources)
     const healed = async (): Promise<void> => {
       await until('all replicas answer', HEAL_MS, async () => {
-        orEnded(replicas)
+        assertNoneExited(replicas)
         return ((await serving(replicas)) && ready.size === hosts.length) || undefined
       })
     }
     await healed()
     load.start()
-    await sleep(CALM_MS)
+    await sleep(BASELINE_MS)
     for (const name of options.scenes)
       for (let time = 0; time < options.times; time++) {
         outcomes.length = 0
@@ -113,18 +117,18 @@ export async function play(options: CourseOptions): Promise<Course> {
   }
 }
 
-type Field = {
+type RunContext = {
   readonly replicas: Replicas
   readonly client: ClusterClient
   readonly outcomes: readonly Outcome[]
   healed(): Promise<void>
 }
 
-async function one(name: string, field: Field): Promise<Act> {
-  const { replicas, client, healed, outcomes } = field
+async function one(name: string, context: RunContext): Promise<ScenarioRun> {
+  const { replicas, client, healed, outcomes } = context
   const scene = SCENES[name]!
   const fromMs = performance.now()
-  await sleep(CALM_MS)
+  await sleep(BASELINE_MS)
   const leader = await until('a leader', HEAL_MS, () => replicas.leader())
   const marks: Mark[] = []
   const mark = (text: string): void => void marks.push({ atMs: performance.now() - fromMs, text })
@@ -135,20 +139,20 @@ async function one(name: string, field: Field): Promise<Act> {
   await sleep(AFTER_MS)
   const toMs = performance.now()
   await client.settled(replicas.all.map((each) => each.name))
-  const missedAtMs = scene.losesLeader ? missed(replicas, followers, lostMs) : Number.NaN
-  const again = outcomes
-    .filter(({ change, sentMs, answeredMs }) => change && sentMs > lostMs && answeredMs! > missedAtMs)
+  const detectedAtMs = scene.losesLeader ? leaderLossDetectedAt(replicas, followers, lostMs) : Number.NaN
+  const writeAckTimes = outcomes
+    .filter(({ change, sentMs, answeredMs }) => change && sentMs > lostMs && answeredMs! > detectedAtMs)
     .map(({ answeredMs }) => answeredMs!)
   return {
-    ...{ scene: name, marks, noticed: noticed(outcomes, fromMs, toMs) },
-    ...{ missedMs: missedAtMs - lostMs, onTopMs: Math.min(...again) - missedAtMs },
+    ...{ scene: name, marks, noticed: clientStats(outcomes, fromMs, toMs) },
+    ...{ missedMs: detectedAtMs - lostMs, onTopMs: Math.min(...writeAckTimes) - detectedAtMs },
   }
 }
 
-/** When the first of them wrote down that the leader is lost. */
-function missed(replicas: Replicas, followers: readonly Replica[], afterMs: number): number {
+/** Returns the earliest time after `afterMs` at which a follower logged the `leader lost` event. */
+function leaderLossDetectedAt(replicas: Replicas, followers: readonly Replica[], afterMs: number): number {
   const seen = followers.flatMap((each) => {
-    const asked = spawnSync(
+    const result = spawnSync(
       process.execPath,
       [
         ...[ENTRY, 'ctl', 'events', '--json', '--control-host', each.seat.address],
@@ -156,7 +160,7 @@ function missed(replicas: Replicas, followers: readonly Replica[], afterMs: numb
       ],
       { encoding: 'utf8' },
     )
-    return asked.stdout
+    return result.stdout
       .split('\n')
       .filter((line) => line.startsWith('{'))
       .map((line) => JSON.parse(line) as { kind: string; at: string })

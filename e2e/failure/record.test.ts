@@ -1,11 +1,11 @@
-// What clients noticed, counted by hand.
+// Tests the client-side statistics against hand-computed values.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Outcome } from '../cluster-client.ts'
-import { noticed } from './record.ts'
+import { clientStats } from './record.ts'
 
-/** A request every 100 ms of each client; `silent`: who hears nothing from 1 s to 2 s. */
+/** Returns one request per client every 100 ms. The `silent` clients get no responses between 1 s and 2 s. */
 const asked = (silent: readonly string[]): Outcome[] =>
   ['a', 'b', 'c'].flatMap((source) =>
     Array.from({ length: 30 }, (_, i) => {
@@ -15,8 +15,8 @@ const asked = (silent: readonly string[]): Outcome[] =>
     }),
   )
 
-test('requests without an answer stand in the second in which they were sent', () => {
-  const { asked: all, unanswered, seconds, mostMs } = noticed(asked(['a', 'b']), 10_000, 13_000)
+test('counts unanswered requests in the second in which they were sent', () => {
+  const { asked: all, unanswered, seconds, mostMs } = clientStats(asked(['a', 'b']), 10_000, 13_000)
   assert.deepEqual([all, unanswered, mostMs], [90, 20, 5])
   assert.deepEqual(
     seconds.map(({ answered, unanswered }) => [answered, unanswered]),
@@ -28,7 +28,7 @@ test('requests without an answer stand in the second in which they were sent', (
   )
 })
 
-test('a silence is of one client, not of all together', () => {
-  assert.deepEqual(noticed(asked(['a']), 10_000, 13_000).silentMs, [100, 1100])
-  assert.deepEqual(noticed(asked(['a', 'b']), 10_000, 13_000).silentMs, [1100, 1100])
+test('measures response gaps per client, not over all clients', () => {
+  assert.deepEqual(clientStats(asked(['a']), 10_000, 13_000).silentMs, [100, 1100])
+  assert.deepEqual(clientStats(asked(['a', 'b']), 10_000, 13_000).silentMs, [1100, 1100])
 })

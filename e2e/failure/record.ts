@@ -1,11 +1,11 @@
-// What clients of a cluster noticed, second by second: pure arithmetic over requests and their answers.
-// Refuses: clocks; all times are milliseconds of whoever recorded them.
+// Computes latency and availability statistics, overall and per second, from recorded requests. All times are
+// milliseconds on the recorder's clock.
 
 import { quantile } from '@skep/load/bench/table.ts'
 import { longestSilence } from '@skep/load/cluster/outage.ts'
 import type { Outcome } from '../cluster-client.ts'
 
-/** One second of a timeline: of the requests that were sent in it. */
+/** Statistics of the requests sent during one second. `mostMs` is the maximum latency. */
 export type Second = {
   readonly second: number
   readonly answered: number
@@ -15,13 +15,13 @@ export type Second = {
   readonly mostMs: number
 }
 
-export type Noticed = {
+export type ClientStats = {
   readonly asked: number
   readonly unanswered: number
   readonly p50Ms: number
   readonly p99Ms: number
   readonly mostMs: number
-  /** Of each client the longest time without an answer: the median client's, and the worst. */
+  /** The median and the maximum, over all clients, of each client's longest gap between responses. */
   readonly silentMs: readonly [median: number, worst: number]
   readonly seconds: readonly Second[]
 }
@@ -29,8 +29,8 @@ export type Noticed = {
 const latencies = (of: readonly Outcome[]): number[] =>
   of.flatMap(({ sentMs, answeredMs }) => (answeredMs === undefined ? [] : [answeredMs - sentMs]))
 
-/** What was sent from `fromMs` to `toMs`. */
-export function noticed(all: readonly Outcome[], fromMs: number, toMs: number): Noticed {
+/** Returns statistics for the requests sent from `fromMs` up to `toMs`. */
+export function clientStats(all: readonly Outcome[], fromMs: number, toMs: number): ClientStats {
   const sent = all.filter(({ sentMs }) => sentMs >= fromMs && sentMs < toMs)
   const took = latencies(sent)
   const clients = [...Map.groupBy(all, ({ source }) => source).values()].map((theirs) =>

@@ -1,8 +1,8 @@
-// What a course has shown, as a table and as a plot. Refuses: averages over scenes.
+// Formats the results of the failure benchmark as a table with one row per scenario, and as a plot.
 
 import { median, table } from '@skep/load/bench/table.ts'
 import { linePlot } from '@skep/load/plot.ts'
-import type { Act, Course } from './course.ts'
+import type { BenchmarkResult, ScenarioRun } from './course.ts'
 import { SCENES } from './scenes.ts'
 
 const HEAD = [
@@ -11,9 +11,9 @@ const HEAD = [
 ]
 const whole = (value: number): string => (Number.isFinite(value) ? value.toFixed(0) : '')
 
-function row(scene: string, acts: readonly Act[]): string[] {
-  const sum = (pick: (act: Act) => number): number => acts.reduce((all, act) => all + pick(act), 0)
-  const middle = (pick: (act: Act) => number): number => median(acts.map(pick))
+function row(scene: string, acts: readonly ScenarioRun[]): string[] {
+  const sum = (pick: (act: ScenarioRun) => number): number => acts.reduce((all, act) => all + pick(act), 0)
+  const middle = (pick: (act: ScenarioRun) => number): number => median(acts.map(pick))
   const asked = sum((act) => act.noticed.asked)
   const unanswered = sum((act) => act.noticed.unanswered)
   return [
@@ -30,7 +30,7 @@ function row(scene: string, acts: readonly Act[]): string[] {
   ]
 }
 
-export function printFailures(courses: readonly Course[]): string {
+export function printFailures(courses: readonly BenchmarkResult[]): string {
   return courses
     .map(({ replicas, clients, rate, keepaliveMs, acts, checked, wrong }) => {
       const rows = [...Map.groupBy(acts, ({ scene }) => scene)].map(([scene, list]) => row(scene, list))
@@ -45,8 +45,8 @@ export function printFailures(courses: readonly Course[]): string {
     .join('\n')
 }
 
-/** The first act of each scene, one after the other. */
-export function pictureOf({ replicas, acts }: Course): string {
+/** Returns an SVG timeline of the first run of each scenario, placed one after another. */
+export function plotTimeline({ replicas, acts }: BenchmarkResult): string {
   const firsts = acts.filter((act, i) => acts.findIndex(({ scene }) => scene === act.scene) === i)
   let fromMs = 0
   const [answered, unanswered, marks]: [
@@ -56,7 +56,7 @@ export function pictureOf({ replicas, acts }: Course): string {
   ] = [[], [], []]
   for (const act of firsts) {
     const from = fromMs / 1000
-    // The last one is no whole second.
+    // Drop the last second, which is incomplete.
     const seconds = act.noticed.seconds.slice(0, -1)
     for (const each of seconds) {
       answered.push([from + each.second, each.answered])

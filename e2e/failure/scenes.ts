@@ -1,46 +1,46 @@
-// What is done to a cluster while it is measured: one thing at a time, mended after a while. Refuses: chance.
-// Whoever compares two versions wants the same thing done to both.
+// Fault scenarios of the failure benchmark. Each injects one fault and then recovers from it. They use no
+// randomness, so that results are comparable between versions.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Replica, Replicas } from '../cluster-replicas.ts'
 
-/** How long what is broken stays so. */
-const BROKEN_MS = 5000
-/** Of a disk that others use, too. */
+/** Duration of each fault. */
+const FAULT_MS = 5000
+/** Added write latency, typical of a contended disk. */
 const SLOW_MS = 200
 
-export type Stage = {
+export type SceneContext = {
   readonly replicas: Replicas
   readonly leader: Replica
   readonly followers: readonly Replica[]
-  /** Writes down that something happened now. */
+  /** Records an event on the timeline at the current time. */
   mark(text: string): void
-  /** Until all replicas answer again. */
+  /** Waits until all replicas serve again. */
   healed(): Promise<void>
 }
 
 export type Scene = {
   readonly text: string
-  /** The leader is gone: then it counts how long it takes to notice that, and how long to go on. */
+  /** True if the scenario removes the leader. Detection time and recovery time are then reported. */
   readonly losesLeader: boolean
-  play(stage: Stage): Promise<void>
+  play(context: SceneContext): Promise<void>
 }
 
-async function killed({ replicas, mark }: Stage, which: readonly Replica[]): Promise<void> {
+async function killed({ replicas, mark }: SceneContext, which: readonly Replica[]): Promise<void> {
   const names = which.map(({ name }) => name).join(' and ')
   mark(`kill -9 ${names}`)
   await Promise.all(which.map((each) => replicas.kill(each)))
-  await sleep(BROKEN_MS)
+  await sleep(FAULT_MS)
   mark(`${names} started`)
   for (const each of which) replicas.restart(each)
 }
 
 export const SCENES: Readonly<Record<string, Scene>> = {
-  calm: { text: 'nothing', losesLeader: false, play: () => sleep(BROKEN_MS) },
+  calm: { text: 'nothing', losesLeader: false, play: () => sleep(FAULT_MS) },
   kill: {
     text: 'the leader is killed',
     losesLeader: true,
-    play: (stage) => killed(stage, [stage.leader]),
+    play: (context) => killed(context, [context.leader]),
   },
   pause: {
     text: 'a follower stands still',
@@ -49,7 +49,7 @@ export const SCENES: Readonly<Record<string, Scene>> = {
       mark(`${one!.name} paused`)
       one!.trouble = 'paused'
       one!.program.kill('SIGSTOP')
-      await sleep(BROKEN_MS)
+      await sleep(FAULT_MS)
       one!.program.kill('SIGCONT')
       one!.trouble = undefined
       mark(`${one!.name} goes on`)
@@ -62,7 +62,7 @@ export const SCENES: Readonly<Record<string, Scene>> = {
       mark(`${leader.name} cut off`)
       leader.trouble = 'cut'
       await replicas.cut([leader], 'both')
-      await sleep(BROKEN_MS)
+      await sleep(FAULT_MS)
       await replicas.cut([leader], undefined)
       leader.trouble = undefined
       mark('healed')
@@ -74,9 +74,9 @@ export const SCENES: Readonly<Record<string, Scene>> = {
     async play({ replicas, leader, mark }) {
       mark(`writes of ${leader.name} take ${SLOW_MS} ms longer`)
       await replicas.control(leader, 'InjectFault', {
-        ...{ own: 'OWN_FAULT_SLOW_DISK', delayMs: SLOW_MS, durationMs: BROKEN_MS },
+        ...{ own: 'OWN_FAULT_SLOW_DISK', delayMs: SLOW_MS, durationMs: FAULT_MS },
       })
-      await sleep(BROKEN_MS)
+      await sleep(FAULT_MS)
       mark('healed')
     },
   },
@@ -95,6 +95,6 @@ export const SCENES: Readonly<Record<string, Scene>> = {
   majority: {
     text: 'all but one are killed',
     losesLeader: true,
-    play: (stage) => killed(stage, [stage.leader, ...stage.followers.slice(1)]),
+    play: (context) => killed(context, [context.leader, ...context.followers.slice(1)]),
   },
 }

@@ -1,6 +1,6 @@
-// A real Kubernetes API server on loopback, without nodes: for what only it can say, such as whether a schema
-// holds. It comes from the test cluster's cache (`npm run test:kube` fills it). Refuses: to build anything,
-// and controllers: nothing that is created ever happens.
+// Starts a real kube-apiserver and etcd on loopback, for tests such as CRD schema validation. There are no
+// nodes or controllers, so created objects are stored but never acted on. The binaries come from the tool
+// cache, which `npm run test:kube` fills.
 
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -20,19 +20,22 @@ const START_MS = 180_000
 export type ApiServer = {
   readonly kubeconfig: string
   readonly tools: KubeTools
-  /** A request without kubectl: status code and JSON of the answer. */
+  /** Sends a request directly, without kubectl. Returns the status code and the JSON response. */
   ask(
     method: string,
     path: string,
     body: string,
     contentType: string,
   ): Promise<{ code: number; answer: Record<string, unknown> }>
-  /** Standard output, or what it said instead; never rejects. */
+  /** Runs kubectl and returns its exit code, stdout and stderr. Never rejects. */
   kubectl(args: readonly string[], input?: string): Promise<{ code: number; out: string; err: string }>
   stop(): void
 }
 
-/** Started and ready. Rejects if it is not built or does not get ready. */
+/**
+ * Starts the API server and waits until it is ready. Rejects if the binaries are missing or startup times
+ * out.
+ */
 export async function startApiServer(): Promise<ApiServer> {
   const tools = await needKubeTools()
   const bin = serversFolder()

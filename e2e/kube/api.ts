@@ -1,6 +1,5 @@
-// The API server for the runner: plain requests through `kubectl proxy` on a Unix socket, so that asking ten
-// times a second costs nothing and any kubeconfig works. Refuses: caches; what is asked is asked of the
-// server.
+// A minimal, uncached Kubernetes API client for the scenario runner. It sends HTTP requests through `kubectl
+// proxy` on a Unix socket, which makes frequent polling cheap and works with any kubeconfig.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -10,12 +9,15 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 
-const ANSWER_MS = 10_000
-/** A connection for each request: what the proxy leaves unread of one would be taken for the next. */
+const RESPONSE_TIMEOUT_MS = 10_000
+/**
+ * Use one connection per request. Bytes that the proxy leaves unread would otherwise corrupt the next
+ * request.
+ */
 const agent = new Agent({ keepAlive: false })
 
 export type Condition = { type: string; status: string; reason?: string; message?: string }
-/** As much of any object as the scenarios look at. */
+/** The fields of a Kubernetes object that the scenarios use. */
 export type KubeObject = {
   kind?: string
   metadata: {
@@ -32,7 +34,7 @@ export type KubeObject = {
   status?: Record<string, unknown> & { conditions?: Condition[] }
 }
 
-export class ApiRefusal extends Error {
+export class KubeApiError extends Error {
   readonly code: number
   constructor(code: number, message: string) {
     super(message)
@@ -55,19 +57,19 @@ const PATHS: Readonly<Record<string, string>> = {
 }
 
 export type Api = {
-  /** The object, or undefined when there is none. */
+  /** Returns the object, or undefined if it does not exist. */
   get(plural: string, namespace: string, name: string): Promise<KubeObject | undefined>
   list(plural: string, namespace: string, labels?: string): Promise<KubeObject[]>
-  /** Merge patch. */
+  /** Applies a JSON merge patch. */
   patch(plural: string, namespace: string, name: string, change: object): Promise<void>
-  /** Without waiting; with `now` without grace. Gone already is fine. */
+  /** Deletes an object without waiting, and ignores 404. `now` sets a grace period of zero. */
   remove(plural: string, namespace: string, name: string, now?: boolean): Promise<void>
   create(plural: string, namespace: string, object: object): Promise<void>
   raw(path: string): Promise<string>
   stop(): void
 }
 
-/** `inside`: put before kubectl. */
+/** Starts `kubectl proxy` and returns a client for it. `inside` is a command prefix for kubectl. */
 export async function openApi(inside: readonly string[], env: NodeJS.ProcessEnv): Promise<Api> {
   const folder = mkdtempSync(join(tmpdir(), 'skep-api-'))
   const socket = join(folder, 'api.sock')
@@ -87,54 +89,34 @@ export async function openApi(inside: readonly string[], env: NodeJS.ProcessEnv)
       throw new Error('kubectl proxy ended')
     }),
   ])
-  const ask = (method: string, path: string, body?: object, type = 'application/json'): Promise<string> =>
-    new Promise((done, failed) => {
-      const asked = request(
-        { agent, socketPath: socket, method, path, timeout: ANSWER_MS, headers: { 'content-type': type } },
-        (response) => {
-          let text = ''
-          response.setEncoding('utf8')
-          response.on('data', (part) => {
-            text += part
-          })
-          response.on('error', failed)
-          response.on('end', () => {
-            const code = response.statusCode ?? 0
-            if (code < 300) done(text)
-            else failed(new ApiRefusal(code, messageOf(text)))
-          })
-        },
-      )
-      asked.on('timeout', () => asked.destroy(new Error(`${method} ${path}: no answer`)))
-      asked.on('error', failed)
-      asked.end(body === undefined ? undefined : JSON.stringify(body))
-    })
+  const send = senderTo(socket)
   const path = (plural: string, namespace: string, name = ''): string => {
-    const place = namespace === '' ? '' : `/namespaces/${namespace}`
-    return `${PATHS[plural] ?? '/api/v1'}${place}/${plural}${name === '' ? '' : `/${name}`}`
+    const scope = namespace === '' ? '' : `/namespaces/${namespace}`
+    return `${PATHS[plural] ?? '/api/v1'}${scope}/${plural}${name === '' ? '' : `/${name}`}`
   }
-  const absent = (error: unknown): undefined => {
-    if (error instanceof ApiRefusal && error.code === 404) return undefined
+  const ignoreNotFound = (error: unknown): undefined => {
+    if (error instanceof KubeApiError && error.code === 404) return undefined
     throw error
   }
   return {
-    get: (plural, namespace, name) => ask('GET', path(plural, namespace, name)).then(JSON.parse, absent),
+    get: (plural, namespace, name) =>
+      send('GET', path(plural, namespace, name)).then(JSON.parse, ignoreNotFound),
     async list(plural, namespace, labels = '') {
       const query = labels === '' ? '' : `?labelSelector=${encodeURIComponent(labels)}`
-      const text = await ask('GET', `${path(plural, namespace)}${query}`).catch(absent)
+      const text = await send('GET', `${path(plural, namespace)}${query}`).catch(ignoreNotFound)
       return text === undefined ? [] : (JSON.parse(text) as { items: KubeObject[] }).items
     },
     async patch(plural, namespace, name, change) {
-      await ask('PATCH', path(plural, namespace, name), change, 'application/merge-patch+json')
+      await send('PATCH', path(plural, namespace, name), change, 'application/merge-patch+json')
     },
     async remove(plural, namespace, name, now = false) {
       const options = { kind: 'DeleteOptions', apiVersion: 'v1', ...(now ? { gracePeriodSeconds: 0 } : {}) }
-      await ask('DELETE', path(plural, namespace, name), options).catch(absent)
+      await send('DELETE', path(plural, namespace, name), options).catch(ignoreNotFound)
     },
     async create(plural, namespace, object) {
-      await ask('POST', path(plural, namespace), object)
+      await send('POST', path(plural, namespace), object)
     },
-    raw: (where) => ask('GET', where),
+    raw: (where) => send('GET', where),
     stop,
   }
 }
@@ -145,4 +127,37 @@ function messageOf(text: string): string {
   } catch {
     return text
   }
+}
+
+/** Returns a function that sends one request to `kubectl proxy` and resolves with the response body. */
+function senderTo(socket: string) {
+  return (method: string, path: string, body?: object, type = 'application/json'): Promise<string> =>
+    new Promise((done, failed) => {
+      const outgoing = request(
+        {
+          agent,
+          socketPath: socket,
+          method,
+          path,
+          timeout: RESPONSE_TIMEOUT_MS,
+          headers: { 'content-type': type },
+        },
+        (response) => {
+          let text = ''
+          response.setEncoding('utf8')
+          response.on('data', (part) => {
+            text += part
+          })
+          response.on('error', failed)
+          response.on('end', () => {
+            const code = response.statusCode ?? 0
+            if (code < 300) done(text)
+            else failed(new KubeApiError(code, messageOf(text)))
+          })
+        },
+      )
+      outgoing.on('timeout', () => outgoing.destroy(new Error(`${method} ${path}: no answer`)))
+      outgoing.on('error', failed)
+      outgoing.end(body === undefined ? undefined : JSON.stringify(body))
+    })
 }

@@ -1,6 +1,5 @@
-// Writes an image as a docker-archive, which every engine and containerd load: tar files by hand, so that the
-// same content gives the same bytes. Refuses: names over 255 bytes, and anything but files, folders and
-// symbolic links.
+// Writes a container image in docker-archive format, which container engines and containerd can load. The tar
+// output is deterministic. It supports files, directories and symbolic links, with paths of up to 255 bytes.
 
 import { createHash } from 'node:crypto'
 import {
@@ -17,7 +16,7 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-/** One thing in a layer; `path` without a leading slash. Owner is root unless told. */
+/** One entry of a layer. `path` has no leading slash, and the owner defaults to root. */
 export type Entry = {
   readonly path: string
   readonly mode: number
@@ -29,7 +28,7 @@ export type Entry = {
   | { readonly kind: 'bytes'; readonly bytes: Uint8Array }
 )
 
-/** What a container runtime needs to know (OCI image configuration, section config). */
+/** The `config` section of an OCI image configuration. */
 export type ImageConfig = {
   readonly Entrypoint: readonly string[]
   readonly Env: readonly string[]
@@ -43,7 +42,7 @@ export type ImageConfig = {
 const BLOCK = 512
 const TYPES = { file: '0', bytes: '0', link: '2', folder: '5' } as const
 
-/** A ustar header (POSIX.1-1988, 512 bytes): everything that would differ from run to run is 0. */
+/** Returns a 512-byte ustar header (POSIX.1-1988). The modification time is 0, for reproducibility. */
 function header(entry: Entry, size: number): Buffer {
   const path = entry.kind === 'folder' ? `${entry.path}/` : entry.path
   const block = Buffer.alloc(BLOCK)
@@ -78,7 +77,7 @@ function header(entry: Entry, size: number): Buffer {
 
 const padding = (size: number): Buffer => Buffer.alloc((BLOCK - (size % BLOCK)) % BLOCK)
 
-/** Writes a tar file; returns the SHA-256 of its bytes. */
+/** Writes a tar file and returns its SHA-256 in hex. */
 export function writeTar(to: string, entries: Iterable<Entry>): string {
   const file = openSync(to, 'w')
   const hash = createHash('sha256')
@@ -106,8 +105,8 @@ export function writeTar(to: string, entries: Iterable<Entry>): string {
 }
 
 /**
- * Packs layers, lowest first, under a name such as localhost/skep:dev. Returns the image's ID: the SHA-256 of
- * its configuration, which names all of its layers.
+ * Writes an image with the given layers, lowest first, under a name such as localhost/skep:dev. Returns the
+ * image ID: the SHA-256 of the configuration, which includes the layer digests.
  */
 export function writeImage(
   to: string,
@@ -118,7 +117,7 @@ export function writeImage(
 ): string {
   const work = mkdtempSync(join(tmpdir(), 'skep-image-'))
   try {
-    const made = layers.map((entries, i) => {
+    const written = layers.map((entries, i) => {
       const path = join(work, `layer${i}.tar`)
       return { path, digest: writeTar(path, entries) }
     })
@@ -127,15 +126,15 @@ export function writeImage(
       os: 'linux',
       created: '1970-01-01T00:00:00Z',
       config,
-      rootfs: { type: 'layers', diff_ids: made.map((layer) => `sha256:${layer.digest}`) },
-      history: made.map(() => ({ created: '1970-01-01T00:00:00Z', created_by: 'npm run image' })),
+      rootfs: { type: 'layers', diff_ids: written.map((layer) => `sha256:${layer.digest}`) },
+      history: written.map(() => ({ created: '1970-01-01T00:00:00Z', created_by: 'npm run image' })),
     }
     const bytes = (value: unknown): Buffer => Buffer.from(JSON.stringify(value))
     const digest = createHash('sha256').update(bytes(description)).digest('hex')
-    const names = made.map((layer) => `${layer.digest}.tar`)
+    const names = written.map((layer) => `${layer.digest}.tar`)
     writeTar(join(work, 'image.tar'), [
       { kind: 'bytes', path: `${digest}.json`, mode: 0o644, bytes: bytes(description) },
-      ...made.map((layer, i): Entry => ({ kind: 'file', path: names[i]!, mode: 0o644, from: layer.path })),
+      ...written.map((layer, i): Entry => ({ kind: 'file', path: names[i]!, mode: 0o644, from: layer.path })),
       {
         kind: 'bytes',
         path: 'manifest.json',
@@ -151,7 +150,7 @@ export function writeImage(
   }
 }
 
-/** A file's entry with the mode it has, only readable or executable. */
+/** Returns an entry for a file, with mode 0755 if the source is executable and 0644 otherwise. */
 export const fileEntry = (path: string, from: string): Entry => ({
   kind: 'file',
   path,

@@ -1,5 +1,5 @@
-// Which nodes a balancer may choose: those with a ready endpoint, as EndpointSlices tell them.
-// Refuses: a cluster; the rest of the balancer is seen to work in every scenario.
+// Tests how the load balancer derives its target nodes from EndpointSlices. The Kubernetes scenarios cover
+// the rest of the balancer.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -11,7 +11,7 @@ const endpoint = (nodeName: string, pod: string, ready: boolean | undefined) => 
   targetRef: { name: pod, uid: `uid-${pod}` },
 })
 
-test('only nodes with a ready endpoint are asked; nothing said means ready', () => {
+test('selects only nodes with a ready endpoint, and treats a missing condition as ready', () => {
   const nodes = readyByNode([
     { endpoints: [endpoint('node1', 'skep-0', true), endpoint('node2', 'skep-1', false)] },
     { endpoints: [endpoint('node3', 'skep-2', undefined), endpoint('node1', 'skep-3', true)] },
@@ -23,7 +23,7 @@ test('only nodes with a ready endpoint are asked; nothing said means ready', () 
   )
 })
 
-test('a pod that several slices name is one pod', () => {
+test('counts a pod once when several slices list it', () => {
   const slice = { endpoints: [endpoint('node1', 'skep-0', true)] }
   assert.equal(readyByNode([slice, slice]).get('node1')?.length, 1)
   assert.equal(readyByNode([{}]).size, 0)

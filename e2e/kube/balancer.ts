@@ -1,18 +1,19 @@
-// What a load balancer outside a cluster knows: which nodes hold a ready endpoint of a Service, asked of the
-// API server again and again, and the port that the nodes open for it. Refuses: to guess; while nothing is
-// known there is no target.
+// Simulates an external load balancer. Polls the API server for a Service's node port and for the nodes that
+// have a ready endpoint. It has no targets until both are known.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
-import type { Place } from '../cluster-client.ts'
+import type { ReplicaEndpoint } from '../cluster-client.ts'
 
-/** As the better balancers do. */
-const LOOK_MS = 250
-/** Nodes and node ports change seldom. */
-const SLOW_LOOKS = 20
-const ANSWER_MS = 2000
-/** Answers of a node are taken for its one pod's only when it has been that pod for so long. */
+/** Polling interval, comparable to the health checks of a fast load balancer. */
+const POLL_MS = 250
+/** Nodes and the node port rarely change, so they are refreshed only once per this many polls. */
+const POLLS_PER_NODE_REFRESH = 20
+const RESPONSE_TIMEOUT_MS = 2000
+/**
+ * A node's responses are attributed to a pod only after it has been the node's only ready pod for this long.
+ */
 const STEADY_MS = 3000
 
 type Slice = {
@@ -28,28 +29,31 @@ type Node = { metadata: { name: string }; status: { addresses?: { type: string; 
 type Service = { spec: { ports?: { name?: string; nodePort?: number }[] } }
 
 export type Balancer = {
-  /** Nodes with a ready endpoint now; the name tells replicas apart where that is certain. */
-  targets(): readonly Place[]
-  /** Pods that are ready, with their nodes. */
+  /**
+   * Returns the nodes that have a ready endpoint. A target's name is stable only if it certainly identifies
+   * one replica.
+   */
+  targets(): readonly ReplicaEndpoint[]
+  /** Returns the ready pods with their nodes. */
   ready(): readonly { pod: string; node: string }[]
   stop(): void
 }
 
-/** Ready endpoints by node, as EndpointSlices tell them. */
+/** Groups the ready endpoints of EndpointSlices by node name. */
 export function readyByNode(slices: readonly Slice[]): Map<string, { pod: string; uid: string }[]> {
   const nodes = new Map<string, { pod: string; uid: string }[]>()
   for (const slice of slices)
     for (const { nodeName, conditions, targetRef } of slice.endpoints ?? []) {
       if (nodeName === undefined || conditions?.ready === false) continue
-      const there = nodes.get(nodeName) ?? []
+      const pods = nodes.get(nodeName) ?? []
       const [pod, uid] = [targetRef?.name ?? '', targetRef?.uid ?? '']
-      if (!there.some((one) => one.uid === uid)) there.push({ pod, uid })
-      nodes.set(nodeName, there)
+      if (!pods.some((one) => one.uid === uid)) pods.push({ pod, uid })
+      nodes.set(nodeName, pods)
     }
   return nodes
 }
 
-/** Starts `kubectl proxy`, which knows how to log in to any cluster, and asks through it. */
+/** Starts the balancer. It polls through `kubectl proxy`, which handles authentication for any cluster. */
 export async function startBalancer(kubectl: string, namespace: string, service: string): Promise<Balancer> {
   const proxy = spawn(kubectl, ['proxy', '--port=0'], { stdio: ['ignore', 'pipe', 'inherit'] })
   const stop = (): void => {
@@ -63,17 +67,17 @@ export async function startBalancer(kubectl: string, namespace: string, service:
   let port: number | undefined
   let ready = new Map<string, { pod: string; uid: string }[]>()
   const since = new Map<string, { key: string; atMs: number }>()
-  let looks = 0
+  let polls = 0
   let names = 0
   let timer: NodeJS.Timeout | undefined
   const get = async <T>(path: string): Promise<T> => {
-    const response = await fetch(`${api}${path}`, { signal: AbortSignal.timeout(ANSWER_MS) })
+    const response = await fetch(`${api}${path}`, { signal: AbortSignal.timeout(RESPONSE_TIMEOUT_MS) })
     if (!response.ok) throw new Error(`${path}: ${response.status}`)
     return (await response.json()) as T
   }
-  const look = async (): Promise<void> => {
+  const poll = async (): Promise<void> => {
     const label = encodeURIComponent(`kubernetes.io/service-name=${service}`)
-    if (looks++ % SLOW_LOOKS === 0 || port === undefined || addresses.size === 0) {
+    if (polls++ % POLLS_PER_NODE_REFRESH === 0 || port === undefined || addresses.size === 0) {
       const nodes = await get<Items<Node>>('/api/v1/nodes')
       const internal = (node: Node): string =>
         node.status.addresses?.find((one) => one.type === 'InternalIP')?.address ?? ''
@@ -85,34 +89,35 @@ export async function startBalancer(kubectl: string, namespace: string, service:
       `/apis/discovery.k8s.io/v1/namespaces/${namespace}/endpointslices?labelSelector=${label}`,
     )
     ready = readyByNode(slices.items)
-    for (const [node, there] of ready) {
-      const key = there.map((one) => one.uid).join()
+    for (const [node, pods] of ready) {
+      const key = pods.map((one) => one.uid).join()
       if (since.get(node)?.key !== key) since.set(node, { key, atMs: performance.now() })
     }
     for (const node of since.keys()) if (!ready.has(node)) since.delete(node)
   }
-  const again = (): void => {
-    timer = setTimeout(() => void look().catch(unknown).finally(again), LOOK_MS)
+  const schedulePoll = (): void => {
+    timer = setTimeout(() => void poll().catch(ignoreError).finally(schedulePoll), POLL_MS)
   }
-  // What was known stays known while the API server does not answer, as with a balancer.
-  const unknown = (): void => {}
-  await look().catch(unknown)
-  again()
+  // Like a real load balancer, keep the last known targets while the API server is unreachable.
+  const ignoreError = (): void => {}
+  await poll().catch(ignoreError)
+  schedulePoll()
   return {
     targets() {
       if (port === undefined) return []
-      const places: Place[] = []
-      for (const [node, there] of ready) {
+      const endpoints: ReplicaEndpoint[] = []
+      for (const [node, pods] of ready) {
         const address = addresses.get(node)
         if (address === undefined || address === '') continue
-        const steady = there.length === 1 && performance.now() - since.get(node)!.atMs > STEADY_MS
-        // Another name each time: nobody is held to what another pod of the node has acknowledged.
-        const name = steady ? `${node}/${there[0]!.pod}/${there[0]!.uid}` : `${node}/?${names++}`
-        places.push({ name, address, port, disturbed: false })
+        const steady = pods.length === 1 && performance.now() - since.get(node)!.atMs > STEADY_MS
+        // If the pod is uncertain, use a unique name, so that the history checker does not expect it to know
+        // at once what another pod on that node acknowledged.
+        const name = steady ? `${node}/${pods[0]!.pod}/${pods[0]!.uid}` : `${node}/?${names++}`
+        endpoints.push({ name, address, port, disturbed: false })
       }
-      return places
+      return endpoints
     },
-    ready: () => [...ready].flatMap(([node, there]) => there.map(({ pod }) => ({ pod, node }))),
+    ready: () => [...ready].flatMap(([node, pods]) => pods.map(({ pod }) => ({ pod, node }))),
     stop,
   }
 }

@@ -1,11 +1,11 @@
-// What is in the image, as a CycloneDX 1.6 bill of materials: Node with what is built into it, the libraries
-// beside it, and each npm package that was packed, by package-lock.json. `npm sbom` lists what might be
-// installed: every platform's packages. The same image has the same bill. Refuses: to ask a registry.
+// Generates the image's software bill of materials (CycloneDX 1.6): Node.js with its bundled components, the
+// shared libraries, and each packed npm package as recorded in package-lock.json. `npm sbom` is not used
+// because it lists the packages of every platform. The output is deterministic and needs no network access.
 
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { neededBy, packages, ROOT, workspaces } from './image-paths.ts'
+import { directDependencies, packages, ROOT, workspaces } from './image-paths.ts'
 
 export type Component = {
   readonly type: 'library' | 'platform' | 'container'
@@ -18,7 +18,7 @@ export type Component = {
   readonly components?: readonly Component[]
 }
 
-export type Bill = {
+export type Sbom = {
   readonly bomFormat: 'CycloneDX'
   readonly specVersion: '1.6'
   readonly serialNumber: string
@@ -30,15 +30,18 @@ export type Bill = {
 
 export const sha256 = (bytes: Uint8Array | string): string => createHash('sha256').update(bytes).digest('hex')
 
-/** `id`: of the image, SHA-256. `libraries`: real paths by the names in the image. */
-export function billOfMaterials(id: string, node: string, libraries: ReadonlyMap<string, string>): Bill {
+/**
+ * Returns the SBOM. `id` is the image ID (SHA-256), and `libraries` maps paths in the image to paths on the
+ * host.
+ */
+export function billOfMaterials(id: string, node: string, libraries: ReadonlyMap<string, string>): Sbom {
   const { version } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as { version: string }
   const locked = readLock()
   const folders = packages()
   const refOf = (folder: string): string => purlOf(folder, locked)
   const runtime = nodeOf(node)
   const shared = [...libraries].map(([path, from]) => libraryOf(path, from))
-  const direct = new Set(workspaces().flatMap(neededBy).map(refOf))
+  const direct = new Set(workspaces().flatMap(directDependencies).map(refOf))
   return {
     bomFormat: 'CycloneDX',
     specVersion: '1.6',
@@ -58,7 +61,10 @@ export function billOfMaterials(id: string, node: string, libraries: ReadonlyMap
     dependencies: [
       { ref: 'skep', dependsOn: [runtime['bom-ref'], ...[...direct].sort()] },
       { ref: runtime['bom-ref'], dependsOn: shared.map((c) => c['bom-ref']) },
-      ...folders.map((folder) => ({ ref: refOf(folder), dependsOn: neededBy(folder).map(refOf).sort() })),
+      ...folders.map((folder) => ({
+        ref: refOf(folder),
+        dependsOn: directDependencies(folder).map(refOf).sort(),
+      })),
     ],
   }
 }
@@ -99,11 +105,14 @@ function packageOf(folder: string, locked: Readonly<Record<string, Locked>>): Co
   }
 }
 
-/** An identifier of SPDX, or an expression of several. */
+/** Returns the CycloneDX `licenses` value for an SPDX identifier or expression. */
 const licence = (text: string): object[] =>
   /[ (]/.test(text) ? [{ expression: text }] : [{ license: { id: text } }]
 
-/** With the versions of what is built into it: OpenSSL and others have faults of their own. */
+/**
+ * Returns the Node.js component. Its bundled libraries, such as OpenSSL, are listed because they have their
+ * own vulnerabilities.
+ */
 function nodeOf(path: string): Component {
   const { node, modules: _, ...inside } = process.versions
   const ref = `pkg:generic/node@${node}`
@@ -127,16 +136,16 @@ function nodeOf(path: string): Component {
 function libraryOf(path: string, from: string): Component {
   const { header } = process.report.getReport() as { header: { glibcVersionRuntime?: string } }
   const content = sha256(readFileSync(from))
-  const ofC = /^(ld-|lib(c|m|dl|rt|pthread|resolv|nss_\w+)\.so)/.test(basename(path))
+  const isGlibc = /^(ld-|lib(c|m|dl|rt|pthread|resolv|nss_\w+)\.so)/.test(basename(path))
   return {
     type: 'library',
     'bom-ref': `file:${path}`,
     name: basename(path),
-    version: ofC ? `glibc ${header.glibcVersionRuntime}` : (/\.so\.([\d.]+)$/.exec(from)?.[1] ?? ''),
+    version: isGlibc ? `glibc ${header.glibcVersionRuntime}` : (/\.so\.([\d.]+)$/.exec(from)?.[1] ?? ''),
     hashes: [{ alg: 'SHA-256', content }],
   }
 }
 
-/** Version 8 (RFC 9562): of the image, so that the same one gets the same. */
+/** Derives a version 8 UUID (RFC 9562) from the image ID, so that the serial number is reproducible. */
 const uuidOf = (id: string): string =>
   `${id.slice(0, 8)}-${id.slice(8, 12)}-8${id.slice(13, 16)}-8${id.slice(17, 20)}-${id.slice(20, 32)}`

@@ -1,6 +1,6 @@
-// What a person sees who opens a page of the cluster from a host outside: a real Chromium, a label to fill
-// in, and a text that has to appear, which is printed. Refuses: to judge certificates, which the person would
-// be asked about; programs that verify them are in https-users.ts.
+// Opens the cluster's web UI in Chromium from the external host. It fills in a labeled field, clicks Connect,
+// and prints the text that matches a pattern. Certificate errors are ignored here, and https-users.ts
+// verifies certificates.
 
 import { openBrowser } from '../services/browser.ts'
 

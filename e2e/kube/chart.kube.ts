@@ -1,5 +1,5 @@
-// The chart as Helm 4 and Helm 3 render it: what a default install asks for and may do, what values change,
-// and what is refused.
+// Tests the chart as rendered Helm chart 3 and Helm 4: the default objects and permissions, the effect of
+// values, and the rejection of invalid values.
 
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
@@ -17,7 +17,7 @@ const { helm3, helm4, kubectl } = await needKubeTools()
 
 const set = (values: Record<string, string | number | boolean>): string[] =>
   Object.entries(values).flatMap(([name, value]) => ['--set', `${name}=${value}`])
-/** There is no default. */
+/** The chart has no default image repository. */
 const IMAGE = ['--set', 'image.repository=registry.example/skep']
 const objects = async (...args: string[]): Promise<Manifest[]> =>
   parseAll(await render(helm4, CHART, [...IMAGE, '--namespace', 'ns', ...args]))
@@ -30,13 +30,13 @@ const at = (object: unknown, path: string): unknown =>
   path.split('.').reduce<unknown>((o, name) => (o as Record<string, unknown> | undefined)?.[name], object)
 const isHook = (o: Manifest): boolean => o.metadata.annotations?.['helm.sh/hook'] !== undefined
 
-describe('by Helm', () => {
+describe('Helm chart', () => {
   let standard: Manifest[]
   before(async () => {
     standard = await objects()
   })
 
-  test('both Helms lint it strictly and render the same', async () => {
+  test('passes strict lint and renders identically with Helm 3 and Helm 4', async () => {
     for (const helm of [helm4, helm3])
       await run(helm, ['lint', '--strict', '--kube-version', '1.35.0', CHART])
     const everything = [
@@ -52,7 +52,7 @@ describe('by Helm', () => {
       )
   })
 
-  test('manifests/ is what the chart renders, and kustomize takes it: npm run manifests', async () => {
+  test('manifests/ matches the rendered chart (npm run manifests) and builds with kustomize', async () => {
     assert.deepEqual(differing(await renderedFiles(helm4), RENDERED), [])
     const built = await run(kubectl, ['kustomize', join(ROOT, 'manifests/base')], { maxBuffer: 1 << 24 })
     const kinds = parseAll(built.stdout).map((o) => o.kind)
@@ -64,7 +64,7 @@ describe('by Helm', () => {
     }
   })
 
-  test('a default install is a cluster of three, and nothing that is left out is said', () => {
+  test('a default install has three replicas and omits unset fields', () => {
     assert.deepEqual(one(standard, 'TrackerCluster', 'skep').spec, {
       allowPrivate: 'auto',
       image: { pullPolicy: 'IfNotPresent', repository: 'registry.example/skep', tag: '0.4.0' },
@@ -79,7 +79,7 @@ describe('by Helm', () => {
     })
   })
 
-  test('values reach the TrackerCluster by the names of its fields', async () => {
+  test('values map to the TrackerCluster fields of the same name', async () => {
     const all = await objects(
       ...set({ 'image.repository': 'localhost/skep', 'image.tag': 'dev', 'image.pullPolicy': 'Never' }),
       ...set({ 'cluster.name': 'hive', 'cluster.replicas': 5, 'cluster.allowPrivate': 'on' }),
@@ -105,12 +105,12 @@ describe('by Helm', () => {
     assert.equal((await objects(...set({ 'cluster.allowPrivate': 'true' }))).length, standard.length)
   })
 
-  test('a certificate is a Secret, made by the operator or by cert-manager; nothing is made while rendering', async () => {
+  test('certificates come from the operator or cert-manager, and the chart renders no Secret', async () => {
     const spec = async (values: Record<string, string | boolean>): Promise<unknown> =>
       at(one(await objects(...set(values)), 'TrackerCluster'), 'spec')
     const own = await spec({ 'cluster.tls.mode': 'required', 'cluster.passkeys': 'off' })
     assert.deepEqual([at(own, 'tls'), at(own, 'passkeys')], [{ mode: 'required' }, 'off'])
-    // As YAML reads a bare off.
+    // YAML parses an unquoted `off` as false.
     assert.equal(at(await spec({ 'cluster.tickets': false }), 'tickets'), 'off')
     for (const name of ['timeoutSeconds', 'patienceSeconds'])
       assert.match(JSON.stringify(await objects(...set({ [`tests.${name}`]: 7 }))), /"--\w+=7"/)
@@ -124,9 +124,9 @@ describe('by Helm', () => {
     assert.deepEqual(at(cluster, 'spec.tls'), { secretName: 'hive-certificate' })
     const replicas = { secretName: 'hive-replica-certificate' }
     assert.deepEqual(at(cluster, 'spec.replicaTls'), replicas)
-    const made = all.filter((o) => o.kind === 'Certificate')
+    const certificates = all.filter((o) => o.kind === 'Certificate')
     assert.deepEqual(
-      made.map((o) => [at(o, 'spec.secretName'), at(o, 'spec.dnsNames')]),
+      certificates.map((o) => [at(o, 'spec.secretName'), at(o, 'spec.dnsNames')]),
       [
         ['hive-certificate', ['tracker.example']],
         ['hive-replica-certificate', ['*.hive-replicas.ns.svc']],
@@ -138,8 +138,8 @@ describe('by Helm', () => {
     )
   })
 
-  test('what is misspelt or impossible is refused, with the name of the value', async () => {
-    for (const [name, value, words] of [
+  test('rejects misspelled or contradictory values and names the value', async () => {
+    for (const [name, value, message] of [
       ['cluster.replica', 3, /replica/],
       ['operator.replica', 3, /replica/],
       ['cluster.replicas', 0, /replicas/],
@@ -159,7 +159,7 @@ describe('by Helm', () => {
       ['agents.replicas=1,cluster.create', false, /agents require this release's cluster/],
     ] as const)
       for (const helm of [helm4, helm3])
-        await assert.rejects(render(helm, CHART, [...IMAGE, ...set({ [name]: value })]), words)
+        await assert.rejects(render(helm, CHART, [...IMAGE, ...set({ [name]: value })]), message)
     for (const helm of [helm4, helm3])
       await assert.rejects(
         render(helm, CHART),
@@ -167,7 +167,7 @@ describe('by Helm', () => {
       )
   })
 
-  test('no pod may more than it needs', async () => {
+  test('every pod has a restricted security context', async () => {
     const all = await objects(...set({ 'agents.replicas': 2 }))
     const pods = all.flatMap((o) => {
       const spec = o.kind === 'Pod' ? o.spec : at(o, 'spec.template.spec')
@@ -199,7 +199,7 @@ describe('by Helm', () => {
     }
   })
 
-  test('agents, where some are wished for, find the trackers by their Service and take peers from anywhere', async () => {
+  test('agents announce to the tracker Service and accept peers from any source', async () => {
     const agents = (all: readonly Manifest[]): Manifest[] =>
       all.filter((o) => o.metadata.name.endsWith('-agents'))
     assert.deepEqual(agents(standard), [])
@@ -224,7 +224,7 @@ describe('by Helm', () => {
       storageClassName: 'fast',
       resources: { requests: { storage: '1Ti' } },
     })
-    // Where everything is encrypted, and only known clients are let in.
+    // Agents on a cluster that requires TLS and passkeys.
     await assert.rejects(
       objects(...set({ 'agents.replicas': 1, 'cluster.passkeys': 'required' })),
       /skep ctl keys add/,
@@ -247,7 +247,7 @@ describe('by Helm', () => {
         ['key', 'client.key'],
       ],
     )
-    // Where only some may announce, they may.
+    // When the NetworkPolicy restricts clients, the agents are still allowed.
     const labels = at(stateful, 'spec.selector.matchLabels')
     const clients = at(one(all, 'NetworkPolicy', 'hive-replicas'), 'spec.ingress.0.from')
     assert.deepEqual(clients, [
@@ -259,7 +259,7 @@ describe('by Helm', () => {
     })
   })
 
-  test('the operator may do what docs/kubernetes/rbac.md gives the reason for, and nothing else', () => {
+  test('every RBAC rule is documented in docs/kubernetes/rbac.md', () => {
     const docs = readFileSync(join(ROOT, 'docs/kubernetes/rbac.md'), 'utf8')
     const roles = standard.filter((o) => o.kind === 'ClusterRole' || o.kind === 'Role')
     const rules = roles.flatMap((o) => (o.rules as Rule[]).map((rule) => ({ of: o.metadata.name, ...rule })))
@@ -278,7 +278,7 @@ describe('by Helm', () => {
         assert.ok(!verbs.includes('delete'), `delete ${resources}`)
   })
 
-  test('for one namespace there is nothing of the whole cluster', async () => {
+  test('a namespace-scoped install has no cluster-scoped objects', async () => {
     const all = await objects(
       ...set({ 'operator.scope': 'namespace', 'rbac.aggregate': false, 'crds.upgrade': false }),
     )
@@ -302,7 +302,7 @@ describe('by Helm', () => {
     )
   })
 
-  test('selectors are made of what never changes', () => {
+  test('selectors use only immutable labels', () => {
     const selectors = standard.flatMap((o) => {
       const selector = at(o, 'spec.selector.matchLabels') ?? (o.kind === 'Service' && at(o, 'spec.selector'))
       return selector ? [selector] : []
@@ -315,7 +315,7 @@ describe('by Helm', () => {
       })
   })
 
-  test('an upgrade brings the definitions along, an uninstall deletes the cluster first', () => {
+  test('hooks update the CRDs before an upgrade and delete the cluster before an uninstall', () => {
     const files = at(one(standard, 'ConfigMap', 'skep-crds'), 'data') as Record<string, string>
     const names = Object.values(files).map((text) => (JSON.parse(text) as Manifest).metadata.name)
     const rule = (one(standard, 'ClusterRole', 'ns-skep-crds').rules as Rule[]).find((r) =>
@@ -332,7 +332,7 @@ describe('by Helm', () => {
     )
   })
 
-  test('HTTP comes through an Ingress or a Gateway: announce and scrape, nothing else', async () => {
+  test('the Ingress and the Gateway route only /announce and /scrape', async () => {
     const proxies = set({ 'cluster.services.http.trustedProxies[0]': '10.0.0.0/8', 'cluster.name': 'hive' })
     const ingress = await objects(
       ...proxies,
@@ -363,7 +363,7 @@ describe('by Helm', () => {
     ])
   })
 
-  test('only replicas and the operator reach what is not for clients', async () => {
+  test('the NetworkPolicy limits internal ports to replicas and the operator', async () => {
     const ingress = at(one(standard, 'NetworkPolicy', 'skep-replicas'), 'spec.ingress') as {
       ports: { port: number | string }[]
       from?: unknown[]
@@ -376,7 +376,8 @@ describe('by Helm', () => {
         [[8169], 2],
       ],
     )
-    // On the nodes' network they are known by its addresses alone, or by none.
+    // Pods on the host network can be matched only by node CIDR. Without one, the rules must allow all
+    // sources.
     const senders = async (...args: string[]): Promise<unknown[]> =>
       (at(one(await objects(...args), 'NetworkPolicy', 'skep-replicas'), 'spec.ingress') as Manifest[]).map(
         (rule) => (rule as unknown as { from?: unknown[] }).from?.length ?? 'all',
@@ -390,7 +391,7 @@ describe('by Helm', () => {
     assert.equal(without.filter((o) => o.kind === 'NetworkPolicy').length, 0)
   })
 
-  test('monitoring is for all clusters; each alert has a runbook', async () => {
+  test('renders the monitoring resources, and every alert has a runbook', async () => {
     const all = await objects(
       ...set({ 'serviceMonitor.enabled': true, 'prometheusRule.enabled': true, 'dashboard.enabled': true }),
       ...set({ 'prometheusRule.runbooks': 'https://runbooks.example/page' }),
@@ -412,7 +413,7 @@ describe('by Helm', () => {
     assert.deepEqual(at(one(all, 'PodMonitor'), 'spec.podMetricsEndpoints.0.port'), 'sidecar')
   })
 
-  test('the notes print the announce URLs, and where the pages are', async () => {
+  test('the notes show the announce URLs and the web UI addresses', async () => {
     const env = { ...process.env, KUBECONFIG: '/nonexistent' }
     const notes = async (...args: string[]): Promise<string> => {
       const dry = ['install', 'skep', CHART, '--dry-run=client', '--namespace', 'ns', ...IMAGE, ...args]

@@ -1,5 +1,5 @@
-// The custom resource definitions, the samples and all that the chart renders, held by a real API server:
-// what it refuses, and in which words, is in testdata/specs.txt.
+// Validates the CRDs, the samples and the rendered chart against a real API server. The expected rejections
+// and their messages are in testdata/specs.txt.
 
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
@@ -15,9 +15,9 @@ const KINDS: Readonly<Record<string, { kind: string; plural: string }>> = {
   backup: { kind: 'TrackerBackup', plural: 'trackerbackups' },
 }
 
-/** `taken`, or each complaint on a line of its own. */
-async function said(asked: ReturnType<ApiServer['ask']>): Promise<string> {
-  const { code, answer } = await asked
+/** Returns `taken` if the request was accepted, or else one validation error per line. */
+async function describeResult(pending: ReturnType<ApiServer['ask']>): Promise<string> {
+  const { code, answer } = await pending
   if (code < 300) return 'taken'
   const { causes = [] } = (answer.details ?? {}) as { causes?: { field?: string; message: string }[] }
   const lines = causes.map(({ field, message }) => `${field ?? ''}: ${message}`)
@@ -39,7 +39,7 @@ describe('a real API server', async () => {
   })
   after(() => server?.stop())
 
-  test('takes and refuses what it should, with a message that names the field', async () => {
+  test('accepts valid specs, and rejects invalid ones with a message that names the field', async () => {
     const { ask } = server
     await runCases(join(import.meta.dirname, 'testdata/specs.txt'), ({ command, words, options, input }) => {
       const name = options.get('name') ?? 't'
@@ -47,7 +47,7 @@ describe('a real API server', async () => {
       const dry = words.includes('keep') ? '' : '&dryRun=All'
       const kind = KINDS[command]
       if (kind !== undefined)
-        return said(
+        return describeResult(
           ask(
             'PATCH',
             `${own}/${kind.plural}/${name}?fieldManager=test&force=true&fieldValidation=Strict${dry}`,
@@ -59,10 +59,10 @@ describe('a real API server', async () => {
       const merge = 'application/merge-patch+json'
       if (command === 'born') {
         const status = { clusterID: '0123456789abcdef0123456789abcdef', ...JSON.parse(input) }
-        return said(ask('PATCH', `${cluster}/status`, JSON.stringify({ status }), merge))
+        return describeResult(ask('PATCH', `${cluster}/status`, JSON.stringify({ status }), merge))
       }
       if (command === 'scale')
-        return said(ask('PATCH', `${cluster}/scale`, `{"spec":{"replicas":${words[0]}}}`, merge))
+        return describeResult(ask('PATCH', `${cluster}/scale`, `{"spec":{"replicas":${words[0]}}}`, merge))
       assert.equal(command, 'get')
       return ask('GET', cluster, '', merge).then(({ answer }) =>
         words.map((path) => `${path} ${JSON.stringify(at(answer, path))}`).join('\n'),
@@ -70,14 +70,14 @@ describe('a real API server', async () => {
     })
   })
 
-  test('takes all that is rendered, field by field, and finds no pod that asks for too much', async () => {
+  test('accepts the rendered manifests under strict validation without PodSecurity warnings', async () => {
     const strict = ['apply', '--dry-run=server', '--validate=strict']
     const namespace = join(ROOT, 'manifests/base/namespace.yaml')
     await server.kubectl(['apply', '-f', namespace])
     const foreign = join(import.meta.dirname, 'testdata/cert-manager-certificates.yaml')
     await server.kubectl(['apply', '-f', foreign])
     await server.kubectl(['wait', '--for=condition=Established', '-f', foreign])
-    // A controller would make it, and none runs here.
+    // No controller runs here to create the default ServiceAccount.
     await server.kubectl(['create', 'serviceaccount', 'default', '-n', 'skep-system'])
     const base = await server.kubectl([...strict, '-k', join(ROOT, 'manifests/base')])
     assert.equal(base.code, 0, base.err)
@@ -96,15 +96,20 @@ describe('a real API server', async () => {
       'operator.tolerations[0].operator': 'Exists',
     }
     const set = Object.entries(everything).flatMap(([name, value]) => ['--set', `${name}=${value}`])
-    for (const more of [[], ['--set', 'operator.scope=namespace']]) {
-      const text = await render(server.tools.helm4, CHART, ['--namespace', 'skep-system', ...set, ...more])
+    for (const extraArgs of [[], ['--set', 'operator.scope=namespace']]) {
+      const text = await render(server.tools.helm4, CHART, [
+        '--namespace',
+        'skep-system',
+        ...set,
+        ...extraArgs,
+      ])
       const done = await server.kubectl([...strict, '-f', '-'], text)
       assert.equal(done.code, 0, done.err)
       assert.doesNotMatch(done.err, /violate PodSecurity/)
     }
   })
 
-  test('takes the samples, and explains every field', async () => {
+  test('accepts the samples, and kubectl explain lists the spec fields', async () => {
     for (const sample of ['one', 'three', 'autoscaled']) {
       const args = ['apply', '--dry-run=server', '-k', join(ROOT, 'manifests/samples', sample)]
       const done = await server.kubectl(args)

@@ -1,5 +1,5 @@
-// What helps to understand a failure, in a folder: what Kubernetes and the operator say, and the logs of
-// every pod. Refuses: to fail itself; what cannot be had is left out.
+// Collects diagnostics after a failed scenario: Kubernetes objects, events and the logs of every pod. A
+// failing kubectl command is recorded and does not abort the dump.
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,9 +7,9 @@ import type { Report } from './outside.ts'
 import type { Target } from './target.ts'
 import { NAMESPACE } from './world.ts'
 
-const EACH_MS = 20_000
+const COMMAND_TIMEOUT_MS = 20_000
 
-/** Writes it all; returns the folder. */
+/** Writes the diagnostics into `folder` and returns its path. */
 export async function dump(
   target: Target,
   folder: string,
@@ -20,19 +20,19 @@ export async function dump(
   const write = (name: string, text: string): void => writeFileSync(join(folder, name), text)
   write('why.txt', `${why}\n`)
   if (report !== undefined) write('users.json', JSON.stringify(report, null, 2))
-  const of = async (name: string, ...args: string[]): Promise<void> => {
-    const done = await target.kubectl(['-n', NAMESPACE, ...args], { timeoutMs: EACH_MS })
+  const capture = async (name: string, ...args: string[]): Promise<void> => {
+    const done = await target.kubectl(['-n', NAMESPACE, ...args], { timeoutMs: COMMAND_TIMEOUT_MS })
     write(name, done.code === 0 ? done.out : `${done.out}\n${done.err}`)
   }
-  await of('overview.txt', 'get', 'nodes,tc,sts,pods,pvc,svc,endpointslices,pdb,jobs', '-o', 'wide')
-  await of('trackerclusters.yaml', 'get', 'tc', '-o', 'yaml')
-  await of('events.txt', 'get', 'events', '--sort-by=.lastTimestamp')
-  await of('objects.yaml', 'get', 'sts,pods,svc,configmaps,endpointslices,leases', '-o', 'yaml')
-  await of('describe.txt', 'describe', 'pods,pvc')
+  await capture('overview.txt', 'get', 'nodes,tc,sts,pods,pvc,svc,endpointslices,pdb,jobs', '-o', 'wide')
+  await capture('trackerclusters.yaml', 'get', 'tc', '-o', 'yaml')
+  await capture('events.txt', 'get', 'events', '--sort-by=.lastTimestamp')
+  await capture('objects.yaml', 'get', 'sts,pods,svc,configmaps,endpointslices,leases', '-o', 'yaml')
+  await capture('describe.txt', 'describe', 'pods,pvc')
   const pods = await target.api.list('pods', NAMESPACE).catch(() => [])
   for (const { metadata } of pods) {
-    await of(`log-${metadata.name}.txt`, 'logs', metadata.name, '--all-containers', '--tail=2000')
-    await of(
+    await capture(`log-${metadata.name}.txt`, 'logs', metadata.name, '--all-containers', '--tail=2000')
+    await capture(
       `log-${metadata.name}-before.txt`,
       'logs',
       metadata.name,

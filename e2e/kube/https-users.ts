@@ -1,6 +1,7 @@
-// Clients that announce over HTTPS with a ticket, some on connections that last and some on new ones, and
-// that count whatever is not an answer: also a refusal, and a certificate that is not believed. A process of
-// its own on the host outside; each line that it reads is answered by a report. Refuses: to try again.
+// HTTPS clients that announce with a passkey, half over keep-alive connections and half over new ones.
+// Anything but a successful response counts as a failure, including rejections and untrusted certificates.
+// Requests are not retried. Runs as a process on the external host and prints a report for each line on
+// stdin.
 
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -13,13 +14,13 @@ export type HttpsReport = {
   readonly answered: number
   readonly failed: number
   readonly fault: string
-  /** SHA-256 of the certificate that each address showed last. */
+  /** SHA-256 fingerprint of the last certificate that each address presented. */
   readonly shown: Readonly<Record<string, string>>
 }
 
-/** Between two announces, milliseconds. */
-const EVERY_MS = 20
-const PATIENCE_MS = 5000
+/** Interval between announces. */
+const INTERVAL_MS = 20
+const TIMEOUT_MS = 5000
 
 async function main(): Promise<void> {
   const { values } = parseArgs({
@@ -33,18 +34,18 @@ async function main(): Promise<void> {
   })
   const addresses = values.addresses.split(',')
   const trust = { ca: Buffer.from(values.ca, 'base64').toString(), servername: values.name }
-  const lasting = new Agent({ ...trust, keepAlive: true })
+  const keepAliveAgent = new Agent({ ...trust, keepAlive: true })
   const report = { answered: 0, failed: 0, fault: '', shown: {} as Record<string, string> }
-  let turn = 0
+  let count = 0
   const announce = async (): Promise<void> => {
-    const host = addresses[turn++ % addresses.length]!
-    const fresh = turn % 4 < 2
-    const agent = fresh ? new Agent(trust) : lasting
+    const host = addresses[count++ % addresses.length]!
+    const fresh = count % 4 < 2
+    const agent = fresh ? new Agent(trust) : keepAliveAgent
     const random = (): string => randomBytes(20).toString('latin1')
     const query = `info_hash=${escaped(random())}&peer_id=${escaped(random())}&port=6881&left=1&compact=1`
     try {
       const request = get({ host, port: values.port, path: `${values.path}?${query}`, agent })
-      request.setTimeout(PATIENCE_MS, () => request.destroy(new Error('no answer')))
+      request.setTimeout(TIMEOUT_MS, () => request.destroy(new Error('no answer')))
       const [response] = await once(request, 'response')
       if (fresh)
         report.shown[host] = (response.socket as TLSSocket).getPeerX509Certificate()?.fingerprint256 ?? ''
@@ -56,7 +57,7 @@ async function main(): Promise<void> {
       report.fault = (error as Error).message
     }
   }
-  setInterval(() => void announce(), EVERY_MS)
+  setInterval(() => void announce(), INTERVAL_MS)
   for await (const _ of createInterface({ input: process.stdin }))
     process.stdout.write(`${JSON.stringify(report satisfies HttpsReport)}\n`)
   process.exit(0)

@@ -1,23 +1,24 @@
-// What the image holds of this repository: one table for the Dockerfile, .dockerignore and the builder
-// without an engine. Refuses: tests, sources of what is committed built, and everything only developers need.
+// Defines which files of the repository go into the container image. The daemonless builder uses these lists,
+// and tests check the Dockerfile and .dockerignore against them. Tests, sources of committed build artifacts
+// and development tools are excluded.
 
 import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 
 export const ROOT = resolve(import.meta.dirname, '../..')
-/** Where it lies in the image. */
+/** Application directory in the image. */
 export const APP = '/app'
-/** Folder of log and snapshots, writable for the user of the image. */
+/** Directory for the log and snapshots, writable by the image's user. */
 export const DATA = '/data'
-/** User and group: numbers, so that runAsNonRoot can be checked by Kubernetes. */
+/** User and group ID. It is numeric so that Kubernetes can enforce runAsNonRoot. */
 export const USER = 10001
 
-/** Copied as they are; a workspace that is not there yet is left out. */
+/** Files and directories that are copied unchanged, in addition to the workspaces. */
 export const FILES = ['LICENSE', 'package.json', 'skep.ts', 'pwa/files.ts', 'pwa/built'] as const
 export const WORKSPACES = ['cli', 'wire', 'raft', 'tracker', 'operator', 'load', 'agent'] as const
-/** Left out of the workspaces, in .dockerignore's language: a name in any folder, or a folder. */
-export const LEFT_OUT = [
+/** Paths excluded from the workspaces, as .dockerignore patterns. */
+export const EXCLUDED_PATTERNS = [
   '**/*.test.ts',
   '**/*.case.ts',
   '**/*.md',
@@ -33,10 +34,10 @@ export const LEFT_OUT = [
 export const workspaces = (): string[] =>
   WORKSPACES.filter((folder) => existsSync(join(ROOT, folder, 'package.json')))
 
-/** Whether a path below the root is one of those left out. */
-export function leftOut(path: string): boolean {
+/** Returns true if a path relative to the repository root is excluded from the image. */
+export function isExcluded(path: string): boolean {
   const parts = path.split('/')
-  return LEFT_OUT.some((pattern) => {
+  return EXCLUDED_PATTERNS.some((pattern) => {
     if (!pattern.startsWith('**/')) return path === pattern || path.startsWith(`${pattern}/`)
     const name = pattern.slice(3)
     const ending = name.startsWith('*') ? name.slice(1) : undefined
@@ -44,7 +45,7 @@ export function leftOut(path: string): boolean {
   })
 }
 
-/** Every file of ours in the image, sorted, as paths below the root. */
+/** Returns the repository's files that go into the image, as sorted relative paths. */
 export function ownFiles(): string[] {
   const listed = execFileSync(
     'git',
@@ -53,7 +54,7 @@ export function ownFiles(): string[] {
   )
   return listed
     .split('\n')
-    .filter((path) => path !== '' && existsSync(join(ROOT, path)) && !leftOut(path))
+    .filter((path) => path !== '' && existsSync(join(ROOT, path)) && !isExcluded(path))
     .sort()
 }
 
@@ -64,13 +65,13 @@ type Manifest = {
 }
 
 /**
- * Folders of the packages that the workspaces need to run, as paths below the root; links to workspaces are
- * not among them.
+ * Returns the directories of the workspaces' transitive runtime dependencies, relative to the repository
+ * root. Links to workspaces are not included.
  */
 export function packages(): string[] {
   const found = new Set<string>()
   const need = (from: string): void => {
-    for (const folder of neededBy(from)) {
+    for (const folder of directDependencies(from)) {
       if (found.has(folder)) continue
       found.add(folder)
       need(folder)
@@ -80,8 +81,8 @@ export function packages(): string[] {
   return [...found].sort()
 }
 
-/** Folders of the packages that the one in this folder names itself. */
-export function neededBy(from: string): string[] {
+/** Returns the directories of the direct dependencies of the package in `from`. */
+export function directDependencies(from: string): string[] {
   const manifest = JSON.parse(readFileSync(join(ROOT, from, 'package.json'), 'utf8')) as Manifest
   const optional = Object.keys(manifest.optionalDependencies ?? {})
   const names = new Set([...Object.keys(manifest.dependencies ?? {}), ...optional])
@@ -94,7 +95,7 @@ export function neededBy(from: string): string[] {
   })
 }
 
-/** Node's own way: node_modules of each folder upwards. */
+/** Resolves a package as Node.js does, by searching node_modules in each parent directory. */
 function lookUp(from: string, name: string): string | undefined {
   for (let folder = from; ; folder = folder.includes('/') ? folder.slice(0, folder.lastIndexOf('/')) : '') {
     const at = join(folder, 'node_modules', name)
@@ -103,7 +104,7 @@ function lookUp(from: string, name: string): string | undefined {
   }
 }
 
-/** Parts of packages that this platform cannot run, or nobody reads at run time. */
+/** Returns true for package files that are not needed at run time, or that are built for another platform. */
 export function unused(path: string): boolean {
   const built = /\/prebuilds\/([^/]+)\//.exec(path)
   if (built !== null && built[1] !== `${process.platform}-${process.arch}`) return true

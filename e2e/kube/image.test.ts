@@ -1,6 +1,5 @@
-// The image: complete (every module that runs is in it), small (no tests), the same by either way of building
-// it, and readable by a tar program that is not ours. Refuses: to need an engine; a cluster runs the image in
-// e2e:kube.
+// Tests the container image without a container engine. It must hold every module needed at run time and no
+// tests, match the Dockerfile, and be readable by the system's tar. `e2e:kube` runs the image in a cluster.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -11,14 +10,24 @@ import { after, test } from 'node:test'
 import { type Entry, writeImage, writeTar } from './archive.ts'
 import { billOfMaterials } from './bill.ts'
 import { imageConfig } from './image.ts'
-import { DATA, FILES, LEFT_OUT, leftOut, ownFiles, packages, ROOT, USER, WORKSPACES } from './image-paths.ts'
+import {
+  DATA,
+  EXCLUDED_PATTERNS,
+  FILES,
+  isExcluded,
+  ownFiles,
+  packages,
+  ROOT,
+  USER,
+  WORKSPACES,
+} from './image-paths.ts'
 import { LOCAL_BUILDER, provenance, publicUrl } from './provenance.ts'
 
 const work = mkdtempSync(join(tmpdir(), 'skep-image-test-'))
 after(() => rmSync(work, { recursive: true }))
 const dockerfile = readFileSync(join(ROOT, 'Dockerfile'), 'utf8')
 
-test('everything that skep.ts may load is in the image', () => {
+test('the image contains every file that skep.ts can load', () => {
   const own = new Set(ownFiles())
   const missing = new Set<string>()
   const seen = new Set<string>()
@@ -28,8 +37,8 @@ test('everything that skep.ts may load is in the image', () => {
     seen.add(file)
     if (!own.has(file)) missing.add(file)
     else if (file.endsWith('.ts'))
-      // Imports, dynamic imports, threads and files: whatever is named by a path beside it. Types are gone at
-      // run time.
+      // Follow static imports, dynamic imports and `new URL(...)` references to workers and data files. Type
+      // imports are erased at run time, so they are skipped.
       for (const match of readFileSync(join(ROOT, file), 'utf8')
         .replace(/^(import|export) type [\s\S]*?'$/gm, '')
         .matchAll(/(?:from |import |import\(|new URL\()'(\.{1,2}\/[^']+|@skep\/[^']+)'/g)) {
@@ -40,12 +49,12 @@ test('everything that skep.ts may load is in the image', () => {
       }
   }
   assert.ok(seen.size > 80, `only ${seen.size} files were looked at`)
-  // Read by developers' tools only; both say so when it is not there.
+  // Only development tools read these two files, and they report it when the file is missing.
   for (const known of ['load/bench/echo.c', 'docs/reference/configuration.md']) missing.delete(known)
   assert.deepEqual([...missing], [])
 })
 
-test('the image holds no test, no sketch and no developer dependency', () => {
+test('the image contains no tests, simulators or development dependencies', () => {
   assert.deepEqual(
     ownFiles().filter((path) => /\.(test|case)\.ts$|testdata|\/sim\//.test(path)),
     [],
@@ -56,7 +65,7 @@ test('the image holds no test, no sketch and no developer dependency', () => {
   for (const wanted of ['koffi', 'classic-level', 'pino']) assert.ok(names.includes(wanted), wanted)
 })
 
-test('the Dockerfile copies the same, and runs it in the same way', () => {
+test('the Dockerfile copies the same files and sets the same configuration as the builder', () => {
   const from = dockerfile.slice(dockerfile.lastIndexOf('\nFROM '))
   const copied = [...from.matchAll(/^COPY (?!--from)(.+) \S+$/gm)].flatMap((match) => match[1]!.split(' '))
   assert.deepEqual(copied, [...FILES, ...WORKSPACES])
@@ -81,20 +90,20 @@ test('the Dockerfile copies the same, and runs it in the same way', () => {
   assert.match(from, new RegExp(`^ARG VERSION=${quoted(version)}$`, 'm'))
 })
 
-test('.dockerignore lets in the same and leaves out the same', () => {
+test('.dockerignore includes and excludes the same paths as the builder', () => {
   const lines = readFileSync(join(ROOT, '.dockerignore'), 'utf8')
     .split('\n')
     .filter((line) => line !== '' && !line.startsWith('#'))
   const [files, more] = [FILES.slice(0, 2), FILES.slice(2)]
   const wanted = ['*', ...[...files, 'package-lock.json', ...more, ...WORKSPACES].map((path) => `!${path}`)]
-  assert.deepEqual(lines, [...wanted, ...LEFT_OUT])
-  assert.ok(leftOut('tracker/swarm/testdata/announce.txt'))
-  assert.ok(leftOut('tracker/sim/sim.ts'))
-  assert.ok(leftOut('raft/core/main.go'))
-  assert.ok(!leftOut('tracker/similar.ts'))
+  assert.deepEqual(lines, [...wanted, ...EXCLUDED_PATTERNS])
+  assert.ok(isExcluded('tracker/swarm/testdata/announce.txt'))
+  assert.ok(isExcluded('tracker/sim/sim.ts'))
+  assert.ok(isExcluded('raft/core/main.go'))
+  assert.ok(!isExcluded('tracker/similar.ts'))
 })
 
-test('an archive is what tar reads, byte for byte the same each time', () => {
+test('archives are deterministic and readable by tar', () => {
   const long = `${'folder/'.repeat(20)}file`
   const entries: Entry[] = [
     { kind: 'folder', path: 'data', mode: 0o755, owner: USER },
@@ -115,7 +124,7 @@ test('an archive is what tar reads, byte for byte the same each time', () => {
   )
 })
 
-test('the layers of an image are named by what is in them', () => {
+test('image layers are named by their SHA-256', () => {
   const path = join(work, 'image.tar')
   writeImage(
     path,
@@ -130,11 +139,11 @@ test('the layers of an image are named by what is in them', () => {
   assert.deepEqual(image.RepoTags, ['localhost/x:1'])
   assert.equal(config.rootfs.diff_ids[0], `sha256:${image.Layers[0].slice(0, -4)}`)
   assert.equal(config.config.Labels['org.opencontainers.image.version'], '9.9.9')
-  const sum = execFileSync('sha256sum', [join(work, image.Layers[0])], { encoding: 'utf8' })
-  assert.equal(sum.slice(0, 64), image.Layers[0].slice(0, 64))
+  const digest = execFileSync('sha256sum', [join(work, image.Layers[0])], { encoding: 'utf8' })
+  assert.equal(digest.slice(0, 64), image.Layers[0].slice(0, 64))
 })
 
-test('the bill of materials has each package that is packed, with the hash of the lock file', () => {
+test('the SBOM lists every packed package with its hash from the lock file', () => {
   const bill = billOfMaterials(
     'a'.repeat(64),
     process.execPath,
@@ -145,8 +154,8 @@ test('the bill of materials has each package that is packed, with the hash of th
   for (const folder of packages()) {
     const component = of.get(folder.slice('node_modules/'.length))
     assert.ok(component, folder)
-    const sum = Buffer.from(component.hashes?.[0]?.content ?? '', 'hex').toString('base64')
-    assert.equal(`sha512-${sum}`, locked[folder].integrity, folder)
+    const digest = Buffer.from(component.hashes?.[0]?.content ?? '', 'hex').toString('base64')
+    assert.equal(`sha512-${digest}`, locked[folder].integrity, folder)
   }
   assert.match(of.get('node')!.components!.find((c) => c.name === 'openssl')!.version, /^\d/)
   const refs = new Set(['skep', ...bill.components.map((c) => c['bom-ref'])])
@@ -155,18 +164,18 @@ test('the bill of materials has each package that is packed, with the hash of th
   assert.deepEqual(unknown, [])
 })
 
-test('the provenance names what the image was made from; no password of a remote gets into it', () => {
+test('the provenance lists the build inputs and strips credentials from the remote URL', () => {
   const output = join(work, 'made.tar')
   writeTar(output, [{ kind: 'folder', path: 'tmp', mode: 0o755 }])
   const bill = billOfMaterials('a'.repeat(64), process.execPath, new Map())
   const source = { commit: 'c'.repeat(40), url: '', changed: [] }
   const id = 'a'.repeat(64)
-  const made = provenance({ output, name: 'localhost/x:1', id, builder: LOCAL_BUILDER, bill, source })
-  const { subject, predicate } = JSON.parse(JSON.stringify(made))
-  const sum = execFileSync('sha256sum', [output], { encoding: 'utf8' }).slice(0, 64)
+  const statement = provenance({ output, name: 'localhost/x:1', id, builder: LOCAL_BUILDER, bill, source })
+  const { subject, predicate } = JSON.parse(JSON.stringify(statement))
+  const digest = execFileSync('sha256sum', [output], { encoding: 'utf8' }).slice(0, 64)
   assert.deepEqual(
     subject.map((s: { digest: object }) => s.digest),
-    [{ sha256: sum }, { sha256: id }],
+    [{ sha256: digest }, { sha256: id }],
   )
   const { resolvedDependencies: inputs } = predicate.buildDefinition
   assert.deepEqual(inputs[0], { name: 'source', digest: { gitCommit: source.commit } })

@@ -1,6 +1,6 @@
-// `npm run image`: the image that the chart runs, packed from this checkout without an engine and without a
-// registry: the Node that runs this, the libraries it names, the workspaces, the packages they need. Refuses:
-// to hold what the Dockerfile's image does not (apart from a distribution around Node): both follow
+// Entry point of `npm run image`. Builds the container image from this checkout without a container engine or
+// registry. The image holds the running Node.js binary, its shared libraries, the workspaces and their
+// dependencies. Apart from the base distribution, it matches the Dockerfile's image, because both follow
 // image-paths.ts.
 
 import { execFileSync } from 'node:child_process'
@@ -29,8 +29,8 @@ const HELP = `npm run image -- --output FILE [--name localhost/skep:dev] [--as-v
                       from (in-toto, SLSA provenance); neither is signed: cosign attest does that
   --builder URI       who builds, as the provenance says it; default ${LOCAL_BUILDER}`
 
-/** Loaded by the C library when names are looked up; no program names them. */
-const LOOK_UPS = ['libnss_files.so.2', 'libnss_dns.so.2', 'libresolv.so.2']
+/** Libraries that glibc loads dynamically for name resolution. ldd does not list them. */
+const RESOLVER_LIBRARIES = ['libnss_files.so.2', 'libnss_dns.so.2', 'libresolv.so.2']
 
 export const imageConfig = (version: string, revision: string): ImageConfig => ({
   Entrypoint: ['node', 'skep.ts'],
@@ -60,38 +60,38 @@ export const imageConfig = (version: string, revision: string): ImageConfig => (
   Volumes: { [DATA]: {} },
 })
 
-/** Collects entries and the folders above them, each once. */
+/** Returns a layer builder that adds each entry's parent directories and removes duplicates. */
 function layer(): { add: (entry: Entry) => void; entries: () => Entry[] } {
   const all = new Map<string, Entry>()
-  const above = (path: string): void => {
+  const addParents = (path: string): void => {
     const folder = dirname(path)
     if (folder === '.' || all.has(folder)) return
-    above(folder)
+    addParents(folder)
     all.set(folder, { kind: 'folder', path: folder, mode: 0o755 })
   }
   return {
     add(entry) {
-      above(entry.path)
+      addParents(entry.path)
       all.set(entry.path, entry)
     },
     entries: () => [...all.values()],
   }
 }
 
-/** Real paths by the names under which the C library finds them. */
+/** Returns a program's shared libraries, as a map from the path that the loader uses to the real path. */
 export function librariesOf(node: string): Map<string, string> {
   const named = execFileSync('ldd', [node], { encoding: 'utf8' }).matchAll(/(\/\S+)/g)
   const libraries = new Set([...named].map((match) => match[1]!))
   const libc = [...libraries].find((path) => /\/libc\.so\.6$/.test(path))
-  for (const name of LOOK_UPS) {
+  for (const name of RESOLVER_LIBRARIES) {
     const path = join(dirname(libc ?? '/lib'), name)
     if (existsSync(path)) libraries.add(path)
   }
   return new Map([...libraries].sort().map((path) => [path, realpathSync(path)]))
 }
 
-/** Node, its libraries, and the few files of /etc that it reads. */
-function base(node: string): Entry[] {
+/** Returns the base layer: Node.js, its libraries and the files in /etc that it reads. */
+function baseLayer(node: string): Entry[] {
   const { add, entries } = layer()
   add(fileEntry('usr/local/bin/node', node))
   for (const [path, from] of librariesOf(node)) add({ kind: 'file', path: path.slice(1), from, mode: 0o755 })
@@ -104,8 +104,8 @@ function base(node: string): Entry[] {
   return entries()
 }
 
-/** The packages, as npm laid them out, and the links to the workspaces. */
-function modules(): Entry[] {
+/** Returns the dependency layer: packages in npm's layout, and symlinks to the workspaces. */
+function dependencyLayer(): Entry[] {
   const { add, entries } = layer()
   const walk = (folder: string): void => {
     for (const name of readdirSync(join(ROOT, folder)).sort()) {
@@ -127,8 +127,8 @@ function modules(): Entry[] {
   return entries()
 }
 
-/** Our own files, and the folder for the data. */
-function own(version: string | undefined): Entry[] {
+/** Returns the application layer: the repository's files and the data directory. */
+function applicationLayer(version: string | undefined): Entry[] {
   const { add, entries } = layer()
   for (const path of ownFiles()) {
     const to = join(APP, path).slice(1)
@@ -153,8 +153,8 @@ export type ImageOptions = {
 }
 
 /**
- * Three layers, the one that changes most on top: a second version of the image costs no second Node. Returns
- * the image's ID.
+ * Builds the image and returns its ID. The most frequently changed of the three layers is on top, so that
+ * image versions share the Node.js layer.
  */
 export function buildImage(options: ImageOptions): string {
   if (process.platform !== 'linux')
@@ -164,13 +164,13 @@ export function buildImage(options: ImageOptions): string {
     options.output,
     options.name,
     imageConfig(options.version ?? version, source().commit),
-    [base(realpathSync(process.execPath)), modules(), own(options.version)],
+    [baseLayer(realpathSync(process.execPath)), dependencyLayer(), applicationLayer(options.version)],
     process.arch === 'arm64' ? 'arm64' : 'amd64',
   )
 }
 
-/** Written beside the image. */
-function papers(output: string, name: string, id: string, builder: string): void {
+/** Writes the SBOM and the provenance statement next to the image. */
+function writeAttestations(output: string, name: string, id: string, builder: string): void {
   const node = realpathSync(process.execPath)
   const bill = billOfMaterials(id, node, librariesOf(node))
   writeFileSync(`${output}.cdx.json`, text(bill))
@@ -202,7 +202,7 @@ function main(): number {
     if (values.sbom && values.output === '-')
       throw new Error('--sbom writes files beside the image: --output must name one')
     const id = buildImage({ output: values.output, name: values.name, version: values['as-version'] })
-    if (values.sbom) papers(values.output, values.name, id, values.builder)
+    if (values.sbom) writeAttestations(values.output, values.name, id, values.builder)
     if (values.output !== '-')
       process.stdout.write(
         `${values.output}: ${values.name}, ${(statSync(values.output).size / 1e6).toFixed(0)} MB\n`,

@@ -1,6 +1,6 @@
-// Drives the test cluster of lab.sh: brings it up within a bound, runs programs in it, breaks its nodes,
-// takes it away. `node e2e/kube/lab.ts up` leaves one running for work by hand. Refuses: to wait without
-// bound, or to leave one behind.
+// Wrapper for the local Kubernetes test cluster in lab.sh. Starts the cluster, runs commands in it, injects
+// node faults and tears it down. All operations have timeouts. `node e2e/kube/lab.ts up` leaves a cluster
+// running for manual work.
 
 import { spawn, spawnSync } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'
@@ -16,22 +16,24 @@ const DOWN_MS = 60_000
 const LOAD_MS = 180_000
 const COMMAND_MS = 60_000
 
-/** Folders of clusters begin so; the name is also their cgroup's. */
+/** Prefix of a cluster's state directory. The directory name is also the name of its cgroup. */
 const PREFIX = 'skep-kube-'
 
-export type Done = { readonly code: number; readonly out: string; readonly err: string }
+export type CommandResult = { readonly code: number; readonly out: string; readonly err: string }
 
-/** Runs a program to its end, within a bound; never throws for what the program does. */
+/**
+ * Runs a program to completion or until the timeout. Failures are reported in the result and never thrown.
+ */
 export function runProgram(
   command: readonly string[],
   options: {
     env?: NodeJS.ProcessEnv
     input?: string
-    /** Its standard input is open until then. */
+    /** Keeps the program's stdin open until this promise resolves. */
     inputUntil?: Promise<void>
     timeoutMs?: number
   } = {},
-): Promise<Done> {
+): Promise<CommandResult> {
   return new Promise((done) => {
     const child = spawn(command[0]!, command.slice(1), {
       env: options.env ?? process.env,
@@ -39,12 +41,12 @@ export function runProgram(
     })
     let out = ''
     let err = ''
-    let late = false
-    const bound = options.timeoutMs ?? COMMAND_MS
+    let timedOut = false
+    const timeoutMs = options.timeoutMs ?? COMMAND_MS
     const timer = setTimeout(() => {
-      late = true
+      timedOut = true
       child.kill('SIGKILL')
-    }, bound)
+    }, timeoutMs)
     child.stdout.on('data', (bytes) => {
       out += bytes
     })
@@ -55,7 +57,7 @@ export function runProgram(
     void (options.inputUntil ?? Promise.resolve()).then(() => child.stdin.end(options.input ?? ''))
     const end = (code: number): void => {
       clearTimeout(timer)
-      done({ code, out, err: late ? `${err}not done within ${bound / 1000} s` : err })
+      done({ code, out, err: timedOut ? `${err}not done within ${timeoutMs / 1000} s` : err })
     }
     child.once('error', (error) => {
       err += error.message
@@ -69,21 +71,24 @@ export type Lab = {
   readonly state: string
   readonly nodes: readonly string[]
   readonly env: NodeJS.ProcessEnv
-  /** Put before a command: it runs beside the API server, on outside host 1, or in a node's network. */
+  /**
+   * Command prefix for running in the API server's network. `outside` runs on external host 1, and `on` in a
+   * node's network.
+   */
   readonly inside: readonly string[]
   readonly outside: readonly string[]
   on(node: string): readonly string[]
-  /** Addresses of outside host 1. */
+  /** Addresses of external host 1. */
   readonly outsideAddresses: readonly string[]
   nodeAddress(node: string): string
-  /** Cuts a node's power or turns it on, unplugs its network or plugs it in, imports images. */
+  /** Powers a node off or on, disconnects or reconnects its network, or imports an image archive. */
   act(verb: 'kill' | 'start' | 'cut' | 'heal' | 'load', what: string): Promise<void>
-  /** Kills the first process of a container. */
+  /** Kills a container's main process. */
   crash(node: string, container: string): Promise<void>
   down(): Promise<void>
 }
 
-/** The cluster of this folder, which is up or about to be. */
+/** Returns a handle for the cluster in the `state` directory, without starting it. */
 export function labAt(state: string, bin: string, count: number): Lab {
   const env = {
     ...process.env,
@@ -117,7 +122,7 @@ export function labAt(state: string, bin: string, count: number): Lab {
   }
 }
 
-/** Brings a cluster up; it is taken away again when this process ends, unless `keep`. */
+/** Starts a cluster. Unless `keep` is set, it is torn down when this process exits. */
 export async function startLab(
   bin: string,
   options: { nodes: number; keep: boolean; state?: string; say: (line: string) => void },

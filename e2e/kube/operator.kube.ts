@@ -1,5 +1,6 @@
-// The operator against a real API server (without nodes): what it writes is taken, and is afterwards as
-// wished. A field that the server writes in another way would be applied again and again.
+// Tests the operator against a real API server without nodes. The server must accept every object that the
+// operator writes, and the stored objects must match the desired state. A field that the server normalizes
+// differently would cause endless re-applies.
 
 import assert from 'node:assert/strict'
 import { copyFileSync } from 'node:fs'
@@ -26,11 +27,11 @@ import { keysToReconcile } from '../../operator/work.ts'
 import type { World } from '../../operator/world.ts'
 import { type ApiServer, startApiServer } from './api-server.ts'
 
-/** A test that waits for ever tells nothing. */
+/** Timeout for the whole suite, because `until` has none. */
 const TIMEOUT_MS = 300_000
 
-/** As much as a specification can ask for, in the spellings that people use. */
-const RICH = {
+/** A spec that sets many optional fields and uses quantities that the API server normalizes. */
+const FULL_SPEC = {
   replicas: 3,
   image: { repository: 'localhost/skep', tag: 'dev', pullSecrets: ['registry'] },
   storage: { size: '1024Mi', className: 'fast' },
@@ -68,7 +69,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     api = liveApi(openKube(), REAL_CLOCK, {
       namespaces: [],
       instance: 'test',
-      onChange: () => happened(),
+      onChange: () => notifyChange(),
       onError: (message) => errors.push(message),
     })
     api.run(stop.signal)
@@ -103,13 +104,13 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
 
   for (const [name, spec] of [
     ['plain', {}],
-    ['rich', RICH],
+    ['rich', FULL_SPEC],
     ['encrypted', { tls: { mode: 'required' }, replicaTls: { mode: 'required' } }],
     ['multicast', { multicast: { enabled: true, interface: 'eth1' } }],
     ['xdp', { hostNetwork: true, xdp: { interface: 'eth1' } }],
     ['host', { hostNetwork: true, topologySpread: { nodes: 'Required', zones: 'Required' } }],
   ] as const)
-    test(`${name}: all is made in a pass, is as wished afterwards, and is not written again`, async () => {
+    test(`${name}: one reconcile creates all objects, and they show no drift`, async () => {
       const resource = await create(name, spec)
       const first = await reconcile(world, 'default', name)
       assert.equal(first?.plan.step.kind, 'apply')
@@ -128,8 +129,8 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
       assert.equal(resource.metadata.name, name)
     })
 
-  test('Jobs and CronJobs are taken as they are', async () => {
-    const cluster = await create('jobs', RICH)
+  test('Jobs and CronJobs are stored without drift', async () => {
+    const cluster = await create('jobs', FULL_SPEC)
     const s = withDefaults(cluster.spec, '0.4.0')
     const backup = {
       apiVersion: 'skep.dev/v1alpha1',
@@ -150,7 +151,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
       assert.equal(difference(object, await api.apply(object)), null, object.metadata.name)
   })
 
-  test('preconditions hold, and what is gone is fine', async () => {
+  test('enforces UID and resourceVersion preconditions, and ignores missing objects on delete', async () => {
     const account = (uid?: string, resourceVersion?: string): KubeObject => ({
       apiVersion: 'v1',
       kind: 'ServiceAccount',
@@ -161,11 +162,11 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
         ...(resourceVersion === undefined ? {} : { resourceVersion }),
       },
     })
-    const made = await api.apply(account())
+    const created = await api.apply(account())
     await assert.rejects(api.apply(account('00000000-0000-0000-0000-000000000000')), { code: 409 })
     await assert.rejects(api.apply(account(undefined, '1')), { code: 409 })
-    await api.apply(account(made.metadata.uid))
-    assert.equal((await api.get('ServiceAccount', 'default', 'a'))?.metadata.uid, made.metadata.uid)
+    await api.apply(account(created.metadata.uid))
+    assert.equal((await api.get('ServiceAccount', 'default', 'a'))?.metadata.uid, created.metadata.uid)
     assert.equal(await api.get('ServiceAccount', 'default', 'b'), null)
     const service = { apiVersion: 'v1', kind: 'Service', metadata: { name: 'a', namespace: 'default' } }
     await api.apply({ ...service, spec: { clusterIP: 'None', ports: [{ port: 1 }] } })
@@ -183,7 +184,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     assert.equal(patched.metadata.uid, metadata.uid)
   })
 
-  test('an event is recorded once, and counted', async () => {
+  test('a repeated event is recorded once, with a truncated message', async () => {
     const about = (await create('events', {})) as unknown as KubeObject
     const note = { about, type: 'Warning', reason: 'Test', message: 'ä'.repeat(900) } as const
     for (let i = 0; i < 3; i++) await api.event(note)
@@ -203,14 +204,14 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     assert.match(items[0]!.message, /^ä+\.\.\.$/)
   })
 
-  test('one of two holds the Lease; given back, the other has it at once', async () => {
+  test('one of two candidates holds the Lease, and the other acquires it on release', async () => {
     const holders: string[] = []
     const run = (identity: string) => {
       const end = new AbortController()
       const election = { namespace: 'default', lease: 'skep-operator', identity }
       const done = elect(openKube(), election, REAL_CLOCK, end.signal, (ours) => {
         if (ours) holders.push(identity)
-        happened()
+        notifyChange()
       })
       return { end, done }
     }
@@ -225,7 +226,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     await b.done
   })
 
-  test('a change of a specification wakes its pass by the watch', async () => {
+  test('a spec change triggers a reconcile through the watch', async () => {
     await create('woken', {})
     const marks = new Map<string, string>()
     const change = () => ({ type: 'put' as const, object: api.cached('TrackerCluster', 'default', 'woken')! })
@@ -233,7 +234,8 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     await server.kubectl(['patch', 'tc', 'woken', '--type=merge', '-p', '{"spec":{"replicas":5}}'])
     await until(() => api.cached('TrackerCluster', 'default', 'woken')?.metadata.generation === 2)
     assert.equal(keysToReconcile('TrackerCluster', change(), marks).length, 1)
-    // Definitions made a moment ago: the server says 429 until it has a store for them, and is asked again.
+    // Just after a CRD is created, the server returns 429 until its storage is initialized. The operator
+    // retries.
     assert.deepEqual(
       errors.filter((error) => !error.includes('storage is (re)initializing')),
       [],
@@ -241,11 +243,14 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
   })
 })
 
-/** A kubeconfig of the operator's ServiceAccount: what the chart does not allow it fails here. */
+/**
+ * Returns a kubeconfig for the operator's ServiceAccount, so that requests outside the chart's RBAC rules
+ * fail.
+ */
 async function asOperator(server: ApiServer): Promise<string> {
   const values = ['--namespace', 'default', '--set', 'image.repository=x,cluster.create=false']
   const all = parseAll(await render(server.tools.helm4, CHART, values))
-  const rights = all.filter((o) => /^(ServiceAccount|(Cluster)?Role(Binding)?)$/.test(o.kind))
+  const rbac = all.filter((o) => /^(ServiceAccount|(Cluster)?Role(Binding)?)$/.test(o.kind))
   const own = `${server.kubeconfig}.operator`
   copyFileSync(server.kubeconfig, own)
   const run = async (args: readonly string[], input?: string): Promise<string> => {
@@ -253,7 +258,7 @@ async function asOperator(server: ApiServer): Promise<string> {
     assert.equal(done.code, 0, done.err)
     return done.out.trim()
   }
-  await run(['apply', '-n', 'default', '-f', '-'], rights.map((o) => JSON.stringify(o)).join('\n---\n'))
+  await run(['apply', '-n', 'default', '-f', '-'], rbac.map((o) => JSON.stringify(o)).join('\n---\n'))
   const token = await run(['create', 'token', 'skep-operator', '-n', 'default'])
   const config = ['config', '--kubeconfig', own]
   await run([...config, 'set-credentials', 'operator', `--token=${token}`])
@@ -263,17 +268,17 @@ async function asOperator(server: ApiServer): Promise<string> {
 
 let next = Promise.withResolvers<void>()
 
-/** An object of the API server has changed, or the Lease its holder. */
-function happened(): void {
+/** Wakes `until` after a watched object or the Lease holder has changed. */
+function notifyChange(): void {
   next.resolve()
   next = Promise.withResolvers()
 }
 
-/** Looks again whenever something has happened. */
-async function until<T>(look: () => T | Promise<T>): Promise<NonNullable<T>> {
+/** Re-evaluates `check` after every change until it returns something other than null, undefined or false. */
+async function until<T>(check: () => T | Promise<T>): Promise<NonNullable<T>> {
   for (;;) {
     const { promise } = next
-    const found = await look()
+    const found = await check()
     if (found !== null && found !== undefined && found !== false) return found as NonNullable<T>
     await promise
   }

@@ -1,25 +1,25 @@
-// Starts the users outside (outside.ts) and asks them how it goes. Refuses: to wait for ever for their
-// answer.
+// Starts the external load generator (outside.ts) as a child process and requests reports from it, with
+// timeouts.
 
 import { spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
 import type { Command, Report } from './outside.ts'
 
-const ANSWER_MS = 20_000
+const RESPONSE_TIMEOUT_MS = 20_000
 const CHECK_MS = 120_000
 
 export type Outside = {
-  /** Begins a new count; what was counted until now comes back. */
+  /** Returns the statistics so far and starts a new measurement period. */
   mark(): Promise<Report>
-  /** Connection IDs of a cluster that is no more. */
+  /** Discards cached connection IDs. Use this after the cluster was replaced. */
   forget(): Promise<Report>
   report(): Promise<Report>
-  /** Everything is looked at; all that was acknowledged must be there. */
+  /** Queries every swarm and checks that all acknowledged announces are present. */
   check(): Promise<Report>
   stop(): void
 }
 
-/** `enter`: put before the command, to run it on another host. */
+/** Starts the load generator. `enter` is a command prefix that runs it on another host. */
 export function startOutside(
   enter: readonly string[],
   env: NodeJS.ProcessEnv,
@@ -39,10 +39,10 @@ export function startOutside(
   child.once('error', end)
   child.once('exit', (code) => end(new Error(`the users outside ended with ${code}`)))
   createInterface({ input: child.stdout }).on('line', (line) => waiting.shift()?.done(JSON.parse(line)))
-  const ask = (what: Command['do'], boundMs: number): Promise<Report> =>
+  const send = (what: Command['do'], timeoutMs: number): Promise<Report> =>
     new Promise((done, failed) => {
       if (ended !== undefined) return failed(ended)
-      const timer = setTimeout(() => failed(new Error(`the users outside do not answer ${what}`)), boundMs)
+      const timer = setTimeout(() => failed(new Error(`the users outside do not answer ${what}`)), timeoutMs)
       waiting.push({
         done: (report) => {
           clearTimeout(timer)
@@ -56,11 +56,12 @@ export function startOutside(
       child.stdin.write(`${JSON.stringify({ do: what } satisfies Command)}\n`)
     })
   return {
-    mark: () => ask('mark', ANSWER_MS),
-    forget: () => ask('forget', ANSWER_MS),
-    report: () => ask('report', ANSWER_MS),
-    check: () => ask('check', CHECK_MS),
-    // It ends when nobody talks to it any more, also if we are killed, and takes its own programs with it.
+    mark: () => send('mark', RESPONSE_TIMEOUT_MS),
+    forget: () => send('forget', RESPONSE_TIMEOUT_MS),
+    report: () => send('report', RESPONSE_TIMEOUT_MS),
+    check: () => send('check', CHECK_MS),
+    // The child exits, with its own children, when its stdin closes. That also happens if this process is
+    // killed.
     stop: () => void child.stdin.end(),
   }
 }

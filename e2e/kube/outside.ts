@@ -1,6 +1,6 @@
-// The users of a tracker on Kubernetes (cluster-users.ts), on a host outside: they announce through the nodes
-// that a balancer would choose. A process of its own, driven by lines of JSON (outside-link.ts). Refuses: to
-// ask pods directly.
+// External load generator for the Kubernetes scenarios. Runs the simulated users of cluster-users.ts on a
+// host outside the cluster, announcing through the nodes that a load balancer would choose. It is a separate
+// process, controlled with JSON lines by outside-link.ts.
 
 import { createInterface } from 'node:readline'
 import { parseArgs } from 'node:util'
@@ -15,7 +15,7 @@ export type Report = UsersReport & { readonly ready: readonly { pod: string; nod
 
 const TORRENTS = 600
 
-/** The lab's pods: no user asks them directly. */
+/** True for addresses in the test cluster's pod network, which users never contact directly. */
 const isPod = (address: string): boolean => address.startsWith('10.244.')
 
 async function main(): Promise<void> {
@@ -36,7 +36,7 @@ async function main(): Promise<void> {
   const users = new Users(client, () => balancer.targets(), new Random(seed), Number(values.rate))
   users.start()
   users.mark()
-  const say = (report: UsersReport): void => {
+  const printReport = (report: UsersReport): void => {
     const whole: Report = { ...report, ready: balancer.ready() }
     process.stdout.write(`${JSON.stringify(whole)}\n`)
   }
@@ -47,7 +47,7 @@ async function main(): Promise<void> {
     if (command.do === 'mark') users.mark()
     if (command.do === 'forget') client.forgetIds()
     if (command.do === 'check') await users.check()
-    say(command.do === 'mark' ? before : users.report())
+    printReport(command.do === 'mark' ? before : users.report())
   }
   process.exit(0)
 }

@@ -1,23 +1,23 @@
-// What the image was made from, and by whom, as an in-toto statement with SLSA provenance
-// (https://slsa.dev/spec/v1.1/provenance): commit, Node, and each package with its digest. Refuses: to sign.
-// Whoever has a key does that: `cosign attest --type slsaprovenance1 --predicate`.
+// Builds an in-toto statement with SLSA provenance (https://slsa.dev/spec/v1.1/provenance) for the image. It
+// lists the commit, Node.js and each package with its digest. The statement is unsigned. To sign it, run
+// `cosign attest --type slsaprovenance1 --predicate`.
 
 import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { type Bill, sha256 } from './bill.ts'
+import { type Sbom, sha256 } from './bill.ts'
 import { FILES, ROOT, workspaces } from './image-paths.ts'
 
-/** Names, not addresses. */
+/** This URI and `BUILD_TYPE` are identifiers only, and are not meant to be fetched. */
 export const LOCAL_BUILDER = 'https://skep.dev/builders/local'
 const BUILD_TYPE = 'https://skep.dev/builds/image/v1'
 
 export type Source = {
-  /** 40 hexadecimal digits; '' : this is no Git checkout. */
+  /** Commit hash (40 hex digits), or '' outside a Git checkout. */
   readonly commit: string
-  /** Where it was fetched from, without anybody's password; '' : not from a server. */
+  /** URL of the remote without credentials, or '' if the remote is local or missing. */
   readonly url: string
-  /** Files of the image that are not as in the commit. */
+  /** Files of the image that differ from the commit. */
   readonly changed: readonly string[]
 }
 
@@ -39,7 +39,7 @@ export function source(): Source {
   }
 }
 
-/** Remotes may bear a token, or lie on this machine. */
+/** Returns a Git remote's URL without credentials, or '' for a local path. */
 export function publicUrl(remote: string): string {
   const ssh = /^(?:ssh:\/\/)?(?:[^@/]+@)([^:/]+)[:/](.+)$/.exec(remote)
   if (ssh !== null && !/^https?:/.test(remote)) return `git+ssh://${ssh[1]}/${ssh[2]}`
@@ -48,17 +48,17 @@ export function publicUrl(remote: string): string {
   return `git+${url.protocol}//${url.host}${url.pathname}`
 }
 
-export type Made = {
+export type ProvenanceInput = {
   readonly output: string
   readonly name: string
-  /** Of the image, SHA-256. */
+  /** The image ID (SHA-256). */
   readonly id: string
   readonly builder: string
-  readonly bill: Bill
+  readonly bill: Sbom
   readonly source: Source
 }
 
-export function provenance({ output, name, id, builder, bill, source: from }: Made): object {
+export function provenance({ output, name, id, builder, bill, source: from }: ProvenanceInput): object {
   const inputs = bill.components.flatMap(({ name: what, purl, hashes = [] }) =>
     hashes.map(({ alg, content }) => ({
       ...(purl === undefined ? { name: what } : { uri: purl }),
@@ -77,7 +77,7 @@ export function provenance({ output, name, id, builder, bill, source: from }: Ma
     _type: 'https://in-toto.io/Statement/v1',
     subject: [
       { name: basename(output), digest: { sha256: sha256(readFileSync(output)) } },
-      // As engines show it: docker image inspect --format '{{.Id}}'.
+      // The image ID, as shown by docker image inspect --format '{{.Id}}'.
       { name, digest: { sha256: id } },
     ],
     predicateType: 'https://slsa.dev/provenance/v1',

@@ -1,11 +1,12 @@
-// Volumes of the test cluster: a folder and a `local` volume for each claim whose node the scheduler has
-// chosen, both removed when the claim is gone. Kubernetes' own controller can make hostPath volumes, which do
-// not honour a pod's fsGroup; `local` ones do. lab.sh runs it. Refuses: other classes than base.yaml's.
+// Volume provisioner of the test cluster, run by lab.sh for the storage class in base.yaml. Creates a
+// directory and a `local` PersistentVolume for each claim whose node has been selected, and deletes both when
+// the claim is released. Kubernetes' built-in hostPath provisioner is not used, because hostPath volumes
+// ignore a pod's fsGroup.
 
 import { chmodSync, mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type Api, ApiRefusal, type KubeObject, openApi } from './api.ts'
+import { type Api, KubeApiError, type KubeObject, openApi } from './api.ts'
 
 const PROVISIONER = 'skep.dev/local'
 const NODE = 'volume.kubernetes.io/selected-node'
@@ -15,11 +16,11 @@ const CONFLICT = 409
 type Claim = KubeObject & { readonly spec: { readonly accessModes: unknown; readonly resources: Requests } }
 type Requests = { readonly requests: unknown }
 
-async function provide(api: Api, root: string, { metadata, spec }: Claim): Promise<void> {
+async function provision(api: Api, root: string, { metadata, spec }: Claim): Promise<void> {
   const name = `pvc-${metadata.uid}`
   const path = join(root, name)
   mkdirSync(path, { recursive: true })
-  // Whatever the umask is.
+  // Set the mode explicitly, because mkdir applies the umask.
   chmodSync(path, 0o777)
   const node = { key: 'kubernetes.io/hostname', operator: 'In', values: [metadata.annotations?.[NODE]] }
   const { namespace, name: claim, uid } = metadata
@@ -39,12 +40,12 @@ async function provide(api: Api, root: string, { metadata, spec }: Claim): Promi
   })
 }
 
-async function look(api: Api, root: string): Promise<void> {
+async function reconcile(api: Api, root: string): Promise<void> {
   const volumes = await api.list('persistentvolumes', '')
-  const made = new Set(volumes.map(({ metadata }) => metadata.name))
+  const existing = new Set(volumes.map(({ metadata }) => metadata.name))
   for (const claim of await api.list('persistentvolumeclaims', '')) {
-    const waits = claim.status?.phase === 'Pending' && claim.metadata.annotations?.[NODE] !== undefined
-    if (waits && !made.has(`pvc-${claim.metadata.uid}`)) await provide(api, root, claim as Claim)
+    const pending = claim.status?.phase === 'Pending' && claim.metadata.annotations?.[NODE] !== undefined
+    if (pending && !existing.has(`pvc-${claim.metadata.uid}`)) await provision(api, root, claim as Claim)
   }
   for (const { metadata, status } of volumes) {
     if (status?.phase !== 'Released') continue
@@ -55,8 +56,9 @@ async function look(api: Api, root: string): Promise<void> {
 
 const api = await openApi([], process.env)
 for (;;) {
-  await look(api, process.argv[2]!).catch((error: Error) => {
-    if (!(error instanceof ApiRefusal && error.code === CONFLICT)) process.stderr.write(`${error.message}\n`)
+  await reconcile(api, process.argv[2]!).catch((error: Error) => {
+    if (!(error instanceof KubeApiError && error.code === CONFLICT))
+      process.stderr.write(`${error.message}\n`)
   })
   await sleep(POLL_MS)
 }

@@ -1,6 +1,6 @@
-// `npm run e2e:kube`: operator, chart and image on a real Kubernetes, with users outside who go on announcing
-// while pods, nodes, networks, disks and the operator are lost. Refuses: to end without counts, to wait
-// without bound, or to leave a cluster behind.
+// Entry point of `npm run e2e:kube`. Tests the operator, chart and image on a real Kubernetes cluster.
+// External clients keep announcing while the scenarios take away pods, nodes, networks, disks and the
+// operator.
 
 import { mkdtempSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -20,11 +20,18 @@ import { page } from './scenarios/page.ts'
 import { rollback, rollout, upgrade } from './scenarios/upgrade.ts'
 import { xdp } from './scenarios/xdp.ts'
 import { openTarget, type Target } from './target.ts'
-import { type EventRow, patiently, type Scenario, setPatience, type World, whole } from './world.ts'
+import {
+  type EventRow,
+  type Scenario,
+  type ScenarioContext,
+  scaledTimeout,
+  setTimeoutFactor,
+  waitUntilHealthy,
+} from './world.ts'
 
 /**
- * In this order; what needs no cluster comes first, then create, and uninstall last. After `operator` another
- * image runs than the chart knows.
+ * Scenarios in execution order. Those that install their own cluster come first, then `create`, and
+ * `uninstall` is last. After `operator`, the running image differs from the one in the Helm release.
  */
 const SCENARIOS: readonly Scenario[] = [
   ...[
@@ -53,8 +60,8 @@ const SCENARIOS: readonly Scenario[] = [
   ...[power, addresses, cut, key, certificates, deletion, backup, quorum, uninstall],
 ]
 
-/** They begin with a released version. */
-const AGED: readonly Scenario[] = [upgrade, rollback]
+/** Scenarios that start from a released version. */
+const UPGRADE_SCENARIOS: readonly Scenario[] = [upgrade, rollback]
 
 const HELP = `npm run e2e:kube -- [--full] [--only NAME,...] [--seed N] [--nodes 3] [--keep] [--json FILE]
 
@@ -88,9 +95,9 @@ type Settings = {
 }
 type Result = { scenario: string; outcome: 'passed' | 'failed' | 'skipped'; minutes: number; why: string }
 
-const say = (line: string): void => void process.stdout.write(`${line}\n`)
+const print = (line: string): void => void process.stdout.write(`${line}\n`)
 
-function read(): Settings | number {
+function parseSettings(): Settings | number {
   try {
     const { values } = parseArgs({
       options: {
@@ -109,7 +116,7 @@ function read(): Settings | number {
       },
     })
     if (values.help === true) {
-      say(HELP)
+      print(HELP)
       return 0
     }
     const [seed, nodes] = [Number(values.seed), Number(values.nodes)]
@@ -117,7 +124,7 @@ function read(): Settings | number {
     if (!Number.isInteger(nodes) || nodes < 1 || nodes > 9) throw new Error('--nodes: 1 to 9')
     const patience = Number(values.patience)
     if (!(patience >= 1 && patience <= 20)) throw new Error('--patience: 1 to 20')
-    setPatience(patience)
+    setTimeoutFactor(patience)
     const only = values.only?.split(',')
     for (const name of only ?? [])
       if (!SCENARIOS.some((one) => one.name === name)) throw new Error(`--only: no such scenario: ${name}`)
@@ -127,7 +134,7 @@ function read(): Settings | number {
     const { json, image, state, 'next-image': nextImage } = values
     const keep = values.keep || state !== undefined
     const scenarios = withCluster(chosen)
-    const from = chosen.some((one) => AGED.includes(one)) ? values.from : undefined
+    const from = chosen.some((one) => UPGRADE_SCENARIOS.includes(one)) ? values.from : undefined
     return { scenarios, seed, nodes, keep, state, json, image, nextImage, from }
   } catch (error) {
     process.stderr.write(`${(error as Error).message}\n${HELP}\n`)
@@ -135,26 +142,23 @@ function read(): Settings | number {
   }
 }
 
-/** All but those that are alone work with the cluster that `create` makes. */
+/** Adds `create` to the selection unless every selected scenario installs its own cluster (`alone`). */
 const withCluster = (chosen: readonly Scenario[]): readonly Scenario[] => {
   const needed = chosen.some(({ alone }) => alone !== true)
   return SCENARIOS.filter((one) => chosen.includes(one) || (one === create && needed))
 }
 
-const inTime = async (scenario: Scenario, world: World): Promise<void> => {
+const runWithTimeout = async (scenario: Scenario, world: ScenarioContext): Promise<void> => {
   let timer: NodeJS.Timeout | undefined
-  const late = new Promise<never>((_, failed) => {
-    const minutes = patiently(scenario.minutes)
+  const timeout = new Promise<never>((_, failed) => {
+    const minutes = scaledTimeout(scenario.minutes)
     timer = setTimeout(() => failed(new Error(`not over after ${minutes} minutes`)), minutes * 60_000)
   })
-  await Promise.race([scenario.run(world), late]).finally(() => clearTimeout(timer))
+  await Promise.race([scenario.run(world), timeout]).finally(() => clearTimeout(timer))
 }
 
-/**
- * One scenario; on a failure all that helps is written to a folder, and the cluster gets time to become whole
- * again.
- */
-async function runOne(scenario: Scenario, world: World, folder: () => string): Promise<Result> {
+/** Runs one scenario. On failure it dumps diagnostics and gives the cluster time to recover. */
+async function runOne(scenario: Scenario, world: ScenarioContext, folder: () => string): Promise<Result> {
   const { name } = scenario
   world.scenario = name
   const begin = performance.now()
@@ -162,31 +166,31 @@ async function runOne(scenario: Scenario, world: World, folder: () => string): P
     ...{ scenario: name, outcome, why },
     minutes: (performance.now() - begin) / 60_000,
   })
-  say(`--- ${name}: ${scenario.what}`)
+  print(`--- ${name}: ${scenario.what}`)
   try {
-    await inTime(scenario, world)
+    await runWithTimeout(scenario, world)
     await scenario.end?.(world)
     return result('passed')
   } catch (error) {
     const why = (error as Error).message
-    say(`FAILED  ${name}: ${why}`)
+    print(`FAILED  ${name}: ${why}`)
     const report = await world.outside?.report().catch(() => undefined)
-    say(
+    print(
       `        see ${await dump(world.target, join(folder(), name), (error as Error).stack ?? why, report)}`,
     )
     const failed = result('failed', why)
-    if (scenario.end !== undefined) await scenario.end(world).catch((fault: Error) => say(fault.message))
-    else if (world.outside !== undefined) await whole(world, 3, 60).catch(() => {})
+    if (scenario.end !== undefined) await scenario.end(world).catch((fault: Error) => print(fault.message))
+    else if (world.outside !== undefined) await waitUntilHealthy(world, 3, 60).catch(() => {})
     return failed
   }
 }
 
 async function runAll(settings: Settings, target: Target): Promise<{ results: Result[]; rows: EventRow[] }> {
-  let made: string | undefined
-  const folder = (): string => (made ??= mkdtempSync(join(tmpdir(), 'skep-kube-failed-')))
+  let dumpDir: string | undefined
+  const folder = (): string => (dumpDir ??= mkdtempSync(join(tmpdir(), 'skep-kube-failed-')))
   const rows: EventRow[] = []
   const random = new Random(settings.seed)
-  const world: World = { target, random, say, rows, outside: undefined, scenario: '' }
+  const world: ScenarioContext = { target, random, say: print, rows, outside: undefined, scenario: '' }
   const results: Result[] = []
   for (const scenario of settings.scenarios) {
     const failed = results.some((one) => one.scenario === create.name && one.outcome === 'failed')
@@ -194,7 +198,7 @@ async function runAll(settings: Settings, target: Target): Promise<{ results: Re
       ? 'there is no cluster'
       : scenario.lab === true && target.lab === undefined
         ? 'needs nodes that can be broken'
-        : AGED.includes(scenario) && settings.image !== undefined
+        : UPGRADE_SCENARIOS.includes(scenario) && settings.image !== undefined
           ? 'needs images of two versions, which are packed for the test cluster and for kind'
           : scenario === uninstall && settings.keep
             ? '--keep'
@@ -230,20 +234,20 @@ function table(rows: readonly EventRow[]): string {
 }
 
 async function main(): Promise<number> {
-  const settings = read()
+  const settings = parseSettings()
   if (typeof settings === 'number') return settings
-  say(`seed ${settings.seed}`)
-  const target = await openTarget({ ...settings, say })
+  print(`seed ${settings.seed}`)
+  const target = await openTarget({ ...settings, say: print })
   if ('missing' in target) {
-    say(`kube: not run here: ${target.missing}`)
-    say(`kube: 0 passed, 0 failed, ${settings.scenarios.length} skipped`)
+    print(`kube: not run here: ${target.missing}`)
+    print(`kube: 0 passed, 0 failed, ${settings.scenarios.length} skipped`)
     return 0
   }
   const { results, rows } = await runAll(settings, target)
-  say('')
-  if (rows.length > 0) say(`${table(rows)}\n`)
+  print('')
+  if (rows.length > 0) print(`${table(rows)}\n`)
   for (const { scenario, outcome, minutes, why } of results)
-    say(
+    print(
       `${outcome.padEnd(7)}  ${minutes.toFixed(1)} min  ${scenario}${why === '' ? '' : `: ${why.slice(0, 200)}`}`,
     )
   if (settings.json !== undefined)
@@ -252,13 +256,14 @@ async function main(): Promise<number> {
     results.filter((one) => one.outcome === outcome).length
   if (settings.keep && target.lab !== undefined) {
     const [script] = target.lab.inside
-    say(
+    print(
       `left running: export BIN=${target.lab.env.BIN} STATE=${target.lab.state}; ${script} exec kubectl get tc -A; ${script} down`,
     )
   } else await target.lab?.down()
   const failed = results.filter((one) => one.outcome === 'failed').map((one) => one.scenario)
-  if (failed.length > 0) say(`again: npm run e2e:kube -- --seed ${settings.seed} --only ${failed.join(',')}`)
-  say(`kube: ${count('passed')} passed, ${count('failed')} failed, ${count('skipped')} skipped`)
+  if (failed.length > 0)
+    print(`again: npm run e2e:kube -- --seed ${settings.seed} --only ${failed.join(',')}`)
+  print(`kube: ${count('passed')} passed, ${count('failed')} failed, ${count('skipped')} skipped`)
   return failed.length === 0 ? 0 : 1
 }
 

@@ -1,5 +1,5 @@
-// Where the scenarios run: the test cluster of lab.ts, or the cluster that KUBECONFIG names. Refuses: to
-// guess what a foreign cluster allows; what needs the test cluster's power is left out there, and listed.
+// Selects the Kubernetes cluster for the scenarios: the local test cluster of lab.ts, or the cluster in
+// KUBECONFIG. On an external cluster, scenarios that need control of the nodes are skipped and listed.
 
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
@@ -11,17 +11,17 @@ import { olderTree, THIS_TREE } from '../older-tree.ts'
 import { type Api, openApi } from './api.ts'
 import { buildServers } from './build.ts'
 import { buildImage } from './image.ts'
-import { type Done, type Lab, labAt, runProgram, startLab } from './lab.ts'
+import { type CommandResult, type Lab, labAt, runProgram, startLab } from './lab.ts'
 import { type Outside, startOutside } from './outside-link.ts'
 
-/** An image name without registry and its tags, which are versions. */
+/** The image repository and the tags under test. Each tag is a version number. */
 export type Images = {
   readonly repository: string
-  /** This tree's image. */
+  /** Tag of this tree's image. */
   readonly tag: string
-  /** The same, which says that it is a newer version. */
+  /** Tag of the same image labeled as a newer version, or undefined if there is none. */
   readonly next: string | undefined
-  /** A released version, packed from its own tree by its own tool, with the chart that it came with. */
+  /** A released version, built by its own tooling from its own tree, and the chart that it shipped with. */
   readonly older: { readonly tag: string; readonly chart: string } | undefined
 }
 
@@ -30,21 +30,21 @@ export type Target = {
   readonly api: Api
   readonly images: Images
   readonly env: NodeJS.ProcessEnv
-  kubectl(args: readonly string[], options?: { input?: string; timeoutMs?: number }): Promise<Done>
-  helm(args: readonly string[], options?: { major?: 3 | 4; timeoutMs?: number }): Promise<Done>
-  /** Users of the tracker behind this Service, on a host outside. */
+  kubectl(args: readonly string[], options?: { input?: string; timeoutMs?: number }): Promise<CommandResult>
+  helm(args: readonly string[], options?: { major?: 3 | 4; timeoutMs?: number }): Promise<CommandResult>
+  /** Starts simulated users of this Service on an external host. */
   users(namespace: string, service: string, seed: number): Promise<Outside>
 }
 
 export type TargetOptions = {
   readonly nodes: number
   readonly keep: boolean
-  /** A test cluster that an earlier run left: its folder. */
+  /** State directory of a test cluster left by an earlier run. */
   readonly state: string | undefined
-  /** For a cluster of one's own: what it can pull, as repository:tag. */
+  /** For an external cluster: an image that it can pull, as repository:tag. */
   readonly image: string | undefined
   readonly nextImage: string | undefined
-  /** The released version that is upgraded; undefined: none is. */
+  /** The released version to upgrade from, or undefined if no upgrade scenario runs. */
   readonly from: string | undefined
   readonly say: (line: string) => void
 }
@@ -55,10 +55,10 @@ const NEXT_VERSION = VERSION.replace(/\d+$/, (patch) => String(Number(patch) + 1
 const IMPORT_MS = 300_000
 
 export async function openTarget(options: TargetOptions): Promise<Target | { missing: string }> {
-  return (process.env.KUBECONFIG ?? '') === '' ? openLab(options) : openOwn(options)
+  return (process.env.KUBECONFIG ?? '') === '' ? openLab(options) : openExternal(options)
 }
 
-/** Programs of the cluster that is there, with Helm's own folders away from the user's. */
+/** Returns kubectl and helm runners for the cluster. */
 function programs(
   inside: readonly string[],
   env: NodeJS.ProcessEnv,
@@ -72,7 +72,7 @@ function programs(
   }
 }
 
-function scratch(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
+function withTempHelmHome(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
   const folder = mkdtempSync(join(tmpdir(), 'skep-helm-'))
   process.on('exit', () => rmSync(folder, { recursive: true, force: true }))
   const own = { HELM_CACHE_HOME: folder, HELM_CONFIG_HOME: folder, HELM_DATA_HOME: folder }
@@ -90,9 +90,9 @@ async function openLab(options: TargetOptions): Promise<Target | { missing: stri
     options.state === undefined
       ? await startLab(built.folder, { nodes: options.nodes, keep: options.keep, say })
       : labAt(options.state, built.folder, options.nodes)
-  const images = await packed(options, lab.state, (archive) => lab.act('load', archive))
+  const images = await buildAndLoadImages(options, lab.state, (archive) => lab.act('load', archive))
   say('images are on all nodes')
-  const env = scratch(lab.env)
+  const env = withTempHelmHome(lab.env)
   return {
     lab,
     images,
@@ -107,12 +107,12 @@ async function openLab(options: TargetOptions): Promise<Target | { missing: stri
   }
 }
 
-async function openOwn(options: TargetOptions): Promise<Target | { missing: string }> {
+async function openExternal(options: TargetOptions): Promise<Target | { missing: string }> {
   const found = await kubeTools()
   const { helm3, helm4, kubectl } =
     found.kind === 'tools' ? found.tools : { helm3: 'helm', helm4: 'helm', kubectl: 'kubectl' }
-  const env = scratch(process.env)
-  const images = await ownImages(options, env)
+  const env = withTempHelmHome(process.env)
+  const images = await externalImages(options, env)
   if (images === undefined)
     return {
       missing:
@@ -133,8 +133,11 @@ async function openOwn(options: TargetOptions): Promise<Target | { missing: stri
   }
 }
 
-/** What was named; or, for kind, an image of this checkout, loaded into its nodes. */
-async function ownImages(options: TargetOptions, env: NodeJS.ProcessEnv): Promise<Images | undefined> {
+/**
+ * Returns the images given on the command line. For kind, builds them from this checkout and loads them
+ * instead.
+ */
+async function externalImages(options: TargetOptions, env: NodeJS.ProcessEnv): Promise<Images | undefined> {
   if (options.image !== undefined) {
     const cut = options.image.lastIndexOf(':')
     const next = options.nextImage?.slice(options.nextImage.lastIndexOf(':') + 1)
@@ -150,7 +153,7 @@ async function ownImages(options: TargetOptions, env: NodeJS.ProcessEnv): Promis
   if (name === undefined) return undefined
   const folder = mkdtempSync(join(tmpdir(), 'skep-kind-'))
   try {
-    return await packed(options, folder, async (archive) => {
+    return await buildAndLoadImages(options, folder, async (archive) => {
       const load = ['kind', 'load', 'image-archive', archive, '--name', name]
       const done = await runProgram(load, { env, timeoutMs: IMPORT_MS })
       if (done.code !== 0) throw new Error(`kind load image-archive: ${done.err}`)
@@ -160,8 +163,8 @@ async function ownImages(options: TargetOptions, env: NodeJS.ProcessEnv): Promis
   }
 }
 
-/** Images of this tree, and of an older one if that is wanted, one after another packed and loaded. */
-async function packed(
+/** Builds and loads this tree's images and, if requested, the image of the older version. */
+async function buildAndLoadImages(
   { from, say }: TargetOptions,
   folder: string,
   load: (archive: string) => Promise<void>,
@@ -176,7 +179,7 @@ async function packed(
     await each(version, (output, name) => buildImage({ output, name, version }))
   const images = { repository: REPOSITORY, tag: VERSION, next: NEXT_VERSION }
   if (from === undefined) return { ...images, older: undefined }
-  // One scenario fails without it, not all.
+  // Without the older tree only the upgrade scenarios fail, so continue.
   const tree = await olderTree(from, say).catch((error: Error) => say(`FAILED  ${error.message}`))
   if (tree === undefined) return { ...images, older: undefined }
   await each(tree.version, async (output, name) => {
@@ -187,7 +190,7 @@ async function packed(
   return { ...images, older: { tag: tree.version, chart: join(tree.root, 'charts/skep') } }
 }
 
-/** Our own address on the way to the nodes: what the tracker sees, unless something translates it. */
+/** Returns the local address on the route to the nodes. The tracker sees this address unless there is NAT. */
 async function addressTowards(api: Api): Promise<string> {
   const [node] = await api.list('nodes', '')
   const addresses = (node?.status?.addresses ?? []) as { type: string; address: string }[]

@@ -1,6 +1,5 @@
-// `npm run test:kube`: the tests that only Helm, kubectl and a real API server can judge (`*.kube.ts`), after
-// these were made ready. Refuses: to skip one of them. Where the servers cannot be built it says so once, and
-// ends with 0.
+// Entry point of `npm run test:kube`. Fetches Helm, kubectl and the API server, then runs the tests that need
+// them (`*.kube.ts`). If the tools are unavailable, it prints the reason and exits with 0.
 
 import { spawnSync } from 'node:child_process'
 import { globSync } from 'node:fs'
@@ -15,16 +14,16 @@ micromamba, which fetches the servers once.
 
 Exit codes: 0 all passed or nothing could be run here (said so), 1 something failed.`
 
-const say = (line: string): void => void process.stdout.write(`${line}\n`)
+const print = (line: string): void => void process.stdout.write(`${line}\n`)
 
 async function main(chosen: readonly string[]): Promise<number> {
   if (chosen.includes('--help')) {
-    say(HELP)
+    print(HELP)
     return 0
   }
-  const built = await buildServers(say)
+  const built = await buildServers(print)
   if (built.kind === 'missing') {
-    say(`kube tests: not run here: ${built.reason}`)
+    print(`kube tests: not run here: ${built.reason}`)
     return 0
   }
   const files = chosen.length > 0 ? chosen : globSync('e2e/kube/*.kube.ts', { cwd: ROOT })

@@ -1,6 +1,6 @@
-// What every scenario works with: one cluster under test, what it says of itself, the users outside, and the
-// table of events with their silences. Refuses: waits without bound, and events that end while something
-// acknowledged is missing.
+// Shared context and helpers for the Kubernetes scenarios: the cluster's status, polling with timeouts, the
+// external clients, and the table of events with their outage times. Every event ends with a check that
+// nothing acknowledged was lost.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Random } from '@skep/testing/random.ts'
@@ -12,8 +12,8 @@ export const NAMESPACE = 'skep-e2e'
 export const RELEASE = 'skep'
 export const CLUSTER = 'skep'
 const POLL_MS = 100
-/** Answers that were under way when an event was over still count to it. */
-const AFTERWARDS_MS = 1500
+/** Extra measurement time after an event, so that requests still in flight count toward it. */
+const TRAILING_MS = 1500
 
 export type Member = {
   name: string
@@ -43,21 +43,21 @@ export type ClusterStatus = {
 export type EventRow = {
   readonly scenario: string
   readonly event: string
-  /** Until all was as it should be again. */
+  /** Time until the cluster had recovered. */
   readonly tookMs: number
   readonly silenceMs: number
   readonly worstMs: number
   readonly unanswered: number
-  /** More to say of it. */
+  /** Additional text for the report. */
   readonly note: string
 }
 
-export type World = {
+export type ScenarioContext = {
   readonly target: Target
   readonly random: Random
   readonly say: (line: string) => void
   readonly rows: EventRow[]
-  /** Set by the scenario that creates the cluster. */
+  /** The external clients. Set by the scenario that creates the cluster. */
   outside: Outside | undefined
   scenario: string
 }
@@ -65,52 +65,60 @@ export type World = {
 export type Scenario = {
   readonly name: string
   readonly what: string
-  /** In the set that runs by default. */
+  /** True if the scenario runs without `--full`. */
   readonly usual: boolean
-  /** Needs nodes that can be broken. */
+  /** True if the scenario needs the local test cluster, where node faults can be injected. */
   readonly lab?: true
-  /** Makes a cluster of its own before there is the one that all others work with. */
+  /** True if the scenario installs its own cluster, and so runs before the shared one is created. */
   readonly alone?: true
-  /** Minutes it may take. */
+  /** Timeout in minutes. */
   readonly minutes: number
-  run(world: World): Promise<void>
-  /** Takes away what it made, however it ended. */
-  end?(world: World): Promise<void>
+  run(world: ScenarioContext): Promise<void>
+  /** Cleans up after the scenario, whether it passed or failed. */
+  end?(world: ScenarioContext): Promise<void>
 }
 
-let patience = 1
-/** On a machine that is busy with other things, all bounds are so many times as long. */
-export const setPatience = (times: number): void => {
-  patience = times
+let timeoutFactor = 1
+/** Sets a multiplier for all timeouts, for use on a busy machine. */
+export const setTimeoutFactor = (times: number): void => {
+  timeoutFactor = times
 }
-export const patiently = (amount: number): number => amount * patience
+export const scaledTimeout = (amount: number): number => amount * timeoutFactor
 
 /**
- * Asks until it is so; what it was instead is in the error. `ask` returns undefined for yes, else what is in
- * the way.
+ * Polls `check` until it returns undefined. Any string that it returns is the reason for waiting, and the
+ * last one appears in the timeout error.
  */
 export async function waitFor(
   what: string,
-  atMost: number,
-  ask: () => Promise<string | undefined>,
+  timeoutSeconds: number,
+  check: () => Promise<string | undefined>,
 ): Promise<void> {
-  const seconds = patiently(atMost)
+  const seconds = scaledTimeout(timeoutSeconds)
   const end = performance.now() + seconds * 1000
   for (;;) {
-    const why = await ask().catch((error: Error) => error.message)
+    const why = await check().catch((error: Error) => error.message)
     if (why === undefined) return
     if (performance.now() > end) throw new Error(`${what}: not within ${seconds} s: ${why}`)
     await sleep(POLL_MS)
   }
 }
 
-export async function clusterOf(world: World, name = CLUSTER, namespace = NAMESPACE): Promise<KubeObject> {
+export async function clusterOf(
+  world: ScenarioContext,
+  name = CLUSTER,
+  namespace = NAMESPACE,
+): Promise<KubeObject> {
   const found = await world.target.api.get('trackerclusters', namespace, name)
   if (found === undefined) throw new Error(`there is no TrackerCluster ${name}`)
   return found
 }
 
-export async function statusOf(world: World, name = CLUSTER, namespace = NAMESPACE): Promise<ClusterStatus> {
+export async function statusOf(
+  world: ScenarioContext,
+  name = CLUSTER,
+  namespace = NAMESPACE,
+): Promise<ClusterStatus> {
   return ((await clusterOf(world, name, namespace)).status ?? {}) as ClusterStatus
 }
 
@@ -122,9 +130,12 @@ export const condition = (
   return { status: found?.status ?? 'absent', reason: found?.reason ?? '', message: found?.message ?? '' }
 }
 
-/** Undefined when the cluster is whole with so many replicas; else a sentence. */
-export async function notWhole(
-  world: World,
+/**
+ * Returns undefined if the cluster is healthy with this many replicas, and otherwise the reason why it is
+ * not.
+ */
+export async function unhealthyReason(
+  world: ScenarioContext,
   replicas: number,
   name = CLUSTER,
   namespace = NAMESPACE,
@@ -140,8 +151,8 @@ export async function notWhole(
     return `${status.readyReplicas} of ${replicas} replicas are ready: ${last}`
   if (status.leader === undefined) return 'no leader is known'
   const voters = status.members?.filter((one) => one.role === 'Leader' || one.role === 'Voter').length
-  const wished = Math.min(5, replicas % 2 === 1 ? replicas : replicas - 1)
-  if (voters !== wished) return `${voters} of ${wished} vote: ${last}`
+  const desiredVoters = Math.min(5, replicas % 2 === 1 ? replicas : replicas - 1)
+  if (voters !== desiredVoters) return `${voters} of ${desiredVoters} vote: ${last}`
   if ((status.members?.length ?? 0) !== replicas)
     return `${status.members?.length} members of ${replicas}: ${last}`
   const progressing = condition(status, 'Progressing')
@@ -149,10 +160,15 @@ export async function notWhole(
   return undefined
 }
 
-export const whole = (world: World, replicas: number, seconds: number, name = CLUSTER): Promise<void> =>
-  waitFor(`${name} whole with ${replicas}`, seconds, () => notWhole(world, replicas, name))
+export const waitUntilHealthy = (
+  world: ScenarioContext,
+  replicas: number,
+  seconds: number,
+  name = CLUSTER,
+): Promise<void> =>
+  waitFor(`${name} whole with ${replicas}`, seconds, () => unhealthyReason(world, replicas, name))
 
-export async function leaderOf(world: World, name = CLUSTER): Promise<string> {
+export async function leaderOf(world: ScenarioContext, name = CLUSTER): Promise<string> {
   let leader: string | undefined
   await waitFor('a leader', 30, async () => {
     leader = (await statusOf(world, name)).leader
@@ -161,30 +177,30 @@ export async function leaderOf(world: World, name = CLUSTER): Promise<string> {
   return leader!
 }
 
-/** A member that follows and votes. */
-export async function followerOf(world: World): Promise<string> {
+/** Returns the name of a random voting follower. */
+export async function followerOf(world: ScenarioContext): Promise<string> {
   const { members = [] } = await statusOf(world)
   const voters = members.filter((one) => one.role === 'Voter')
   if (voters.length === 0) throw new Error('there is no follower')
   return world.random.pick(voters).name
 }
 
-export async function nodeOf(world: World, pod: string): Promise<string> {
+export async function nodeOf(world: ScenarioContext, pod: string): Promise<string> {
   const found = await world.target.api.get('pods', NAMESPACE, pod)
   const node = found?.spec?.nodeName
   if (typeof node !== 'string') throw new Error(`${pod} runs nowhere`)
   return node
 }
 
-export const setSpec = (world: World, spec: object, name = CLUSTER): Promise<void> =>
+export const setSpec = (world: ScenarioContext, spec: object, name = CLUSTER): Promise<void> =>
   world.target.api.patch('trackerclusters', NAMESPACE, name, { spec })
 
 /**
- * Something happens to the cluster while users go on announcing. `until` waits for the end; then everything
- * that was acknowledged is looked for at every replica.
+ * Runs `act` under client load and waits with `until` for recovery. Records the outage in the event table,
+ * then checks that every replica has all acknowledged announces.
  */
-export async function event(
-  world: World,
+export async function measureEvent(
+  world: ScenarioContext,
   name: string,
   act: () => Promise<void>,
   until: () => Promise<void>,
@@ -197,7 +213,7 @@ export async function event(
   await act()
   await until()
   const tookMs = performance.now() - begin
-  await sleep(AFTERWARDS_MS)
+  await sleep(TRAILING_MS)
   const { silenceMs, worstMs, unanswered } = await outside.report()
   const row = {
     scenario: world.scenario,
@@ -210,12 +226,12 @@ export async function event(
   }
   world.rows.push(row)
   world.say(rowText(row))
-  await nothingLost(world)
+  await assertNothingLost(world)
   return row
 }
 
-/** Every swarm is asked of every ready replica. */
-async function nothingLost(world: World): Promise<void> {
+/** Queries every swarm at every ready replica, and throws on a consistency violation. */
+async function assertNothingLost(world: ScenarioContext): Promise<void> {
   const report = await world.outside!.check()
   if (report.faultCount > 0)
     throw new Error(`${report.faultCount} answers cannot be true: ${report.faults.slice(0, 4).join('; ')}`)

@@ -1,12 +1,12 @@
-// Avahi, the responder of most Linux machines, on a host of its own: the judge of what we say by multicast
-// DNS, and whose services we must find. Refuses: the machine's own avahi and its bus.
+// Runs Avahi, the usual mDNS responder on Linux, on a test host, as an independent check of Skep's DNS-SD. It
+// has a private D-Bus and does not touch the machine's own Avahi.
 
 import { spawnSync } from 'node:child_process'
 import type { Host } from '../network.ts'
-import { has, type Program, startProgram, until } from '../processes.ts'
+import { hasProgram, type Program, startProgram, until } from '../processes.ts'
 
 const READY_MS = 20_000
-/** Its own /run, with a bus in it; everything ends with this shell. */
+/** Mounts a private /run, then starts D-Bus and Avahi in one process group. */
 const SCRIPT = `mount -t tmpfs none /run && mkdir -p /run/dbus /run/avahi-daemon
 dbus-daemon --system --nofork --nopidfile &
 while [ ! -S /run/dbus/system_bus_socket ]; do sleep 0.05; done
@@ -14,17 +14,18 @@ exec avahi-daemon --no-drop-root --no-rlimits --no-chroot`
 
 export type Avahi = {
   /**
-   * A service as avahi-browse has it: interface, protocol, name, type, domain, host, address, port, texts.
+   * Returns the resolved services from avahi-browse. Each has these fields: interface, protocol, name, type,
+   * domain, host, address, port, TXT.
    */
   browse(type: string): string[][]
-  /** Puts this before a command of avahi's. */
+  /** Command prefix for running Avahi's tools against this instance. */
   readonly enter: readonly string[]
   stop(): Promise<void>
 }
 
-/** Debian's packages. */
+/** The required Debian packages. */
 export const AVAHI = ['avahi-daemon', 'avahi-utils', 'dbus']
-export const hasAvahi = (): boolean => ['avahi-daemon', 'avahi-browse', 'dbus-daemon'].every(has)
+export const hasAvahi = (): boolean => ['avahi-daemon', 'avahi-browse', 'dbus-daemon'].every(hasProgram)
 
 export async function startAvahi(host: Host, log: string): Promise<Avahi> {
   const own = ['unshare', '--mount', '--propagation', 'private', 'sh', '-c', SCRIPT]

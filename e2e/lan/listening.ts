@@ -1,6 +1,5 @@
-// `skep multicast --listen` by IPv4 and IPv6, and where the cluster's groups do not get through: then it
-// finds the replicas by DNS-SD, while the client waits. Refuses: clients' own patience; two peers are
-// announced.
+// Tests `skep multicast --listen` over IPv4 and IPv6. One instance uses the cluster's multicast groups. The
+// other cannot reach them and must find the replicas by DNS-SD while the client waits.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -9,35 +8,35 @@ import type { Host } from '../network.ts'
 import { environment } from '../tracker-process.ts'
 import { skep, startListening } from './neighbourhood.ts'
 
-const DEAF = ['--group', '239.255.255.1:9', '--group6', '[ff15::9]:9']
+const WRONG_GROUPS = ['--group', '239.255.255.1:9', '--group6', '[ff15::9]:9']
 
-export async function playListening(host: Host, folder: string): Promise<void> {
+export async function testListenMode(host: Host, folder: string): Promise<void> {
   const both = await startListening(host, join(folder, 'listen.log'), '127.0.0.1:6969,[::1]:6969')
-  const deaf = await startListening(
+  const dnsSdOnly = await startListening(
     host,
     join(folder, 'listen-deaf.log'),
     '127.0.0.1:6970,[::1]:6970',
-    ...DEAF,
+    ...WRONG_GROUPS,
   )
   try {
-    // Of the other family nobody is told by UDP.
+    // UDP responses list only peers of the same address family, so test each family separately.
     await Promise.all(
       ['127.0.0.1', '[::1]'].map((at) => announce(host, `udp://${at}:6969`, `udp://${at}:6970`)),
     )
   } finally {
-    await Promise.all([both.stop(), deaf.stop()])
+    await Promise.all([both.stop(), dnsSdOnly.stop()])
   }
 }
 
-/** The peer of each URL must be told of the other's. */
+/** Announces one peer per URL. Each must be returned to the other. */
 async function announce(host: Host, ...urls: readonly string[]): Promise<void> {
   const [command, ...args] = skep(host, 'announce', '--patience', '30', ...urls)
   const child = spawn(command!, args, { env: environment(), stdio: ['ignore', 'pipe', 'pipe'] })
-  let told = ''
+  let output = ''
   for (const stream of [child.stdout, child.stderr])
     stream.on('data', (text: Buffer) => {
-      told += text.toString()
+      output += text.toString()
     })
   const [code] = (await once(child, 'close')) as [number | null]
-  if (code !== 0) throw new Error(`skep announce ended with ${code}\n${told}`)
+  if (code !== 0) throw new Error(`skep announce ended with ${code}\n${output}`)
 }

@@ -1,5 +1,5 @@
-// A cluster of two on a local network where nobody is told an address: real clients find each other through
-// its group, and avahi finds the replicas. All at once. Refuses: to be slower than a minute.
+// LAN discovery tests against a two-replica cluster whose addresses are not configured anywhere. Real clients
+// find each other through the multicast group, and Avahi finds the replicas. All tests run concurrently.
 
 import { mkdirSync } from 'node:fs'
 import type { Client } from '../clients/programs.ts'
@@ -7,40 +7,40 @@ import type { Host } from '../network.ts'
 import { logTail } from '../processes.ts'
 import { hasAvahi } from './avahi.ts'
 import { PAIR_HOSTS, planLanPairs } from './clients.ts'
-import { playListening } from './listening.ts'
-import { startNeighbourhood } from './neighbourhood.ts'
-import { playServices } from './services.ts'
+import { testListenMode } from './listening.ts'
+import { startLanCluster } from './neighbourhood.ts'
+import { testDnsSd } from './services.ts'
 
 const REPLICAS = 2
-/** Before each name, so that `--only near` runs them all. */
+/** Prefix of every test name, so that `--only near` selects them all. */
 const PREFIX = 'near: '
 
 type Outcome = { readonly name: string; readonly failure: string | undefined }
-export type NearOptions = {
+export type LanTestOptions = {
   readonly clients: readonly Client[]
   readonly only: string | undefined
   readonly say: (line: string) => void
-  /** NEAR_HOSTS of them. */
+  /** Must have `LAN_HOSTS` entries. */
   readonly hosts: readonly Host[]
   readonly folder: string
 }
 
-export const NEAR_HOSTS = REPLICAS + 2 + PAIR_HOSTS
+export const LAN_HOSTS = REPLICAS + 2 + PAIR_HOSTS
 
-export async function playNear({ clients, only, say, hosts, folder }: NearOptions): Promise<Outcome[]> {
+export async function runLanTests({ clients, only, say, hosts, folder }: LanTestOptions): Promise<Outcome[]> {
   mkdirSync(folder)
-  const begun = performance.now()
-  // Intervals are short, so that who comes first hears of the others soon.
+  const startMs = performance.now()
+  // Use short intervals, so that the first client to announce soon learns of the others.
   const intervals = ['--interval', '30s', '--interval-max', '60s', '--interval-min', '5s']
-  const near = startNeighbourhood(folder, hosts.slice(0, REPLICAS), ['--lsd', 'on', ...intervals])
-  const judge = hosts[REPLICAS]!
+  const lan = startLanCluster(folder, hosts.slice(0, REPLICAS), ['--lsd', 'on', ...intervals])
+  const avahiHost = hosts[REPLICAS]!
   const others = hosts.slice(REPLICAS + 2)
-  const parts = planLanPairs(near, clients, others, folder)
-  parts.push({ name: 'asking for clients', play: () => playListening(hosts[REPLICAS + 1]!, folder) })
-  if (hasAvahi()) parts.push({ name: 'avahi', play: () => playServices(near, judge, folder) })
+  const parts = planLanPairs(lan, clients, others, folder)
+  parts.push({ name: 'asking for clients', play: () => testListenMode(hosts[REPLICAS + 1]!, folder) })
+  if (hasAvahi()) parts.push({ name: 'avahi', play: () => testDnsSd(lan, avahiHost, folder) })
   else say('not run: near: avahi (no avahi-daemon, avahi-utils or dbus here)')
   try {
-    await near.ready()
+    await lan.ready()
     return await Promise.all(
       parts
         .map(({ name, play }) => ({ name: PREFIX + name, play }))
@@ -50,19 +50,19 @@ export async function playNear({ clients, only, say, hosts, folder }: NearOption
             () => undefined,
             (error: Error) => error.stack,
           )
-          const seconds = ((performance.now() - begun) / 1000).toFixed(1)
+          const seconds = ((performance.now() - startMs) / 1000).toFixed(1)
           if (failure === undefined) say(`ok      ${name} (after ${seconds} s)`)
           return { name, failure }
         }),
     )
   } catch (error) {
-    const logs = near.replicas.map(({ sidecar }) => `--- ${sidecar.log}\n${logTail(sidecar.log)}`)
+    const logs = lan.replicas.map(({ sidecar }) => `--- ${sidecar.log}\n${logTail(sidecar.log)}`)
     return [{ name: `${PREFIX}begin`, failure: [(error as Error).message, ...logs].join('\n') }]
   } finally {
-    await near.stop()
+    await lan.stop()
   }
 }
 
-/** Is any of these to be run? */
-export const wantsNear = (only: string | undefined): boolean =>
+/** Returns true if `only` selects any of these tests. */
+export const wantsLanTests = (only: string | undefined): boolean =>
   only === undefined || only.startsWith(PREFIX.trim()) || PREFIX.startsWith(only)

@@ -1,6 +1,5 @@
-// A local network with a cluster on it: each replica on a host of its own with its sidecar, as
-// docs/operations/lan-discovery.md has it, and further hosts for whoever looks for it. Refuses: to tell
-// anybody an address.
+// Starts a cluster for the LAN tests. Each replica runs on its own host with a multicast sidecar, as
+// described in docs/operations/lan-discovery.md.
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -15,14 +14,14 @@ const HTTP_PORT = 8168
 const REPLICA_PORT = 5560
 const HEALTH_PORT = 8170
 
-export type Neighbour = {
+export type LanReplica = {
   readonly name: string
   readonly host: Host
   readonly tracker: Tracker
   sidecar: Program
 }
 
-/** Runs `skep` on a host. */
+/** Returns the command line that runs `skep` on a host. */
 export const skep = (host: Host, ...args: readonly string[]): string[] => [
   ...host.enter,
   THIS_TREE.node,
@@ -30,14 +29,14 @@ export const skep = (host: Host, ...args: readonly string[]): string[] => [
   ...args,
 ]
 
-/** Trackers' addresses on the host itself, for clients that need one. */
+/** Starts `skep multicast --listen`, which gives clients on the host a local tracker address. */
 export async function startListening(
   host: Host,
   log: string,
   listen = '127.0.0.1:6969',
-  ...more: readonly string[]
+  ...extraArgs: readonly string[]
 ): Promise<Program> {
-  const command = skep(host, 'multicast', '--interface', 'eth0', '--listen', listen, ...more)
+  const command = skep(host, 'multicast', '--interface', 'eth0', '--listen', listen, ...extraArgs)
   const program = startProgram(command, { log, env: environment() })
   await until('clients on the host can ask', READY_MS, () => {
     if (program.ended() !== undefined) throw new Error(`skep multicast --listen: ${logTail(log)}`)
@@ -46,22 +45,22 @@ export async function startListening(
   return program
 }
 
-export type Neighbourhood = {
-  readonly replicas: readonly Neighbour[]
-  startSidecar(replica: Neighbour): void
-  /** One that does not lead. */
-  follower(): Promise<Neighbour>
-  /** Each replica serves, each sidecar is in the group. */
+export type LanCluster = {
+  readonly replicas: readonly LanReplica[]
+  startSidecar(replica: LanReplica): void
+  /** Returns a replica that is a follower. */
+  follower(): Promise<LanReplica>
+  /** Waits until every replica serves and every sidecar has joined the group. */
   ready(): Promise<void>
   stop(): Promise<void>
 }
 
-/** A cluster, a replica on each of `hosts`; `more`: options of all of them. */
-export function startNeighbourhood(
+/** Starts a cluster with one replica per host. `extraArgs` are passed to every replica. */
+export function startLanCluster(
   folder: string,
   hosts: readonly Host[],
-  more: readonly string[],
-): Neighbourhood {
+  extraArgs: readonly string[],
+): LanCluster {
   mkdirSync(folder, { recursive: true })
   const keyFile = join(folder, 'network.key')
   writeFileSync(keyFile, `${Buffer.from(`a local network, ${folder}`.padEnd(40, '.')).toString('hex')}\n`, {
@@ -77,7 +76,7 @@ export function startNeighbourhood(
       ),
       { log: join(folder, `${name}-sidecar.log`), env: environment() },
     )
-  const replicas = hosts.map((host, i): Neighbour => {
+  const replicas = hosts.map((host, i): LanReplica => {
     const name = `r${i}`
     const tracker = startTracker({
       dataDir: join(folder, name),
@@ -91,7 +90,7 @@ export function startNeighbourhood(
         ...['--udp-workers', '1', '--replica-host', host.address4, '--replica-port', String(REPLICA_PORT)],
         ...['--replica-address', `${host.address4}:${REPLICA_PORT}`],
         ...(hosts.length > 1 ? ['--initial-members', members] : []),
-        ...more,
+        ...extraArgs,
       ],
     })
     return { name, host, tracker, sidecar: sidecar(name, host) }
@@ -112,8 +111,8 @@ export function startNeighbourhood(
       await Promise.all(replicas.map(({ tracker, host }) => trackerReady(tracker, host.address4)))
       for (const { name, host } of replicas)
         await until(`the sidecar of ${name} is ready`, READY_MS, async () => {
-          const answer = await fetch(`http://${host.address4}:${HEALTH_PORT}/readyz`).catch(() => undefined)
-          return answer?.ok === true ? true : undefined
+          const response = await fetch(`http://${host.address4}:${HEALTH_PORT}/readyz`).catch(() => undefined)
+          return response?.ok === true ? true : undefined
         })
     },
     async stop() {

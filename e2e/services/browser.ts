@@ -1,6 +1,6 @@
-// The typed service in Chromium: Connect-Web by both of its protocols, on a page of the tracker's own origin,
-// since others may not call; and the start page as people use it. Refuses: bundlers; the browser resolves the
-// packages' modules by an import map.
+// Browser tests in Chromium: the API through Connect-Web with the Connect and gRPC-Web protocols, and the
+// tracker's start page. The test page is served from the tracker's origin, because cross-origin calls are
+// blocked. Modules are resolved with an import map, without a bundler.
 
 import { readFileSync } from 'node:fs'
 import { stripTypeScriptTypes } from 'node:module'
@@ -9,9 +9,9 @@ import { fileURLToPath, pathToFileURL } from 'node:url'
 import { chromium, npmPackages } from './install.ts'
 import type { Step } from './play.ts'
 
-/** Of the driver, which has no place in this repository's packages: what is used of it. */
+/** The subset of Playwright's types that is used here. Playwright is not a dependency of this repository. */
 type Route = {
-  fulfill(answer: { contentType: string; body: string }): Promise<void>
+  fulfill(response: { contentType: string; body: string }): Promise<void>
   request(): { url(): string }
 }
 type Locator = {
@@ -36,19 +36,19 @@ type Context = {
 }
 type Browser = { newContext(options?: object): Promise<Context>; close(): Promise<void> }
 
-/** Its own connections to elsewhere are none of this test's. */
-const QUIET = ['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking']
-const QUIETER = ['--disable-component-update', '--disable-sync']
+/** Flags that disable Chromium's background network traffic. */
+const BROWSER_FLAGS = ['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking']
+const MORE_BROWSER_FLAGS = ['--disable-component-update', '--disable-sync']
 
 export async function openBrowser(): Promise<Browser> {
   const driver = join(await npmPackages(), 'node_modules/playwright-core/index.mjs')
   const { chromium: kind } = (await import(pathToFileURL(driver).href)) as {
     chromium: { launch(options: object): Promise<Browser> }
   }
-  return await kind.launch({ executablePath: chromium(), args: [...QUIET, ...QUIETER] })
+  return await kind.launch({ executablePath: chromium(), args: [...BROWSER_FLAGS, ...MORE_BROWSER_FLAGS] })
 }
 
-/** Where a page of the test finds modules: `/e2e/` and a path on this machine. */
+/** Returns the URL path at which the test page loads a module: `/e2e` followed by its file path. */
 const served = (specifier: string, from?: string): string =>
   `/e2e${fileURLToPath(import.meta.resolve(specifier, from))}`
 
@@ -79,8 +79,8 @@ const program = (token: string, transport: string, number: number): string => `
   window.played = play({ client: client([]), reader: client([withToken]), number: ${number}, Code, ConnectError })
 `
 
-/** `transport`: of Connect-Web. */
-export async function playBrowser(
+/** Runs the API test steps in a page. `transport` names the Connect-Web transport factory. */
+export async function testApiInBrowser(
   browser: Browser,
   url: string,
   token: string,
@@ -103,17 +103,17 @@ export async function playBrowser(
     )
   })
   const page = await context.newPage()
-  const faults: string[] = []
-  page.on('pageerror', (error) => faults.push(error.message))
+  const pageErrors: string[] = []
+  page.on('pageerror', (error) => pageErrors.push(error.message))
   await page.goto(`${url}/e2e/`)
   const steps = await page.evaluate<Step[] | undefined>('window.played')
   await page.close()
-  if (steps === undefined) throw new Error(`the page's program did not run: ${faults.join(' ')}`)
+  if (steps === undefined) throw new Error(`the page's program did not run: ${pageErrors.join(' ')}`)
   return steps
 }
 
-/** The start page: copies URLs, and shows swarms to who has a token. `swarm`: one that is published. */
-export async function playPage(
+/** Checks that the start page lists swarms only for a valid token. `swarm` must be a published torrent. */
+export async function testStartPage(
   browser: Browser,
   url: string,
   token: string,
@@ -121,8 +121,8 @@ export async function playPage(
 ): Promise<void> {
   const context = await browser.newContext({ viewport: { width: 360, height: 700 } })
   const page = await context.newPage()
-  const faults: string[] = []
-  page.on('pageerror', (error) => faults.push(error.message))
+  const pageErrors: string[] = []
+  page.on('pageerror', (error) => pageErrors.push(error.message))
   await page.goto(url)
   if (/[0-9a-f]{40}/.test(await page.content())) throw new Error('an info-hash is shown to everybody')
   await page.getByLabel('Token').fill('a token of nobody')
@@ -134,21 +134,21 @@ export async function playPage(
   await page.getByLabel('Name or info-hash').fill(swarm.infoHash.slice(0, 39))
   await page.getByText(/^1 to 1 of 1 swarm$/).waitFor()
   await page.getByText(swarm.infoHash).waitFor()
-  // It is there after a reload, and gone with the tab: nothing of it is in the address or in lasting storage.
+  // The token survives a reload but not the tab. It must not be in the URL, a cookie or localStorage.
   await page.goto(url)
   await page.getByText(swarm.name).waitFor()
-  const kept = await page.evaluate<string>(
+  const persisted = await page.evaluate<string>(
     'JSON.stringify([location.href, document.cookie, { ...localStorage }])',
   )
-  if (kept !== JSON.stringify([`${url}/`, '', {}])) throw new Error(`the page keeps ${kept}`)
+  if (persisted !== JSON.stringify([`${url}/`, '', {}])) throw new Error(`the page keeps ${persisted}`)
   const wide = await page.evaluate<number>('document.documentElement.scrollWidth - innerWidth')
   if (wide > 0) throw new Error(`the page is ${wide} pixels wider than a phone`)
-  if (faults.length > 0) throw new Error(faults.join(' '))
+  if (pageErrors.length > 0) throw new Error(pageErrors.join(' '))
   await page.close()
 }
 
-/** A page of another origin asks: the browser must keep the answer from it. */
-export async function playStranger(browser: Browser, url: string): Promise<void> {
+/** Checks that the browser blocks an API call from a page of another origin. */
+export async function testCrossOrigin(browser: Browser, url: string): Promise<void> {
   const context = await browser.newContext()
   await context.route('http://stranger.example/**', (route) =>
     route.fulfill({ contentType: 'text/html', body: '' }),
@@ -157,7 +157,7 @@ export async function playStranger(browser: Browser, url: string): Promise<void>
   await page.goto('http://stranger.example/')
   const call = `fetch('${url}/skep.tracker.v1.Tracker/Scrape', { method: 'POST',
     headers: { 'content-type': 'application/json' }, body: '{}' }).then((a) => String(a.status), () => 'refused')`
-  const told = await page.evaluate<string>(call)
-  if (told !== 'refused') throw new Error(`a page of another origin is answered ${told}`)
+  const result = await page.evaluate<string>(call)
+  if (result !== 'refused') throw new Error(`a page of another origin is answered ${result}`)
   await page.close()
 }

@@ -1,56 +1,59 @@
-// The typed service of a cluster of three: what is said to one is known to all, a watcher outlives the
-// replica that it asked, and a call without a majority ends by its deadline. Refuses: more of Raft than that.
+// Tests the gRPC/Connect API on a three-replica cluster. A publication on one replica is visible on another,
+// a watcher survives the loss of its replica, and a call without a quorum ends at its deadline.
 
 import { join } from 'node:path'
 import { Code, ConnectError, createClient } from '@connectrpc/connect'
 import { createGrpcTransport } from '@connectrpc/connect-node'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { must, skep } from './commands.ts'
-import { type Step, stepOf } from './play.ts'
-import { type Served, serveCluster } from './served.ts'
+import { ensure, skep } from './commands.ts'
+import { runStep, type Step } from './play.ts'
+import { type RunningTracker, serveCluster } from './served.ts'
 
 const HASH = new Uint8Array(20).fill(80)
 const clientOf = (port: number) =>
   createClient(Tracker, createGrpcTransport({ baseUrl: `http://127.0.0.1:${port}` }))
 
-export async function playCluster(_: Served, folder: string): Promise<Step[]> {
+export async function testClusterApi(_: RunningTracker, folder: string): Promise<Step[]> {
   const cluster = await serveCluster(join(folder, 'cluster'))
   const { replicas, dataDir } = cluster
   const steps: Step[] = []
   const step = async (name: string, run: () => Promise<unknown>): Promise<void> => {
-    steps.push(await stepOf(name, run))
+    steps.push(await runStep(name, run))
   }
   const [first, second, third] = replicas as [
     (typeof replicas)[0],
     (typeof replicas)[0],
     (typeof replicas)[0],
   ]
-  const places = [first, second, third].map(({ http }) => `127.0.0.1:${http}`).join(',')
-  const said = { infoHash: HASH, name: 'of three', sizeBytes: 7n, peerId: HASH, port: 5001 }
-  const watcher = skep('swarms', 'list', '--watch', '--json', '--http', places, '--data-dir', dataDir)
+  const endpoints = [first, second, third].map(({ http }) => `127.0.0.1:${http}`).join(',')
+  const publication = { infoHash: HASH, name: 'of three', sizeBytes: 7n, peerId: HASH, port: 5001 }
+  const watcher = skep('swarms', 'list', '--watch', '--json', '--http', endpoints, '--data-dir', dataDir)
   const next = async () => JSON.parse((await watcher.lines.next()).value ?? 'null')
   try {
     await step('what is published at one replica is seen at another', async () => {
-      const { known } = await clientOf(second.http).publish(said)
+      const { known } = await clientOf(second.http).publish(publication)
       for (;;) {
         const { change, name } = await next()
-        if (change === 'swarm') return must(name === 'of three' && !known, { name, known })
+        if (change === 'swarm') return ensure(name === 'of three' && !known, { name, known })
       }
     })
     await step('a watcher goes on at the next replica when its own is killed', async () => {
       first.kill()
       while ((await next()).change !== 'reset');
       const { name } = await next()
-      must(name === 'of three', `it sees ${name}`)
+      ensure(name === 'of three', `it sees ${name}`)
     })
     await step('without a majority a call ends by its deadline, and changes nothing', async () => {
       third.kill()
-      const call = clientOf(second.http).announce({ ...said, port: 5002, event: 1 }, { timeoutMs: 700 })
+      const call = clientOf(second.http).announce(
+        { ...publication, port: 5002, event: 1 },
+        { timeoutMs: 700 },
+      )
       const code = await call.then(
         () => undefined,
         (error: unknown) => ConnectError.from(error).code,
       )
-      must(code === Code.DeadlineExceeded, `it ends by ${code === undefined ? 'an answer' : Code[code]}`)
+      ensure(code === Code.DeadlineExceeded, `it ends by ${code === undefined ? 'an answer' : Code[code]}`)
     })
   } finally {
     watcher.child.kill('SIGKILL')

@@ -1,20 +1,20 @@
-// The typed service from Node: Connect's client by both versions of HTTP, gRPC, and JSON without any library.
-// Refuses: what browsers and other languages play.
+// Tests the gRPC/Connect API from Node.js: Connect over HTTP/1.1 and HTTP/2, gRPC, and plain JSON without a
+// library.
 
 import { Code, ConnectError, createClient, type Interceptor, type Transport } from '@connectrpc/connect'
 import { createConnectTransport, createGrpcTransport } from '@connectrpc/connect-node'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { play, type Step } from './play.ts'
-import type { Served } from './served.ts'
+import type { RunningTracker } from './served.ts'
 
 type Open = (interceptors: Interceptor[]) => Transport
 
-export async function playNode({ url, token }: Served): Promise<Step[]> {
+export async function testApiInNode({ url, token }: RunningTracker): Promise<Step[]> {
   const withToken: Interceptor = (next) => (request) => {
     request.header.set('authorization', `Bearer ${token}`)
     return next(request)
   }
-  const ways: readonly (readonly [string, number, Open])[] = [
+  const transports: readonly (readonly [string, number, Open])[] = [
     [
       'JSON by HTTP/1.1',
       10,
@@ -29,35 +29,35 @@ export async function playNode({ url, token }: Served): Promise<Step[]> {
     ['gRPC', 30, (interceptors) => createGrpcTransport({ baseUrl: url, interceptors })],
   ]
   const steps: Step[] = []
-  for (const [way, number, open] of ways) {
+  for (const [label, number, open] of transports) {
     const client = createClient(Tracker, open([]))
     const reader = createClient(Tracker, open([withToken]))
     for (const { name, failure } of await play({ client, reader, number, Code, ConnectError }))
-      steps.push({ name: `${way}: ${name}`, failure })
+      steps.push({ name: `${label}: ${name}`, failure })
   }
-  return [...steps, await playJson(url)]
+  return [...steps, await testPlainJson(url)]
 }
 
-/** The names that others rely on, as curl sends them. */
-async function playJson(url: string): Promise<Step> {
+/** Checks the JSON field names and encodings that clients such as curl depend on. */
+async function testPlainJson(url: string): Promise<Step> {
   const name = 'JSON without a library: hashes in hex digits, amounts as text or number'
-  const ask = async (call: string, body: object): Promise<Record<string, unknown>> => {
-    const answer = await fetch(`${url}/skep.tracker.v1.Tracker/${call}`, {
+  const post = async (call: string, body: object): Promise<Record<string, unknown>> => {
+    const response = await fetch(`${url}/skep.tracker.v1.Tracker/${call}`, {
       method: 'POST',
       headers: { 'content-type': 'application/json' },
       body: JSON.stringify(body),
     })
-    if (!answer.ok) throw new Error(`${call}: ${answer.status} ${await answer.text()}`)
-    return (await answer.json()) as Record<string, unknown>
+    if (!response.ok) throw new Error(`${call}: ${response.status} ${await response.text()}`)
+    return (await response.json()) as Record<string, unknown>
   }
   try {
     const infoHash = '28'.repeat(20)
     const peerId = '2d'.repeat(20)
-    await ask('Publish', { infoHash, name: 'by curl', sizeBytes: 123, peerId, port: 4001 })
+    await post('Publish', { infoHash, name: 'by curl', sizeBytes: 123, peerId, port: 4001 })
     const base64 = Buffer.from(infoHash, 'hex').toString('base64')
     const joined = { infoHash: base64, peerId: '2e'.repeat(20), port: 4002, leftBytes: '1', event: 'started' }
-    const { peers, seeders, leechers, completed } = await ask('Announce', joined)
-    const { swarms } = await ask('Scrape', { infoHashes: [infoHash] })
+    const { peers, seeders, leechers, completed } = await post('Announce', joined)
+    const { swarms } = await post('Scrape', { infoHashes: [infoHash] })
     const got = JSON.stringify([peers, seeders, leechers, completed, swarms])
     const wanted = JSON.stringify([
       ...[[{ address: '127.0.0.1', port: 4001 }], 1, 1, 0],

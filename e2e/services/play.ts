@@ -1,6 +1,5 @@
-// What a program may rely on, played by one client of the typed service: the same steps in Node and in a
-// browser, by every protocol and transport. Refuses: anything that is not there in both; a browser runs this
-// file, too, its types taken out.
+// Conformance steps for the gRPC/Connect API, run with every protocol and transport. A browser also runs this
+// file, with the types stripped, so it may use only APIs that exist in both Node.js and browsers.
 
 import type { Client, Code, ConnectError } from '@connectrpc/connect'
 import type {
@@ -9,25 +8,25 @@ import type {
   WatchSwarmsResponse,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 
-type Given = {
-  /** Without a token, and with one that reads. */
+type StepContext = {
+  /** A client without a token. `reader` has a read-only token. */
   readonly client: Client<typeof Tracker>
   readonly reader: Client<typeof Tracker>
-  /** One byte that no other player has: info-hashes and ports are made of it. */
+  /** A byte value that is unique to this run of the steps. Info hashes and ports are derived from it. */
   readonly number: number
   readonly ConnectError: typeof ConnectError
   readonly Code: typeof Code
 }
 export type Step = { readonly name: string; readonly failure: string | null }
-type Play = (given: Given) => Promise<void>
+type TestStep = (context: StepContext) => Promise<void>
 
 const bytes = (byte: number, last = byte): Uint8Array<ArrayBuffer> => {
-  const made = new Uint8Array(20).fill(byte)
-  made[19] = last
-  return made
+  const result = new Uint8Array(20).fill(byte)
+  result[19] = last
+  return result
 }
 
-function same(got: unknown, wanted: unknown): void {
+function assertEqual(got: unknown, wanted: unknown): void {
   const [a, b] = [got, wanted].map((value) =>
     JSON.stringify(value, (_, v) => (typeof v === 'bigint' ? String(v) : v)),
   )
@@ -39,41 +38,41 @@ const published = (number: number, name = `number ${number}`, peer = 1) => ({
   ...{ peerId: bytes(peer), port: 1000 + number, filesCount: 2 },
 })
 
-const publish: Play = async ({ client, number }) => {
+const publish: TestStep = async ({ client, number }) => {
   const first = await client.publish(published(number))
-  same(
+  assertEqual(
     [first.publication?.name, first.publication?.sizeBytes, first.known],
     [`number ${number}`, 5_000_000_000n, false],
   )
-  same([first.seeders, first.leechers], [1, 0])
+  assertEqual([first.seeders, first.leechers], [1, 0])
   const second = await client.publish(published(number, 'another name'))
-  same([second.publication?.name, second.known], [`number ${number}`, true])
+  assertEqual([second.publication?.name, second.known], [`number ${number}`, true])
 }
 
-const announce: Play = async ({ client, number }) => {
+const announce: TestStep = async ({ client, number }) => {
   const infoHash = bytes(number)
-  const who = { infoHash, peerId: bytes(2), port: 2000 + number, leftBytes: 7n }
-  const started = await client.announce({ ...who, event: 1 })
-  same(
+  const peerInfo = { infoHash, peerId: bytes(2), port: 2000 + number, leftBytes: 7n }
+  const started = await client.announce({ ...peerInfo, event: 1 })
+  assertEqual(
     started.peers.map(({ port }) => port),
     [1000 + number],
   )
-  same([started.seeders, started.leechers, started.externalAddress], [1, 1, '127.0.0.1'])
-  same((await client.announce({ ...who, leftBytes: 0n, event: 3 })).completed, 1)
+  assertEqual([started.seeders, started.leechers, started.externalAddress], [1, 1, '127.0.0.1'])
+  assertEqual((await client.announce({ ...peerInfo, leftBytes: 0n, event: 3 })).completed, 1)
   const { swarms } = await client.scrape({ infoHashes: [bytes(0), infoHash] })
-  same(
+  assertEqual(
     swarms.map(({ seeders, leechers, completed }) => [seeders, leechers, completed]),
     [
       [0, 0, 0],
       [2, 0, 1],
     ],
   )
-  const stopped = await client.announce({ ...who, event: 2 })
-  same([stopped.seeders, stopped.peers.length], [1, 0])
+  const stopped = await client.announce({ ...peerInfo, event: 2 })
+  assertEqual([stopped.seeders, stopped.peers.length], [1, 0])
 }
 
-/** What goes wrong, as the error says it. */
-async function errorOf({ ConnectError }: Given, call: Promise<unknown>): Promise<ConnectError> {
+/** Returns the error with which `call` rejects. Throws if the call succeeds. */
+async function errorOf({ ConnectError }: StepContext, call: Promise<unknown>): Promise<ConnectError> {
   try {
     await call
   } catch (error) {
@@ -82,24 +81,24 @@ async function errorOf({ ConnectError }: Given, call: Promise<unknown>): Promise
   throw new Error('no error')
 }
 
-const faults: Play = async (given) => {
-  const { client, Code, number } = given
+const invalidArguments: TestStep = async (context) => {
+  const { client, Code, number } = context
   const short = await errorOf(
-    given,
+    context,
     client.announce({ infoHash: new Uint8Array(5), peerId: bytes(1), port: 1 }),
   )
-  same([Code[short.code], /^info_hash: /.test(short.rawMessage)], ['InvalidArgument', true])
-  // `buf.validate.Violations`: the message's bytes have the field's name in them.
+  assertEqual([Code[short.code], /^info_hash: /.test(short.rawMessage)], ['InvalidArgument', true])
+  // The detail is a `buf.validate.Violations` message, whose encoded bytes contain the field name.
   const [detail] = short.details as { type?: string; value?: Uint8Array }[]
-  same(detail?.type, 'buf.validate.Violations')
-  same(new TextDecoder().decode(detail?.value).includes('info_hash'), true)
-  const name = await errorOf(given, client.publish(published(number, 'two\nlines')))
-  same([Code[name.code], /^name: /.test(name.rawMessage)], ['InvalidArgument', true])
+  assertEqual(detail?.type, 'buf.validate.Violations')
+  assertEqual(new TextDecoder().decode(detail?.value).includes('info_hash'), true)
+  const name = await errorOf(context, client.publish(published(number, 'two\nlines')))
+  assertEqual([Code[name.code], /^name: /.test(name.rawMessage)], ['InvalidArgument', true])
 }
 
-const lists: Play = async (given) => {
-  const { client, reader, Code, number } = given
-  same(Code[(await errorOf(given, client.listSwarms({}))).code], 'Unauthenticated')
+const lists: TestStep = async (context) => {
+  const { client, reader, Code, number } = context
+  assertEqual(Code[(await errorOf(context, client.listSwarms({}))).code], 'Unauthenticated')
   for (const i of [1, 2, 3])
     await client.publish({
       ...published(number, `list ${number} ${'cab'[i - 1]}`),
@@ -109,71 +108,71 @@ const lists: Play = async (given) => {
   let pageToken = ''
   do {
     const page = await reader.listSwarms({ filter: `LIST ${number} `, order: 3, pageSize: 2, pageToken })
-    same(page.totalCount, 3)
+    assertEqual(page.totalCount, 3)
     found.push(...page.swarms)
     pageToken = page.nextPageToken
   } while (pageToken !== '')
-  same(
+  assertEqual(
     found.map(({ publication }) => publication?.name.slice(-1)),
     ['a', 'b', 'c'],
   )
-  same(
+  assertEqual(
     found.map(({ infoHash }) => infoHash[19]),
     [2, 3, 1],
   )
 }
 
-const readsOnly: Play = async ({ reader, number }) => {
+const readsOnly: TestStep = async ({ reader, number }) => {
   const { publication, known } = await reader.publish(published(number, 'changed by a reader'))
-  same([publication?.name, known], [`number ${number}`, true])
+  assertEqual([publication?.name, known], [`number ${number}`, true])
 }
 
-const watches: Play = async ({ client, reader, number }) => {
+const watches: TestStep = async ({ client, reader, number }) => {
   const infoHash = bytes(number)
   const end = new AbortController()
   const request = { infoHashes: [infoHash], peers: true, periodMs: 100 }
   const stream = reader.watchSwarms(request, { signal: end.signal, timeoutMs: 0 })[Symbol.asyncIterator]()
   const next = async (): Promise<WatchSwarmsResponse> => (await stream.next()).value
   const first = await next()
-  same([first.reset, first.swarms.length, first.swarms[0]?.leechers], [true, 1, 0])
-  same(
+  assertEqual([first.reset, first.swarms.length, first.swarms[0]?.leechers], [true, 1, 0])
+  assertEqual(
     first.peers[0]?.peers.map(({ address, port, seeder }) => [address, port, seeder]),
     [['127.0.0.1', 1000 + number, true]],
   )
   await client.announce({ infoHash, peerId: bytes(3), port: 3000 + number, leftBytes: 9n, event: 1 })
   const second = await next()
-  same([second.reset, second.swarms[0]?.leechers, second.peers[0]?.peers.length], [false, 1, 2])
+  assertEqual([second.reset, second.swarms[0]?.leechers, second.peers[0]?.peers.length], [false, 1, 2])
   end.abort()
   await stream.next().catch(() => {})
 }
 
-const deadlines: Play = async (given) => {
-  const { reader, Code } = given
+const deadlines: TestStep = async (context) => {
+  const { reader, Code } = context
   const waits = async () => {
     for await (const _ of reader.watchSwarms({ filter: 'nobody has this' }, { timeoutMs: 300 }));
   }
-  same(Code[(await errorOf(given, waits())).code], 'DeadlineExceeded')
+  assertEqual(Code[(await errorOf(context, waits())).code], 'DeadlineExceeded')
 }
 
-const STEPS: readonly (readonly [string, Play])[] = [
+const STEPS: readonly (readonly [string, TestStep])[] = [
   ['publishes, and what was said first stands', publish],
   ['announces, completes, scrapes and stops', announce],
-  ['is told which field is wrong', faults],
+  ['is told which field is wrong', invalidArguments],
   ['lists by page, with a token only', lists],
   ['changes nothing with a token that reads', readsOnly],
   ['watches a swarm and its peers', watches],
   ['is held to its deadline', deadlines],
 ]
 
-/** All steps, in order; a later one may need what an earlier one did. */
-export async function play(given: Given): Promise<Step[]> {
+/** Runs all steps in order. Later steps depend on earlier ones. */
+export async function play(context: StepContext): Promise<Step[]> {
   const steps: Step[] = []
-  for (const [name, run] of STEPS) steps.push(await stepOf(name, () => run(given)))
+  for (const [name, run] of STEPS) steps.push(await runStep(name, () => run(context)))
   return steps
 }
 
-/** It fails by throwing. */
-export const stepOf = (name: string, run: () => Promise<unknown>): Promise<Step> =>
+/** Runs one step and returns its result. A rejection becomes the step's failure. */
+export const runStep = (name: string, run: () => Promise<unknown>): Promise<Step> =>
   run().then(
     () => ({ name, failure: null }),
     (error: unknown) => ({ name, failure: String(error) }),

@@ -1,5 +1,5 @@
-// A tracker, or a cluster of three, on free ports of loopback, as people start them; and what their clients
-// need to know. Refuses: to look inside.
+// Starts a single tracker or a three-replica cluster on free loopback ports, through the normal command line,
+// and returns what clients need to connect.
 
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, readFileSync } from 'node:fs'
@@ -14,16 +14,16 @@ const READY_MS = 60_000
 const FREE = ['--host=127.0.0.1', '--udp-port=0', '--http-port=0', '--control-port=0', '--memory=32MiB']
 const PORTS = ['--health-port=0', '--proxied-udp-port=0', '--udp-workers=1']
 
-export type Served = {
+export type RunningTracker = {
   readonly url: string
   readonly controlPort: number
   readonly dataDir: string
-  /** Reads lists of swarms. */
+  /** A token that may list swarms. */
   readonly token: string
   stop(): Promise<void>
 }
 
-/** Runs skep with these words. */
+/** Returns the command line that runs `skep` with these arguments. */
 export const skepCommand = (...args: readonly string[]): string[] => [
   THIS_TREE.node,
   join(THIS_TREE.root, 'skep.ts'),
@@ -42,7 +42,7 @@ function start(folder: string, ...args: readonly string[]): { program: Program; 
 const tokenOf = (dataDir: string): string =>
   listingToken(readFileSync(join(dataDir, 'network.key'), 'utf8').trim())
 
-export async function serve(folder: string): Promise<Served> {
+export async function serve(folder: string): Promise<RunningTracker> {
   const { program, text } = start(folder, 'tracker', '--log-format=json', '--peer-details=on')
   const found = await until('the tracker answers', READY_MS, () => {
     if (program.ended() !== undefined) throw new Error(`the tracker ended: ${text()}`)
@@ -58,13 +58,13 @@ export async function serve(folder: string): Promise<Served> {
 
 export type Replica = {
   readonly http: number
-  /** Without a word, as a lost machine would go. */
+  /** Kills the replica with SIGKILL, to simulate a lost machine. */
   kill(): void
 }
 
-/** `skep start --replicas 3`: the processes are its children, and end with it. */
+/** Runs `skep start --replicas 3`. The replicas are its child processes and exit with it. */
 export async function serveCluster(folder: string) {
-  const own = [`--replica-port=${await freeStep()}`, '--keepalive=300ms', '--prefer-highest=off']
+  const own = [`--replica-port=${await freePortSeries()}`, '--keepalive=300ms', '--prefer-highest=off']
   const { program, text } = start(folder, 'start', '--replicas=3', ...own)
   await until('the cluster runs', READY_MS, () => {
     if (program.ended() !== undefined) throw new Error(`the cluster ended: ${text()}`)
@@ -79,7 +79,7 @@ export async function serveCluster(folder: string) {
   return { replicas, dataDir, token: tokenOf(dataDir), stop: () => program.stop() }
 }
 
-/** The table of replicas, each cell by its column's title. */
+/** Parses the replica table in the command's output into one map per row, keyed by column title. */
 function rowsOf(text: string): ReadonlyMap<string, string>[] {
   const cells = (line: string): string[] => line.trim().split(/\s+/)
   const lines = text.split('\n')
@@ -89,17 +89,20 @@ function rowsOf(text: string): ReadonlyMap<string, string>[] {
     .map((line) => new Map(cells(line).map((cell, i) => [titles[i] ?? '', cell])))
 }
 
-/** Whatever was read where: no process is killed that this test's own cluster has not started. */
+/**
+ * Kills `pid` only after verifying that it is a child of `parent`, because the PID was parsed from log
+ * output.
+ */
 function killChild(parent: number, pid: number): void {
   if (!Number.isSafeInteger(pid) || pid <= 1) throw new Error(`${pid} is no process of a replica`)
-  const told = spawnSync('ps', ['-o', 'ppid=', '-p', String(pid)], { encoding: 'utf8' })
-  if (parent <= 1 || Number(told.stdout) !== parent)
+  const ps = spawnSync('ps', ['-o', 'ppid=', '-p', String(pid)], { encoding: 'utf8' })
+  if (parent <= 1 || Number(ps.stdout) !== parent)
     throw new Error(`process ${pid} is no child of the cluster's, ${parent}: it is not killed`)
   process.kill(pid, 'SIGKILL')
 }
 
-/** A port that is free, as are those 10 and 20 above it. */
-async function freeStep(): Promise<number> {
+/** Returns a free port for which port + 10 and port + 20 are also free. */
+async function freePortSeries(): Promise<number> {
   for (;;) {
     const first = 20_000 + Math.floor(Math.random() * 10_000)
     const tried = await Promise.all([first, first + 10, first + 20].map(isFree))

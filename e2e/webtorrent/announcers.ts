@@ -1,5 +1,5 @@
-// `bittorrent-tracker`'s own client in Node: two of them meet through two replicas, are counted, and leave.
-// Refuses: torrents; what is said between them is one word over WebRTC.
+// Tests the Node.js client of `bittorrent-tracker`. Two clients announce to different replicas, exchange one
+// message over WebRTC, and check the swarm counts as one of them leaves.
 
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
@@ -24,7 +24,7 @@ type Client = {
 
 const INFO_HASH = Buffer.from('a torrent of nothing'.padEnd(20)).toString('hex')
 
-export async function playAnnouncers(packages: string, urls: readonly [string, string]): Promise<void> {
+export async function testTrackerClients(packages: string, urls: readonly [string, string]): Promise<void> {
   const file = join(packages, 'node_modules', 'bittorrent-tracker', 'client.js')
   const { default: Tracker } = (await import(pathToFileURL(file).href)) as {
     default: new (options: object) => Client
@@ -39,30 +39,30 @@ export async function playAnnouncers(packages: string, urls: readonly [string, s
       client.on(event, ({ message }) => failures.push(message))
     return client
   }) as [Client, Client]
-  const told = (client: Client, event: 'update' | 'scrape'): Promise<Counts> =>
+  const nextEvent = (client: Client, event: 'update' | 'scrape'): Promise<Counts> =>
     new Promise((resolve) => client.once(event, resolve))
-  const hears = (client: Client, word: string): Promise<string> =>
+  const exchangeMessage = (client: Client, greeting: string): Promise<string> =>
     new Promise((resolve) =>
       client.on('peer', (peer) => {
         peer.on('error', () => {})
-        peer.on('connect', () => peer.send(word))
+        peer.on('connect', () => peer.send(greeting))
         peer.on('data', (data) => resolve(Buffer.from(data).toString()))
       }),
     )
-  const heard = Promise.all([hears(ann, 'from ann'), hears(bob, 'from bob')])
-  const first = told(ann, 'update')
+  const received = Promise.all([exchangeMessage(ann, 'from ann'), exchangeMessage(bob, 'from bob')])
+  const first = nextEvent(ann, 'update')
   ann.start()
   assert.equal((await first).complete, 1)
-  const second = told(bob, 'update')
+  const second = nextEvent(bob, 'update')
   bob.start()
   assert.deepEqual([(await second).complete, (await second).incomplete], [1, 1])
-  assert.deepEqual(await heard, ['from bob', 'from ann'])
-  const left = told(ann, 'update')
+  assert.deepEqual(await received, ['from bob', 'from ann'])
+  const left = nextEvent(ann, 'update')
   ann.stop()
   await left
-  // Another replica may know it a moment later.
+  // Poll, because the other replica may apply the change slightly later.
   for (let complete = 1; complete !== 0; ) {
-    const scraped = told(bob, 'scrape')
+    const scraped = nextEvent(bob, 'scrape')
     bob.scrape()
     complete = (await scraped).complete
     assert.equal((await scraped).incomplete, 1)

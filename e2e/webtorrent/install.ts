@@ -1,21 +1,22 @@
-// Brings a browser: Chromium from Debian where we are root. Refuses: downloads of its own.
+// Finds Chromium, and installs it from Debian when it is missing and this process runs as root.
 
 import { spawnSync } from 'node:child_process'
-import { has } from '../processes.ts'
+import { hasProgram } from '../processes.ts'
 
-/** The browser's program; undefined: there is none, and it cannot be had. */
-export function chromium(say: (line: string) => void): string | undefined {
+/** Returns the path of the browser, or undefined if it is missing and cannot be installed. */
+export function chromium(print: (line: string) => void): string | undefined {
   const named = ['chromium', 'chromium-browser', 'google-chrome']
-  const found = named.find(has)
-  if (found !== undefined || process.getuid?.() !== 0 || !has('apt-get')) return found && whole(found)
-  say('installing chromium')
+  const found = named.find(hasProgram)
+  if (found !== undefined || process.getuid?.() !== 0 || !hasProgram('apt-get'))
+    return found && resolveProgram(found)
+  print('installing chromium')
   spawnSync('apt-get', ['update', '-qq'], { stdio: 'ignore' })
   spawnSync('apt-get', ['install', '-y', '-qq', '--no-install-recommends', 'chromium'], {
     env: { ...process.env, DEBIAN_FRONTEND: 'noninteractive' },
     stdio: 'ignore',
   })
-  return has('chromium') ? whole('chromium') : undefined
+  return hasProgram('chromium') ? resolveProgram('chromium') : undefined
 }
 
-const whole = (program: string): string =>
+const resolveProgram = (program: string): string =>
   spawnSync('sh', ['-c', `command -v ${program}`], { encoding: 'utf8' }).stdout.trim()

@@ -1,5 +1,5 @@
-// Who meets through the trackers: WebTorrent's client in this process, and in a page of Chromium. Each seeds
-// and loads by the same words. Refuses: any other way to find peers, and servers on the Internet (STUN).
+// WebTorrent peers with a common interface, running in this process or in a Chromium page. Every peer source
+// except trackers is disabled, and no STUN servers are used.
 
 import { createHash } from 'node:crypto'
 import { mkdtempSync, readFileSync } from 'node:fs'
@@ -8,11 +8,11 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 
-export type Party = {
+export type WebTorrentPeer = {
   readonly name: string
-  /** Seeds a file that only `salt` makes different; resolves to its info_hash. */
+  /** Seeds a file generated from `salt`, and resolves to its info hash. */
   seed(salt: number, announce: readonly string[]): Promise<string>
-  /** Loads all of it and resolves to its SHA-256. */
+  /** Downloads the torrent and resolves to the file's SHA-256. */
   load(infoHash: string, announce: readonly string[]): Promise<string>
   close(): Promise<void>
 }
@@ -22,10 +22,10 @@ const fileOf = (salt: number): Uint8Array<ArrayBuffer> =>
   Uint8Array.from({ length: FILE_BYTES }, (_, i) => (i * salt) ^ (i >>> 8))
 export const sha256Of = (salt: number): string => createHash('sha256').update(fileOf(salt)).digest('hex')
 
-const QUIET = { dht: false, lsd: false, utPex: false, utp: false, natUpnp: false, natPmp: false }
-const CLIENT = { ...QUIET, tracker: { rtcConfig: { iceServers: [] } } }
+const TRACKER_ONLY = { dht: false, lsd: false, utPex: false, utp: false, natUpnp: false, natPmp: false }
+const CLIENT = { ...TRACKER_ONLY, tracker: { rtcConfig: { iceServers: [] } } }
 
-/** What is used of `webtorrent`, which has no types of its own. */
+/** The subset of the `webtorrent` API that is used here. The package ships no types. */
 type Torrent = {
   readonly infoHash: string
   readonly files: readonly { arrayBuffer(): Promise<ArrayBuffer> }[]
@@ -38,8 +38,8 @@ type Client = {
   destroy(then: () => void): void
 }
 
-/** In this process; `packages`: the folder that has node_modules. */
-export async function nodeParty(packages: string, folder: string): Promise<Party> {
+/** Starts a peer in this process. `packages` is the directory that contains node_modules. */
+export async function startNodePeer(packages: string, folder: string): Promise<WebTorrentPeer> {
   const file = join(packages, 'node_modules', 'webtorrent', 'index.js')
   const { default: WebTorrent } = (await import(pathToFileURL(file).href)) as {
     default: new (options: object) => Client
@@ -70,7 +70,7 @@ export async function nodeParty(packages: string, folder: string): Promise<Party
   }
 }
 
-/** Runs in the page; as text, since this project's types know no browser. */
+/** The test page. It is a string because this project is compiled without DOM types. */
 const PAGE = `<!doctype html><meta charset="utf-8"><title>WebTorrent</title><script type="module">
 import WebTorrent from '/webtorrent.min.js'
 const client = new WebTorrent(${JSON.stringify(CLIENT)})
@@ -98,9 +98,9 @@ type Page = {
 }
 type Browser = { newPage(): Promise<Page>; close(): Promise<void> }
 
-export type Pages = { open(name: string): Promise<Party>; close(): Promise<void> }
+export type Pages = { open(name: string): Promise<WebTorrentPeer>; close(): Promise<void> }
 
-/** `program`: Chromium's. Each page is a browser of its own as far as trackers can tell. */
+/** Launches Chromium from the path `program`. Each opened page is a separate WebTorrent peer. */
 export async function chromiumPages(packages: string, program: string): Promise<Pages> {
   const modules = join(packages, 'node_modules')
   const { chromium } = (await import(pathToFileURL(join(modules, 'playwright-core', 'index.mjs')).href)) as {
@@ -119,7 +119,8 @@ export async function chromiumPages(packages: string, program: string): Promise<
     args: [
       ...['--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking'],
       ...['--disable-component-update', '--disable-sync'],
-      // Nobody answers multicast DNS here, which would hide the pages' addresses from each other.
+      // Expose real local addresses. There is no mDNS responder here to resolve the .local names that would
+      // hide them.
       '--disable-features=WebRtcHideLocalIpsWithMdns',
     ],
   })

@@ -1,19 +1,19 @@
-// Memory that is held until a download needs it. A virtual machine may give pages that were free for two
-// seconds back to its host, and filling them again costs three times as much: without this, whoever starts
-// soonest after the last file was removed writes cheapest. Refuses: to treat one client unlike another.
+// Holds tmpfs pages until a download needs them. A virtual machine may return pages to its host after they
+// have been free for two seconds, and faulting them back in costs three times as much. Without this ballast,
+// the client that starts soonest after the previous file was deleted would have the cheapest writes.
 
 import { closeSync, ftruncateSync, openSync, rmSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 
 const WRITE_BYTES = 1 << 20
-/** Free before they are needed: more than the fastest client writes between two looks. */
+/** Amount released ahead of the download. It is more than the fastest client writes between two polls. */
 const AHEAD_BYTES = 128 << 20
 
 export class Ballast {
   private readonly fd: number
   private readonly bytes: number
 
-  /** Writes a file without a name, where the downloads will lie. */
+  /** Writes an unlinked file of `bytes` in the download folder. */
   constructor(folder: string, bytes: number) {
     const path = join(folder, 'ballast')
     this.fd = openSync(path, 'w')
@@ -23,7 +23,7 @@ export class Ballast {
     for (let done = 0; done < bytes; ) done += writeSync(this.fd, buffer)
   }
 
-  /** So much was downloaded by now. */
+  /** Shrinks the ballast to make room for `bytes` downloaded so far. */
   giveWay(bytes: number): void {
     ftruncateSync(this.fd, Math.max(0, this.bytes - bytes - AHEAD_BYTES))
   }

@@ -1,5 +1,5 @@
-// Who stands beside us when files move between peers, and how each is run so that it shows its best over
-// plain TCP with a tracker. Refuses: to take part without a program; says what is missing instead.
+// The BitTorrent clients in the agent benchmark, each configured for its best performance over plain TCP with
+// a tracker. A client that is unavailable is reported with the reason.
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,53 +9,59 @@ import {
   rqbitProgram,
   webTorrentPackages,
 } from '@skep/testing/tools/packages.ts'
-import { has } from '../bench/servers.ts'
+import { hasProgram } from '../bench/servers.ts'
 import { Remote } from './remote.ts'
 
 export const OURS = 'skep'
 export const LIBTORRENT = 'libtorrent'
 
-export type Place = {
+export type ClientSetup = {
   readonly address: string
   readonly port: number
-  /** The client's own files. */
+  /** Directory for the client's configuration and state. */
   readonly home: string
-  /** Where the content lies, or shall lie. */
+  /** Directory that holds or receives the content. */
   readonly folder: string
   readonly seeding: boolean
-  /** Files, and for ours magnet links, too. */
+  /** Paths of .torrent files. Skep's agent also accepts magnet links. */
   readonly torrents: readonly string[]
 }
 
 export type Contender = {
   readonly name: string
   readonly environment?: NodeJS.ProcessEnv
-  command(place: Place): readonly string[]
-  /** What it writes once it has all, where it does not tell trackers so. */
+  command(setup: ClientSetup): readonly string[]
+  /** Log text that signals completion, for clients that do not announce it to the tracker. */
   readonly lastWord?: string
-  /** Once it runs: gives it what its command line could not. */
-  begin?(place: Place): Promise<void>
+  /** Finishes the setup that the command line cannot express. Called after the process has started. */
+  begin?(setup: ClientSetup): Promise<void>
 }
 
-const here = (name: string): string => join(import.meta.dirname, name)
-/** Ours refuses SKEP_* variables it does not know, and none may change what is measured. */
+const siblingPath = (name: string): string => join(import.meta.dirname, name)
+/**
+ * Returns the environment without SKEP_* variables, which could change the configuration or be rejected as
+ * unknown.
+ */
 const cleanEnvironment = (): NodeJS.ProcessEnv =>
   Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('SKEP_')))
-/** Of a client that is asked by its control port, beside its port for peers. */
-export const CONTROL_ABOVE = 10_000
+/** Offset of an agent's control port from its peer port. */
+export const CONTROL_PORT_OFFSET = 10_000
 
-/** A tree of this project with its packages installed: it runs on the Node that its own lockfile brings. */
+/**
+ * Returns the agent of the Skep checkout at `root`. It runs on the Node.js version from that checkout's lock
+ * file.
+ */
 const skepOf = (name: string, root: string): Contender => ({
   name,
   environment: cleanEnvironment(),
   command: ({ address, port, home, folder }) => [
     ...[join(root, 'node_modules/.bin/node'), join(root, 'skep.ts'), 'agent', '--name', `bench-${port}`],
     ...['--data-dir', join(home, 'data'), '--download-dir', folder, '--listen-port', String(port)],
-    ...['--control-host', address, '--control-port', String(port + CONTROL_ABOVE)],
+    ...['--control-host', address, '--control-port', String(port + CONTROL_PORT_OFFSET)],
     ...['--dht', 'off', '--lsd', 'off'],
   ],
   async begin({ address, port, home, torrents }) {
-    const remote = await Remote.open(address, port + CONTROL_ABOVE, join(home, 'data'))
+    const remote = await Remote.open(address, port + CONTROL_PORT_OFFSET, join(home, 'data'))
     for (const torrent of torrents) await remote.addSource(torrent)
     remote.close()
   },
@@ -73,7 +79,13 @@ async function findLibtorrent(): Promise<Contender> {
     name: LIBTORRENT,
     environment: { ...process.env, PYTHONPATH: packages },
     command: ({ folder, address, port, seeding, torrents }) => [
-      ...['python3', here('libtorrent-peer.py'), folder, `${address}:${port}`, seeding ? 'seed' : 'leech'],
+      ...[
+        'python3',
+        siblingPath('libtorrent-peer.py'),
+        folder,
+        `${address}:${port}`,
+        seeding ? 'seed' : 'leech',
+      ],
       ...torrents,
     ],
   }
@@ -85,14 +97,20 @@ async function findWebTorrent(): Promise<Contender> {
     name: 'webtorrent',
     environment: { ...process.env, WEBTORRENT: packages },
     command: ({ folder, port, seeding, torrents }) => [
-      ...[process.execPath, here('webtorrent-peer.ts'), folder, String(port), seeding ? 'seed' : 'leech'],
+      ...[
+        process.execPath,
+        siblingPath('webtorrent-peer.ts'),
+        folder,
+        String(port),
+        seeding ? 'seed' : 'leech',
+      ],
       ...torrents,
     ],
   }
 }
 
 async function findAria2(): Promise<Contender> {
-  if (!has('aria2c')) throw new Error('aria2c is not installed (Debian: apt-get install aria2)')
+  if (!hasProgram('aria2c')) throw new Error('aria2c is not installed (Debian: apt-get install aria2)')
   return {
     name: 'aria2',
     command: ({ folder, address, port, seeding, torrents }) => [
@@ -108,23 +126,24 @@ async function findAria2(): Promise<Contender> {
 }
 
 async function findAnacrolix(): Promise<Contender> {
-  if (!has('go')) throw new Error('there is no go to build it with')
+  if (!hasProgram('go')) throw new Error('there is no go to build it with')
   const program = await anacrolixProgram()
   return {
     name: 'anacrolix',
     lastWord: 'downloaded ALL the torrents',
-    // Its files lie where it runs.
+    // This client stores files in its working directory.
     command: ({ folder, address, port, torrents }) => [
       ...['env', `--chdir=${folder}`, program, 'download', `--addr=${address}:${port}`, '--seed'],
       ...['--no-dht', '--no-pex', '--no-utp-peers', '--no-ipv6', '--no-webtorrent', '--no-port-forward'],
-      // By default a seeder refuses most of what its own kind asks for, which then waits: some 0.2 MB/s.
+      // With the default limit, an anacrolix seeder rejects most requests from anacrolix leechers, and the
+      // rate drops to about 0.2 MB/s.
       ...['--no-progress', '--max-alloc-peer-request-data-per-conn=64MB', ...torrents],
     ],
   }
 }
 
 async function findRqbit(): Promise<Contender> {
-  if (!has('cargo')) throw new Error('there is no cargo to build it with')
+  if (!hasProgram('cargo')) throw new Error('there is no cargo to build it with')
   const program = await rqbitProgram()
   return {
     name: 'rqbit',
@@ -146,7 +165,10 @@ const FINDERS: readonly [string, () => Promise<Contender>][] = [
   ['rqbit', findRqbit],
 ]
 
-/** Who can take part here, and why the others cannot. `beside`: another tree of ours. */
+/**
+ * Returns the available clients, and the reasons why the others are missing. `beside` is another Skep
+ * checkout to compare with.
+ */
 export async function findContenders(
   only?: readonly string[],
   beside?: string,

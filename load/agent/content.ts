@@ -1,5 +1,4 @@
-// Files of chance and their torrents (BEP 3), as large as a benchmark wants them, made fast.
-// Refuses: several files in a torrent; what is compared is bytes moved.
+// Quickly generates large random files and their single-file torrents (BEP 3) for benchmarks.
 
 import { createHash, hash as hashOnce, randomFillSync } from 'node:crypto'
 import { closeSync, openSync, rmSync, statfsSync, writeFileSync, writeSync } from 'node:fs'
@@ -14,13 +13,13 @@ export type Content = {
   /** 20 bytes. */
   readonly infoHash: Uint8Array
   readonly torrent: string
-  /** Leechers get this instead. */
+  /** If set, leechers get this magnet link instead of the .torrent file. */
   readonly magnet?: string
-  /** Where the whole file lies. */
+  /** Directory that holds the complete file. */
   readonly folder: string
 }
 
-/** Writes `folder/name` and `name.torrent` beside the folder. */
+/** Writes the file `folder/name` and the torrent `folder-name.torrent`. */
 export function makeContent(
   folder: string,
   name: string,
@@ -33,7 +32,7 @@ export function makeContent(
   const hashes = new Uint8Array(20 * Math.ceil(bytes / pieceBytes))
   randomFillSync(piece)
   for (let at = 0, number = 0; at < bytes; at += pieceBytes, number++) {
-    // New chance for a part of each piece is enough to make all pieces differ, and ten times faster.
+    // Randomizing part of each piece makes all pieces distinct, and is ten times faster.
     randomFillSync(piece, 0, Math.min(4096, pieceBytes))
     const part = piece.subarray(0, Math.min(pieceBytes, bytes - at))
     writeSync(file, part)
@@ -48,8 +47,8 @@ export function makeContent(
 }
 
 /**
- * A virtual machine is given its memory when it touches it first, and pays for that: whoever came first
- * would be measured at half its speed. `folder` lies in memory.
+ * Pre-faults memory by writing a file in the tmpfs `folder`. A virtual machine pays for the first access to
+ * each page, which would halve the speed of the first client measured.
  */
 export function touchMemory(folder: string, bytes: number): void {
   const path = join(folder, 'touched')

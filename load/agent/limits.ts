@@ -1,5 +1,5 @@
-// What no client on this machine can go beyond: SHA-1, writing a file, and TCP between two processes of Node
-// over loopback, each with what it costs. Refuses: to be a goal; it stands beside them.
+// Measures this machine's upper bounds for any client, as throughput and CPU cost: SHA-1, writing a file, and
+// loopback TCP between two Node.js processes.
 
 import { spawn } from 'node:child_process'
 import { hash } from 'node:crypto'
@@ -10,7 +10,10 @@ import { Ballast } from './ballast.ts'
 
 const BUFFER_BYTES = 1 << 20
 const BUFFERS = 1024
-/** Says its port, then writes so many buffers to whoever connects, as fast as they are taken. */
+/**
+ * Source of a process that prints its port, then writes `BUFFERS` buffers to the first connection as fast as
+ * it can.
+ */
 const SENDER = `
 const buffer = Buffer.alloc(${BUFFER_BYTES})
 let left = ${BUFFERS}
@@ -24,17 +27,17 @@ server.listen(0, '127.0.0.1', () => console.log(server.address().port))`
 export type Limit = {
   readonly name: string
   readonly megabytesPerSecond: number
-  /** Seconds for 10^9 bytes. */
+  /** CPU seconds per 10^9 bytes. */
   readonly cpu: number
 }
 
-/** `folder`: where downloads lie. */
+/** Runs the measurements. `folder` is the download folder. */
 export async function limits(folder: string): Promise<Limit[]> {
   const buffer = Buffer.alloc(BUFFER_BYTES)
   const hashing = timed('SHA-1, one thread', () => {
     for (let i = 0; i < BUFFERS; i++) hash('sha1', buffer)
   })
-  // Twice: into pages that were in use a moment ago, as downloads get them.
+  // Write twice and time the second write. It reuses recently freed pages, as the downloads do.
   let file = new Ballast(folder, BUFFERS * BUFFER_BYTES)
   file.close()
   const writing = timed('writing a new file', () => {
@@ -60,7 +63,11 @@ async function tcp(): Promise<Limit[]> {
   const sender = spawn(process.execPath, ['-e', SENDER], { stdio: ['ignore', 'pipe', 'inherit'] })
   try {
     const [port] = (await once(sender.stdout, 'data')) as [Buffer]
-    const [from, before, given] = [performance.now(), process.cpuUsage(), processSeconds(sender.pid!)]
+    const [from, before, senderCpuBefore] = [
+      performance.now(),
+      process.cpuUsage(),
+      processSeconds(sender.pid!),
+    ]
     const buffer = Buffer.alloc(BUFFER_BYTES)
     const onread = { buffer, callback: () => true }
     await once(connect({ port: Number(port.toString()), host: '127.0.0.1', onread }), 'end')
@@ -68,7 +75,7 @@ async function tcp(): Promise<Limit[]> {
     const { user, system } = process.cpuUsage(before)
     return [
       row('TCP, receiver', milliseconds, (user + system) / 1e6),
-      row('TCP, sender', milliseconds, processSeconds(sender.pid!) - given),
+      row('TCP, sender', milliseconds, processSeconds(sender.pid!) - senderCpuBefore),
     ]
   } finally {
     sender.kill('SIGKILL')

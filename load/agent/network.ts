@@ -1,11 +1,11 @@
-// A network in one machine for clients that are measured: 10.99.0.0/16, all of it here. Refuses: to run
-// outside a namespace of its own (see testing/tools/world.ts).
+// Sets up the network 10.99.0.0/16 on the loopback device for the benchmarked clients. It must run inside a
+// private network namespace (see testing/tools/world.ts).
 
 import { spawnSync } from 'node:child_process'
 
 const CLIENTS = 9
-/** The tracker's, and whoever looks on. */
-export const HERE = '10.99.0.1'
+/** Address of the tracker and the benchmark process. */
+export const BENCH_ADDRESS = '10.99.0.1'
 
 function ip(...args: string[]): void {
   const done = spawnSync('ip', args, { encoding: 'utf8' })
@@ -14,10 +14,10 @@ function ip(...args: string[]): void {
 
 export function makeNetwork(): void {
   ip('link', 'set', 'lo', 'up')
-  // The first addresses are listed one by one, for who looks for its own.
+  // Assign the first addresses explicitly, for clients that enumerate their interface addresses.
   for (let i = 1; i <= CLIENTS; i++) ip('addr', 'add', `10.99.0.${i}/16`, 'dev', 'lo')
-  // Nothing passes here: it shows that this machine is on that network, for who goes to no private address
-  // of others.
+  // This interface carries no traffic. It makes the network count as local, for clients that refuse to dial
+  // private addresses of other networks.
   ip('link', 'add', 'near', 'type', 'veth', 'peer', 'name', 'far')
   for (const end of ['near', 'far']) ip('link', 'set', end, 'up')
   ip('addr', 'add', '10.99.255.254/16', 'dev', 'near')

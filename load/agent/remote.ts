@@ -1,5 +1,5 @@
-// A running agent of ours, told over its control socket as any program may: what measurements and end-to-end
-// runs want of it. Refuses: to keep state; who wants to know asks.
+// A minimal client for the agent's control WebSocket, used by benchmarks and end-to-end tests. It caches no
+// state.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -8,11 +8,11 @@ import type { CommandInput, FromAgent, Listed, Results } from '@skep/wire/contro
 import { CONTROL_PATH, PROTOCOL, tokenProtocol } from '@skep/wire/control-socket.ts'
 
 const OPEN_MS = 60_000
-const LOOK_MS = 50
+const RETRY_MS = 50
 
 type Unnumbered<C> = C extends { id: number } ? Omit<C, 'id'> : never
-type Wish = Unnumbered<CommandInput>
-type Result<C extends Wish> = C['command'] extends keyof Results ? Results[C['command']] : null
+type CommandWithoutId = Unnumbered<CommandInput>
+type Result<C extends CommandWithoutId> = C['command'] extends keyof Results ? Results[C['command']] : null
 
 export class Remote {
   readonly #socket: WebSocket
@@ -22,12 +22,12 @@ export class Remote {
   private constructor(socket: WebSocket) {
     this.#socket = socket
     socket.addEventListener('message', ({ data }) => {
-      const said = JSON.parse(String(data)) as FromAgent
-      if (said.kind !== 'reply') return
-      const one = this.#waiting.get(said.id)
-      this.#waiting.delete(said.id)
-      if ('error' in said) one?.fail(new Error(`${said.error.code}: ${said.error.message}`))
-      else one?.done(said.result)
+      const message = JSON.parse(String(data)) as FromAgent
+      if (message.kind !== 'reply') return
+      const one = this.#waiting.get(message.id)
+      this.#waiting.delete(message.id)
+      if ('error' in message) one?.fail(new Error(`${message.error.code}: ${message.error.message}`))
+      else one?.done(message.result)
     })
     socket.addEventListener('close', ({ code }) => {
       for (const { fail } of this.#waiting.values())
@@ -36,14 +36,14 @@ export class Remote {
     })
   }
 
-  /** Tries until the agent listens, since it has just been started. */
+  /** Connects to an agent, retrying while it starts up. */
   static async open(host: string, port: number, dataDir: string): Promise<Remote> {
     const end = performance.now() + OPEN_MS
     for (;;) {
       const remote = await Remote.#try(host, port, dataDir).catch((error: Error) => error)
       if (remote instanceof Remote) return remote
       if (performance.now() > end) throw new Error(`the agent at ${host}:${port}: ${remote.message}`)
-      await sleep(LOOK_MS)
+      await sleep(RETRY_MS)
     }
   }
 
@@ -57,23 +57,26 @@ export class Remote {
     return new Remote(socket)
   }
 
-  /** Rejects with the agent's refusal, or when it is gone. */
-  async ask<C extends Wish>(wish: C): Promise<Result<C>> {
+  /** Sends a command and returns its result. Rejects with the agent's error, or if the connection closes. */
+  async ask<C extends CommandWithoutId>(command: C): Promise<Result<C>> {
     if (this.#socket.readyState !== WebSocket.OPEN) throw new Error('the agent has ended the connection')
     const id = ++this.#last
-    this.#socket.send(JSON.stringify({ ...wish, id }))
+    this.#socket.send(JSON.stringify({ ...command, id }))
     return new Promise((done, fail) =>
       this.#waiting.set(id, { done: (result) => done(result as Result<C>), fail }),
     )
   }
 
-  /** Adds a .torrent file; its content is looked for in `folder`, or in the download folder. */
+  /**
+   * Adds a .torrent file and returns its info hash. The content goes in `folder`, or by default in the
+   * download folder.
+   */
   async add(torrent: string, folder?: string): Promise<string> {
     const source = { kind: 'torrent', torrent: readFileSync(torrent, 'base64') } as const
     return (await this.ask({ command: 'add', source, ...(folder !== undefined && { folder }) })).infoHash
   }
 
-  /** A .torrent file or a magnet link. */
+  /** Adds a .torrent file or a magnet link and returns its info hash. */
   async addSource(source: string): Promise<string> {
     if (!source.startsWith('magnet:')) return this.add(source)
     return (await this.ask({ command: 'add', source: { kind: 'magnet', magnet: source } })).infoHash

@@ -1,4 +1,4 @@
-// The table of `npm run bench:agent`. Refuses: to leave out what failed.
+// Formats the result tables of `npm run bench:agent`. Failed runs are shown with their reason.
 
 import { fixed, table } from '../bench/table.ts'
 import { LIBTORRENT } from './contenders.ts'
@@ -13,7 +13,7 @@ const HEAD = [
 function shapeTable(row: ShapeRow): string {
   const cells = row.standings.map(({ name, failed, medians }) => {
     if (failed !== undefined) return [name, 'none:', failed]
-    const beside = (pick: Parameters<typeof ratio>[3]): string =>
+    const vsLibtorrent = (pick: Parameters<typeof ratio>[3]): string =>
       name === LIBTORRENT ? '-' : fixed(ratio(row, name, LIBTORRENT, pick))
     return [
       name,
@@ -22,9 +22,9 @@ function shapeTable(row: ShapeRow): string {
       fixed(medians.seederCpu),
       fixed(medians.anonymousBytes / 1e6, 0),
       fixed(medians.carried, 3),
-      beside((one) => one.megabytesPerSecond),
-      beside((one) => one.leecherCpu),
-      beside((one) => one.seederCpu),
+      vsLibtorrent((one) => one.megabytesPerSecond),
+      vsLibtorrent((one) => one.leecherCpu),
+      vsLibtorrent((one) => one.seederCpu),
     ]
   })
   return `\n${row.name}\n${table(HEAD, cells)}\n`

@@ -1,5 +1,5 @@
-// The rows of the table: shapes of transfers with all contenders in turn, memory, idle torrents, a crowd of
-// slow peers. Refuses: to leave out who failed; the reason stands in the place of its numbers.
+// The measurements of the agent benchmark: transfers with different numbers of seeders and leechers, memory
+// use, idle torrents, many slow peers and hostile peers. If a client fails, its row holds the reason.
 
 import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,39 +9,39 @@ import { median } from '../bench/table.ts'
 import { seeded } from '../udp/random.ts'
 import type { Contender } from './contenders.ts'
 import { type Content, makeContent } from './content.ts'
-import { type Shape, startClient, type Transferred, transfer, type World } from './transfer.ts'
+import { type Shape, startClient, type TransferContext, type TransferResult, transfer } from './transfer.ts'
 
 export type Settings = {
-  readonly world: World
+  readonly world: TransferContext
   readonly rounds: number
   readonly seed: number
   readonly say: (line: string) => void
 }
 
-export type Standing = {
+export type ContenderResult = {
   readonly name: string
   readonly failed: string | undefined
-  /** One a round; undefined where it failed in that round. */
-  readonly rounds: readonly (Transferred | undefined)[]
-  readonly medians: Transferred
+  /** One result per round, or undefined for a round that failed. */
+  readonly rounds: readonly (TransferResult | undefined)[]
+  readonly medians: TransferResult
 }
 
-export type ShapeRow = { readonly name: string; readonly standings: readonly Standing[] }
+export type ShapeRow = { readonly name: string; readonly standings: readonly ContenderResult[] }
 
-/** Of the memory row: pieces as clients choose them for such a size. */
+/** File size for the memory measurement. The piece size is what clients typically choose for it. */
 const LARGE_BYTES = 4 * 2 ** 30
 const LARGE_PIECE_BYTES = 4 << 20
 const IDLE_TORRENTS = 1000
 const IDLE_BYTES = 64 * 1024
-const IDLE_REST_MS = 5000
+const IDLE_SETTLE_MS = 5000
 const IDLE_MS = 20_000
 const SEEDED_MS = 180_000
 const CROWD = 200
-/** Each of the crowd: together as much as one fast peer gives. */
+/** Bytes per second of each slow peer. Together they match one fast peer. */
 const CROWD_RATE = 1_000_000
 
-const medians = (rounds: readonly Transferred[]): Transferred => {
-  const of = (pick: (one: Transferred) => number): number => median(rounds.map(pick))
+const medians = (rounds: readonly TransferResult[]): TransferResult => {
+  const of = (pick: (one: TransferResult) => number): number => median(rounds.map(pick))
   return {
     megabytesPerSecond: of((one) => one.megabytesPerSecond),
     leecherCpu: of((one) => one.leecherCpu),
@@ -51,7 +51,7 @@ const medians = (rounds: readonly Transferred[]): Transferred => {
   }
 }
 
-/** Every contender once a round, in an order of chance. */
+/** Measures one transfer layout. Each round runs every client once, in random order. */
 export async function shapeRow(
   name: string,
   contenders: readonly Contender[],
@@ -60,7 +60,7 @@ export async function shapeRow(
   { world, rounds, seed, say }: Settings,
 ): Promise<ShapeRow> {
   const random = seeded(seed)
-  const results = new Map<Contender, (Transferred | undefined)[]>(contenders.map((one) => [one, []]))
+  const results = new Map<Contender, (TransferResult | undefined)[]>(contenders.map((one) => [one, []]))
   const failures = new Map<Contender, string>()
   for (let round = 0; round < rounds; round++) {
     const order = [...contenders]
@@ -83,14 +83,14 @@ export async function shapeRow(
   }
   const standings = contenders.map((contender) => {
     const all = results.get(contender)!
-    const whole = all.filter((one) => one !== undefined)
-    const failed = whole.length > rounds / 2 ? undefined : failures.get(contender)
-    return { name: contender.name, failed, rounds: all, medians: medians(whole) }
+    const succeeded = all.filter((one) => one !== undefined)
+    const failed = succeeded.length > rounds / 2 ? undefined : failures.get(contender)
+    return { name: contender.name, failed, rounds: all, medians: medians(succeeded) }
   })
   return { name, standings }
 }
 
-/** Leeches 4 GiB once a round. */
+/** Measures memory use while downloading 4 GiB, for up to three rounds. */
 export async function memoryRow(
   contenders: readonly Contender[],
   announce: string,
@@ -110,13 +110,13 @@ export async function memoryRow(
 export type IdleRow = {
   readonly name: string
   readonly failed?: string
-  /** Anonymous memory over that of the same client without torrents. */
+  /** Anonymous memory in addition to that of the same client with no torrents. */
   readonly moreBytes: number
-  /** Parts of a core while nothing happens. */
+  /** CPU use while idle, as a fraction of one core. */
   readonly cores: number
 }
 
-/** A thousand small torrents, seeded and left alone. */
+/** Measures the cost of seeding 1,000 small idle torrents. */
 export async function idleRow(
   contenders: readonly Contender[],
   announce: string,
@@ -142,7 +142,7 @@ export async function idleRow(
         if (performance.now() > end) throw new Error(`seeds ${world.tracker.seeded(place.port)} of them only`)
         await sleep(100)
       }
-      await sleep(IDLE_REST_MS)
+      await sleep(IDLE_SETTLE_MS)
       const before = processSeconds(server.pid)
       await sleep(IDLE_MS)
       return [anonymousBytes(server.pid), (processSeconds(server.pid) - before) / (IDLE_MS / 1000)]
@@ -169,7 +169,7 @@ export async function idleRow(
   return rows
 }
 
-/** The same file from one fast peer, and from a crowd of slow ones. */
+/** Measures the same download from one fast peer and from many slow peers. */
 export async function crowdRows(
   contenders: readonly Contender[],
   content: Content,
@@ -186,11 +186,14 @@ export async function crowdRows(
   }
 }
 
-/** Who is most in the way of an honest peer; the others cost less (`npm run hostile` tries them all). */
+/** The hostile behaviors that slow a download most. `npm run hostile` tests all of them. */
 const HOSTILE = ['garbage', 'garbage-64', 'unasked', 'silent', 'loris', 'flood', 'extensions'] as const
 const HOSTILE_EACH = 3
 
-/** The same file from an honest peer alone, and with so many bad ones of a way beside it. */
+/**
+ * Measures a download from one honest peer, alone and together with `HOSTILE_EACH` peers of each hostile
+ * behavior.
+ */
 export async function hostileRows(
   contenders: readonly Contender[],
   content: Content,

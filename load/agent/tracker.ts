@@ -1,6 +1,6 @@
-// The benchmark's own tracker (BEP 3, 23): tells leechers of seeders, and the benchmark who has come and who
-// says that it is complete, to the millisecond. Clients are told apart by port, since in one namespace the
-// address that they come from says nothing. Refuses: scrapes, UDP, to forget anybody but who says `stopped`.
+// A minimal HTTP tracker (BEP 3, BEP 23) for the agent benchmark. It also records the time at which each
+// client announces completion. Clients are identified by port, because source addresses are not meaningful
+// within one network namespace. Peers never expire.
 
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -8,20 +8,22 @@ import { encode } from '@skep/wire/bencode.ts'
 import { encodePeers, type Peer } from '@skep/wire/compact.ts'
 
 const INTERVAL_SECONDS = 1800
-/** Peers in an answer; the crowd has some more. */
-const MOST_PEERS = 400
+/** Maximum number of peers in a response. It must cover the largest simulated swarm. */
+const MAX_PEERS = 400
 
 export type Arrival = { readonly port: number; readonly infoHash: string; readonly left: number }
 
 export type BenchTracker = {
   readonly url: string
-  /** Peers that do not announce: told to everybody who leeches that torrent. `infoHash`: hex. */
+  /**
+   * Adds peers that do not announce. They are returned to every leecher of the torrent. `infoHash` is in hex.
+   */
   tell(infoHash: string, peers: readonly Peer[]): void
-  /** Where the client of this port really is. */
+  /** Sets the address to return for the client with this port. */
   place(port: number, address: string): void
-  /** Resolves to `performance.now()` of the first announce of that port with nothing left. */
+  /** Resolves to the `performance.now()` time of that port's first announce with `left=0`. */
   complete(port: number, infoHash: string): Promise<number>
-  /** Torrents that this port has announced as a seeder. */
+  /** Returns the number of torrents that this port has announced as a seeder. */
   seeded(port: number): number
   forget(): void
   close(): void
@@ -31,8 +33,8 @@ type Waiting = { readonly key: string; readonly done: (at: number) => void }
 
 export async function openTracker(address: string): Promise<BenchTracker> {
   const addresses = new Map<number, string>()
-  const told = new Map<string, readonly Peer[]>()
-  /** By info_hash: ports, and whether they have all. */
+  const staticPeers = new Map<string, readonly Peer[]>()
+  /** Maps an info hash to its peers' ports, each with true for a seeder. */
   const swarms = new Map<string, Map<number, boolean>>()
   const complete = new Map<string, number>()
   let waiting: Waiting[] = []
@@ -44,19 +46,19 @@ export async function openTracker(address: string): Promise<BenchTracker> {
     const port = Number(value('port'))
     const swarm = swarms.get(infoHash) ?? new Map<number, boolean>()
     swarms.set(infoHash, swarm)
-    const whole = value('left') === '0'
+    const isSeeder = value('left') === '0'
     if (value('event') === 'stopped') swarm.delete(port)
-    else swarm.set(port, whole)
+    else swarm.set(port, isSeeder)
     const key = `${port} ${infoHash}`
-    if (whole && !complete.has(key)) {
+    if (isSeeder && !complete.has(key)) {
       complete.set(key, performance.now())
       for (const { done } of waiting.filter((one) => one.key === key)) done(complete.get(key)!)
       waiting = waiting.filter((one) => one.key !== key)
     }
     const peers = [...swarm.keys()]
-      .filter((other) => other !== port && !(whole && swarm.get(other)))
+      .filter((other) => other !== port && !(isSeeder && swarm.get(other)))
       .map((other) => ({ address: addresses.get(other) ?? address, port: other }))
-    const all = [...(whole ? [] : (told.get(infoHash) ?? [])), ...peers].slice(0, MOST_PEERS)
+    const all = [...(isSeeder ? [] : (staticPeers.get(infoHash) ?? [])), ...peers].slice(0, MAX_PEERS)
     return encode({ interval: INTERVAL_SECONDS, peers: encodePeers(all, 4) })
   }
 
@@ -68,7 +70,8 @@ export async function openTracker(address: string): Promise<BenchTracker> {
   await new Promise<void>((done) => server.listen(0, address, done))
   return {
     url: `http://${address}:${(server.address() as AddressInfo).port}/announce`,
-    tell: (infoHash, peers) => void told.set(infoHash, [...(told.get(infoHash) ?? []), ...peers]),
+    tell: (infoHash, peers) =>
+      void staticPeers.set(infoHash, [...(staticPeers.get(infoHash) ?? []), ...peers]),
     place: (port, where) => void addresses.set(port, where),
     complete(port, infoHash) {
       const key = `${port} ${infoHash}`
@@ -80,7 +83,7 @@ export async function openTracker(address: string): Promise<BenchTracker> {
     forget() {
       swarms.clear()
       complete.clear()
-      told.clear()
+      staticPeers.clear()
       waiting = []
     },
     close: () => {
@@ -90,7 +93,7 @@ export async function openTracker(address: string): Promise<BenchTracker> {
   }
 }
 
-/** Percent-encoded bytes: every client escapes its own choice of them. */
+/** Decodes percent-encoded bytes. Clients differ in which bytes they escape. */
 const bytesOf = (text: string): Buffer =>
   Buffer.from(
     text.replace(/%([0-9a-f]{2})/gi, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16))),

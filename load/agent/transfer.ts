@@ -1,6 +1,6 @@
-// One transfer: so many seeders and leechers of one torrent, in processes of their own, each at an address of
-// its own. Measured from the first byte of payload on the network to each leecher's own word that it is
-// complete, CPU until all have come to rest. Refuses: a number for a file that differs.
+// Measures one transfer between seeders and leechers, each a separate process with its own address. Time runs
+// from the first payload byte on the network until every leecher reports completion. CPU time is counted
+// until all processes are idle. The downloaded files are compared with the original.
 
 import { spawnSync } from 'node:child_process'
 import { mkdirSync, readFileSync, rmSync } from 'node:fs'
@@ -9,68 +9,74 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { anonymousBytes, processSeconds } from '../bench/process-cost.ts'
 import { type Server, startServer } from '../bench/servers.ts'
 import { Ballast } from './ballast.ts'
-import type { Contender, Place } from './contenders.ts'
+import type { ClientSetup, Contender } from './contenders.ts'
 import type { Content } from './content.ts'
 import type { BenchTracker } from './tracker.ts'
 
-/** More than handshakes and bitfields take. */
+/** Traffic threshold for the start of the payload. Handshakes and bitfields are smaller. */
 const PAYLOAD_BYTES = 128 * 1024
-const LOOK_MS = 5
-const MEMORY_LOOK_MS = 100
-/** A process is at rest when it used less than a tenth of a core for so many looks. */
-const REST_LOOKS = 2
-const REST_LOOK_MS = 150
-const REST_MOST_LOOKS = 40
+const POLL_MS = 5
+const MEMORY_POLL_MS = 100
+/** The processes count as idle after this many consecutive polls below a tenth of a core each. */
+const IDLE_POLLS = 2
+const IDLE_POLL_MS = 150
+const MAX_IDLE_POLLS = 40
 const SEED_MS = 120_000
 const FINISH_MS = 120_000
 
-export type World = {
+export type TransferContext = {
   readonly folder: string
   readonly tracker: BenchTracker
-  /** Each client has its own, never used again in a run. */
+  /** Returns a port that has not been used in this run. */
   nextPort(): number
 }
 
-export type Transferred = {
-  /** 10^6 bytes a second, of the slowest leecher. */
+export type TransferResult = {
+  /** Throughput of the slowest leecher, in 10^6 bytes per second. */
   readonly megabytesPerSecond: number
-  /** Averages of the leechers, and of the seeders for what they gave. Seconds for 10^9 bytes. */
+  /**
+   * CPU seconds per 10^9 bytes transferred, summed over the leechers. `seederCpu` is the same for the
+   * seeders.
+   */
   readonly leecherCpu: number
   readonly seederCpu: number
-  /** Largest of any leecher while it leeched. */
+  /** Peak anonymous memory of any leecher during the download. */
   readonly anonymousBytes: number
-  /** Bytes on the network for each byte that was wanted. */
+  /** Bytes on the network per byte of content. */
   readonly carried: number
 }
 
-/** Peers of load/hostile/ that take part: so many of one way, in a process of their own. */
-export type Played = { readonly way: string; readonly count: number; readonly rate?: number }
+/** A group of `count` simulated peers from load/hostile/ that share one behavior (`way`) and one process. */
+export type SimulatedPeers = { readonly way: string; readonly count: number; readonly rate?: number }
 export type Shape = {
   readonly seeders: number
   readonly leechers: number
-  readonly played?: readonly Played[]
+  readonly played?: readonly SimulatedPeers[]
 }
 type Client = {
   readonly server: Server
-  readonly place: Place
-  /** When it wrote that it has all; else trackers hear so. */
+  readonly place: ClientSetup
+  /** Resolves to the time at which the client logged completion. If absent, the tracker's record is used. */
   readonly written?: Promise<number>
 }
 
-/** Bytes that the loopback device has carried. */
+/** Returns the total bytes that have passed through the loopback device. */
 function carriedBytes(): number {
   const line = /lo:\s*(\d+)/.exec(readFileSync('/proc/self/net/dev', 'utf8'))
   return Number(line?.[1] ?? 0)
 }
 
-/** `look`: at each leecher once it has all, while it runs. */
+/**
+ * Runs one transfer and returns its measurements. `inspect` is called for each leecher after completion,
+ * while it still runs.
+ */
 export async function transfer(
-  world: World,
+  world: TransferContext,
   contender: Contender,
   content: Content,
   shape: Shape,
-  look?: (leecher: Place) => Promise<void>,
-): Promise<Transferred> {
+  inspect?: (leecher: ClientSetup) => Promise<void>,
+): Promise<TransferResult> {
   const clients: Client[] = []
   const start = async (number: number, seeding: boolean, port = world.nextPort()): Promise<Client> => {
     const folder = seeding ? content.folder : undefined
@@ -84,12 +90,12 @@ export async function transfer(
   try {
     const seeders: Client[] = []
     for (let i = 0; i < shape.seeders; i++) seeders.push(await start(2 + i, true))
-    for (const seeder of seeders) await within(seeder, 'seed', SEED_MS, world, hash)
-    // They dial the first leecher: on the port that it gets.
+    for (const seeder of seeders) await waitForCompletion(seeder, 'seed', SEED_MS, world, hash)
+    // Simulated peers dial the first leecher, so reserve its port now.
     const first = world.nextPort()
     const dial = `10.99.0.${2 + shape.seeders}:${first}`
-    const play = (peers: Played, number: number): Promise<Client> =>
-      startPlayed(world, content, { ...peers, dial, number, port: world.nextPort() })
+    const play = (peers: SimulatedPeers, number: number): Promise<Client> =>
+      startSimulatedPeers(world, content, { ...peers, dial, number, port: world.nextPort() })
     const played = await Promise.all((shape.played ?? []).map(play))
     seeders.push(...played)
     clients.push(...played)
@@ -100,7 +106,7 @@ export async function transfer(
       ),
     )
     while (carriedBytes() - before < PAYLOAD_BYTES && clients.every(({ server }) => server.alive()))
-      await sleep(LOOK_MS)
+      await sleep(POLL_MS)
     const from = performance.now()
     const cpu = new Map(clients.map((client) => [client, processSeconds(client.server.pid)]))
     ballast.giveWay(0)
@@ -108,11 +114,11 @@ export async function transfer(
     const watching = setInterval(() => {
       ballast.giveWay(carriedBytes() - before)
       for (const { server } of leechers) memory = Math.max(memory, anonymousBytes(server.pid))
-    }, MEMORY_LOOK_MS)
+    }, MEMORY_POLL_MS)
     const ends = await Promise.all(
-      leechers.map((leecher) => within(leecher, 'finish', FINISH_MS, world, hash)),
+      leechers.map((leecher) => waitForCompletion(leecher, 'finish', FINISH_MS, world, hash)),
     ).finally(() => clearInterval(watching))
-    await atRest(clients)
+    await waitUntilIdle(clients)
     const spent = (some: readonly Client[]): number =>
       some.reduce((sum, client) => sum + processSeconds(client.server.pid) - cpu.get(client)!, 0)
     const gigabytes = (content.bytes * shape.leechers) / 1e9
@@ -125,7 +131,7 @@ export async function transfer(
     }
     for (const { place } of leechers) {
       compare(content, place.folder)
-      await look?.(place)
+      await inspect?.(place)
     }
     return result
   } finally {
@@ -135,19 +141,19 @@ export async function transfer(
   }
 }
 
-export type Seat = {
-  /** Of its address: 10.99.0.NUMBER. */
+export type ClientSlot = {
+  /** Last octet of the client's address in 10.99.0.0/24. */
   readonly number: number
   readonly port: number
-  /** Where its content lies already; undefined: it leeches into one of its own. */
+  /** Directory with the content to seed. If undefined, the client downloads into a new directory. */
   readonly folder?: string | undefined
 }
 
 export async function startClient(
-  world: World,
+  world: TransferContext,
   contender: Contender,
   contents: readonly Content[],
-  { number, port, folder }: Seat,
+  { number, port, folder }: ClientSlot,
 ): Promise<Client> {
   const home = join(world.folder, `client-${port}`)
   const seeding = folder !== undefined
@@ -171,26 +177,30 @@ export async function startClient(
 
 async function written(log: string, word: string, server: Server): Promise<number> {
   while (!readFileSync(log, 'utf8').includes(word)) {
-    // Its end is told elsewhere.
+    // The caller detects the exit through `server.ended`.
     if (!server.alive()) return new Promise(() => {})
-    await sleep(LOOK_MS)
+    await sleep(POLL_MS)
   }
   return performance.now()
 }
 
-type PlayedAt = Played & { readonly dial: string; readonly number: number; readonly port: number }
+type SimulatedPeersSetup = SimulatedPeers & {
+  readonly dial: string
+  readonly number: number
+  readonly port: number
+}
 
-/** Resolves when they listen; the tracker tells leechers of them. */
-export async function startPlayed(
-  world: World,
+/** Starts simulated peers and registers them with the tracker. Resolves once they listen. */
+export async function startSimulatedPeers(
+  world: TransferContext,
   content: Content,
-  { way, count, rate, dial, number, port }: PlayedAt,
+  { way, count, rate, dial, number, port }: SimulatedPeersSetup,
 ): Promise<Client> {
   const address = `10.99.${number + 1}.1`
   const peers = Array.from({ length: count }, (_, i) => ({ address: `10.99.${number + 1}.${i + 1}`, port }))
   const home = join(world.folder, `played-${port}`)
   mkdirSync(home)
-  const said = {
+  const config = {
     way,
     torrent: content.torrent,
     file: join(content.folder, content.name),
@@ -199,39 +209,39 @@ export async function startPlayed(
   }
   const log = join(home, 'log')
   const program = join(import.meta.dirname, '../hostile/play.ts')
-  const server = startServer([process.execPath, program, JSON.stringify(said)], { log, cwd: home })
-  while (server.alive() && !readFileSync(log, 'utf8').includes('ready')) await sleep(LOOK_MS)
+  const server = startServer([process.execPath, program, JSON.stringify(config)], { log, cwd: home })
+  while (server.alive() && !readFileSync(log, 'utf8').includes('ready')) await sleep(POLL_MS)
   if (!server.alive()) throw new Error(`${way}: ${await server.ended}`)
   world.tracker.tell(Buffer.from(content.infoHash).toString('hex'), peers)
   return { server, place: { address, port, home, folder: content.folder, seeding: true, torrents: [] } }
 }
 
-/** When the client said that it has all. Rejects if it ends before, or takes too long. */
-async function within(
+/** Returns the time at which the client reported completion. Rejects if it exits first or times out. */
+async function waitForCompletion(
   { server, place, written }: Client,
   what: string,
   milliseconds: number,
-  world: World,
+  world: TransferContext,
   hash: string,
 ): Promise<number> {
-  const late = new AbortController()
-  const timeout = sleep(milliseconds, undefined, { signal: late.signal }).catch(() => {})
+  const cancel = new AbortController()
+  const timeout = sleep(milliseconds, undefined, { signal: cancel.signal }).catch(() => {})
   const at = await Promise.race([
     written ?? world.tracker.complete(place.port, hash),
     server.ended,
     timeout.then(() => `did not ${what} in ${milliseconds / 1000} s`),
   ])
-  late.abort()
+  cancel.abort()
   if (typeof at === 'string') throw new Error(at)
   return at
 }
 
-async function atRest(clients: readonly Client[]): Promise<void> {
+async function waitUntilIdle(clients: readonly Client[]): Promise<void> {
   const spent = (): number => clients.reduce((sum, { server }) => sum + processSeconds(server.pid), 0)
-  for (let looks = 0, idle = 0; looks < REST_MOST_LOOKS && idle < REST_LOOKS; looks++) {
+  for (let polls = 0, idle = 0; polls < MAX_IDLE_POLLS && idle < IDLE_POLLS; polls++) {
     const before = spent()
-    await sleep(REST_LOOK_MS)
-    idle = spent() - before < (clients.length * REST_LOOK_MS) / 10_000 ? idle + 1 : 0
+    await sleep(IDLE_POLL_MS)
+    idle = spent() - before < (clients.length * IDLE_POLL_MS) / 10_000 ? idle + 1 : 0
   }
 }
 

@@ -1,5 +1,7 @@
-// WebTorrent for a benchmark: plain TCP and trackers only. Its packages lie in the cache, so no type of
-// theirs is known here. Usage: webtorrent-peer.ts FOLDER PORT seed|leech TORRENT...
+// Runs a WebTorrent peer for benchmarks, with plain TCP and trackers only. The package is loaded from the
+// tool cache, so its types are declared here.
+//
+// Usage: webtorrent-peer.ts FOLDER PORT seed|leech TORRENT...
 
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
@@ -14,9 +16,9 @@ const program = join(process.env.WEBTORRENT ?? '', 'node_modules', 'webtorrent',
 const { default: WebTorrent } = (await import(pathToFileURL(program).href)) as {
   default: new (options: object) => Client
 }
-const quiet = { dht: false, lsd: false, utPex: false, utp: false, natUpnp: false, natPmp: false }
+const trackerOnly = { dht: false, lsd: false, utPex: false, utp: false, natUpnp: false, natPmp: false }
 const client = new WebTorrent({
-  ...quiet,
+  ...trackerOnly,
   torrentPort: Number(port),
   maxConns: 400,
   tracker: { wrtc: false },

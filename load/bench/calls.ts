@@ -1,7 +1,7 @@
-// `npm run bench:calls`: announces by JSON against node:http with a constant body of the same length, by gRPC
-// against a constant unary answer of node:http2, and our own announces by query beside them, in one run: CPU
-// of all threads of the server a request, medians of interleaved rounds; then what a watcher of many swarms
-// costs. Refuses: numbers for wrong answers.
+// Entry point of `npm run bench:calls`. Measures the server CPU time per announce through the gRPC/Connect
+// API, as medians of interleaved rounds. JSON is compared with a constant node:http response of the same
+// length, gRPC with a constant node:http2 response, and both with ordinary HTTP announces. It also measures
+// the cost of watching many swarms. Wrong responses fail the run.
 
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -16,21 +16,21 @@ import {
   constantServer,
   drive,
   median,
-  ours,
   randomOf,
   scattered,
   start,
+  startSkep,
   type Tally,
   type Target,
 } from './http-servers.ts'
 import { cpuMicroseconds } from './process-cost.ts'
-import { has, type Server } from './servers.ts'
+import { hasProgram, type Server } from './servers.ts'
 import { table } from './table.ts'
 import { CHANGES, type Watching, watching } from './watching.ts'
 
-/** Shares of the constant server's speed that typed announces have to reach. */
+/** Minimum speed of API announces, as a fraction of the constant server's speed. */
 const GOALS = { json: 0.6, grpc: 0.4 }
-/** Part of a core that a watcher may cost. */
+/** Maximum CPU cost of one watcher, as a fraction of a core. */
 const WATCHING_GOAL = 0.1
 const NUMWANT = 30
 const HELP = `npm run bench:calls -- [options]
@@ -43,15 +43,17 @@ const HELP = `npm run bench:calls -- [options]
   --json         print JSON instead of a table
   --help`
 
-type Said = {
+type PeerAnnounce = {
   readonly infoHash: Uint8Array
   readonly peerId: Uint8Array
   readonly port: number
   left: number
 }
 
-/** One announce a peer: skewed over the torrents, one in four leeching. */
-function saidBy(torrents: number, peers: number): Said[] {
+/**
+ * Returns one announce per peer, with a skewed distribution over the torrents. One peer in four is a leecher.
+ */
+function generateAnnounces(torrents: number, peers: number): PeerAnnounce[] {
   const random = randomOf(42)
   const hashes = Array.from({ length: torrents }, () => Uint8Array.from({ length: 20 }, () => random() * 256))
   return Array.from({ length: peers }, (_, n) => ({
@@ -63,41 +65,45 @@ function saidBy(torrents: number, peers: number): Said[] {
 }
 
 const PATH = '/skep.tracker.v1.Tracker/Announce'
-const queryOf = (said: Said): string => {
-  const query = announceQuery({ ...said, uploaded: 0, downloaded: 0, numwant: NUMWANT })
+const queryOf = (announce: PeerAnnounce): string => {
+  const query = announceQuery({ ...announce, uploaded: 0, downloaded: 0, numwant: NUMWANT })
   return `GET /announce?${query} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n`
 }
 
-function jsonOf({ infoHash, peerId, port, left }: Said): string {
+function jsonOf({ infoHash, peerId, port, left }: PeerAnnounce): string {
   const [hash, id] = [infoHash, peerId].map((bytes) => Buffer.from(bytes).toString('hex'))
   const body = JSON.stringify({ infoHash: hash, peerId: id, port, leftBytes: String(left), numwant: NUMWANT })
   const head = `POST ${PATH} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\n`
   return `${head}Content-Length: ${body.length}\r\n\r\n${body}`
 }
 
-/** Fields 1, 2, 3, 4 and 6 of AnnounceRequest, behind five bytes of gRPC. */
-function messageOf({ infoHash, peerId, port, left }: Said): Buffer {
+/** Encodes fields 1, 2, 3, 4 and 6 of an AnnounceRequest, after the five-byte gRPC prefix. */
+function messageOf({ infoHash, peerId, port, left }: PeerAnnounce): Buffer {
   const ids = [10, 20, ...infoHash, 18, 20, ...peerId]
   const numbers = [24, (port & 127) | 128, ((port >> 7) & 127) | 128, port >> 14, 32, left, 48, NUMWANT]
   return Buffer.from([0, 0, 0, 0, ids.length + numbers.length, ...ids, ...numbers])
 }
 
-const fewer = (peers: number, counted: number): boolean => peers !== Math.min(NUMWANT, counted - 1)
+const wrongPeerCount = (peers: number, counted: number): boolean => peers !== Math.min(NUMWANT, counted - 1)
 
 function checkQuery(_head: string, body: Uint8Array, tally: Tally): void {
   const reply = strictAnnounceReply(body)
   if (reply.kind !== 'announce') tally.wrong.push(JSON.stringify(reply))
-  else if (fewer(reply.peers.length, (reply.complete ?? 0) + (reply.incomplete ?? 0)))
+  else if (wrongPeerCount(reply.peers.length, (reply.complete ?? 0) + (reply.incomplete ?? 0)))
     tally.wrong.push(`${reply.peers.length} peers by query`)
 }
 
 function checkJson(head: string, body: Uint8Array, tally: Tally): void {
   const text = Buffer.from(body).toString()
   const { peers, seeders, leechers } = JSON.parse(text)
-  if (!head.startsWith('HTTP/1.1 200 ') || fewer(peers.length, seeders + leechers)) tally.wrong.push(text)
+  if (!head.startsWith('HTTP/1.1 200 ') || wrongPeerCount(peers.length, seeders + leechers))
+    tally.wrong.push(text)
 }
 
-/** Field 1 of each peer, fields 2 and 3 the counts, all below 128 or two bytes long; the rest is skipped. */
+/**
+ * Checks the peer count of a protobuf response. Field 1 repeats per peer, and fields 2 and 3 are the swarm
+ * counts. Assumes varints of at most two bytes.
+ */
 function checkMessage(body: Uint8Array, tally: Tally): void {
   const counts = [0, 0, 0, 0]
   const number = (at: number): [number, number] =>
@@ -113,10 +119,10 @@ function checkMessage(body: Uint8Array, tally: Tally): void {
       at = next
     }
   }
-  if (fewer(counts[1]!, counts[2]! + counts[3]!)) tally.wrong.push(`${counts} by gRPC`)
+  if (wrongPeerCount(counts[1]!, counts[2]! + counts[3]!)) tally.wrong.push(`${counts} by gRPC`)
 }
 
-/** `CONNECTIONS` streams of one connection at once, each with one call after another. */
+/** Runs `CONNECTIONS` concurrent loops of gRPC calls over one HTTP/2 connection. */
 async function driveGrpc(
   port: number,
   next: () => Buffer | null,
@@ -125,10 +131,10 @@ async function driveGrpc(
   const tally: Tally = { requests: 0, peers: 0, bytes: 0, wrong: [] }
   const session = connectHttp2(`http://127.0.0.1:${port}`)
   session.on('error', (error) => tally.wrong.push(error.message))
-  const lane = async (): Promise<void> => {
+  const worker = async (): Promise<void> => {
     for (let body = next(); body !== null; body = next()) await oneCall(session, body, tally, check)
   }
-  await Promise.all(Array.from({ length: CONNECTIONS }, lane))
+  await Promise.all(Array.from({ length: CONNECTIONS }, worker))
   session.close()
   return tally
 }
@@ -160,7 +166,10 @@ function oneCall(
   })
 }
 
-/** The floor for gRPC on node:http2: one fixed message, and a status in the trailers. */
+/**
+ * Returns the source of the gRPC baseline: a node:http2 server that sends a fixed message and a status
+ * trailer.
+ */
 const constantGrpc = (bytes: number): string => `
 const body = Buffer.alloc(${bytes}, 97)
 require('node:http2').createServer().on('stream', (stream) => {
@@ -172,7 +181,7 @@ require('node:http2').createServer().on('stream', (stream) => {
   })
 }).listen(Number(process.argv[1]), '127.0.0.1')`
 
-/** A server that speaks HTTP/2 alone is there when it takes a connection. */
+/** Waits until the port accepts a connection. An HTTP/2-only server cannot be probed with /readyz. */
 async function listening(port: number, server: Server): Promise<void> {
   for (let tries = 0; server.alive() && tries < 300; tries++) {
     const taken = await new Promise<boolean>((done) => {
@@ -198,23 +207,26 @@ function walk<T>(all: readonly T[]): () => T | null {
   return () => all[n++] ?? null
 }
 
-const right = ({ requests, bytes, wrong }: Tally, name: string): number => {
+const checkedAverageBytes = ({ requests, bytes, wrong }: Tally, name: string): number => {
   if (wrong.length > 0) throw new Error(`${name}: ${wrong.length} wrong answers, the first: ${wrong[0]}`)
   return Math.round(bytes / requests)
 }
 
-/** All join, then each way of asking is checked; the constant servers answer as long as ours did. */
+/**
+ * Registers all peers and verifies each request style. Then starts the constant servers with matching
+ * response sizes.
+ */
 async function rowsOf(
   tracker: Target,
-  all: readonly Said[],
+  all: readonly PeerAnnounce[],
   begin: (name: string, code: string, http2: boolean) => Promise<Target>,
 ): Promise<Row[]> {
   const [queries, json, messages] = [all.map(queryOf), all.map(jsonOf), all.map(messageOf)]
   const { port } = tracker
-  right(await drive(port, walk(queries), null), 'joins')
-  const queryBytes = right(await drive(port, walk(queries), checkQuery), 'query')
-  const jsonBytes = right(await drive(port, walk(json), checkJson), 'JSON')
-  const grpcBytes = right(await driveGrpc(port, walk(messages), checkMessage), 'gRPC')
+  checkedAverageBytes(await drive(port, walk(queries), null), 'joins')
+  const queryBytes = checkedAverageBytes(await drive(port, walk(queries), checkQuery), 'query')
+  const jsonBytes = checkedAverageBytes(await drive(port, walk(json), checkJson), 'JSON')
+  const grpcBytes = checkedAverageBytes(await driveGrpc(port, walk(messages), checkMessage), 'gRPC')
   const http = await begin('node-http', constantServer(jsonBytes), false)
   const http2 = await begin('node-http2', constantGrpc(grpcBytes), true)
   const by = (at: Target, requests: readonly string[]) => (seconds: number) =>
@@ -233,7 +245,7 @@ function report(rows: readonly Row[], watched: Watching | null, asJson: boolean)
   const us = rows.map(({ costs }) => median(costs))
   const ratios = [1, us[0]! / us[1]!, us[0]! / us[2]!, 1, us[3]! / us[4]!]
   const goals = [null, GOALS.json, null, null, GOALS.grpc]
-  /** Against announces by query. */
+  /** Speed relative to ordinary HTTP announces. */
   const ofQuery = us.map((each) => us[2]! / each)
   if (asJson) {
     const found = rows.map(({ name, bytes }, i) => ({
@@ -279,7 +291,7 @@ async function main(args: string[]): Promise<number> {
     process.stdout.write(`${HELP}\n`)
     return 0
   }
-  const pinned = process.platform === 'linux' && cpus().length > 1 && has('taskset')
+  const pinned = process.platform === 'linux' && cpus().length > 1 && hasProgram('taskset')
   if (pinned) spawnSync('taskset', ['-a', '-c', '-p', '1', String(process.pid)], { stdio: 'ignore' })
   const core = pinned ? '0' : undefined
   const folder = mkdtempSync(join(tmpdir(), 'skep-bench-calls-'))
@@ -291,15 +303,19 @@ async function main(args: string[]): Promise<number> {
     return target
   }
   try {
-    const tracker = await ours(folder, core, undefined, undefined)
+    const tracker = await startSkep(folder, core, undefined, undefined)
     targets.push(tracker)
-    const rows = await rowsOf(tracker, saidBy(Number(values.torrents), Number(values.peers)), begin)
-    // The first round warms.
+    const rows = await rowsOf(
+      tracker,
+      generateAnnounces(Number(values.torrents), Number(values.peers)),
+      begin,
+    )
+    // The first round is a warm-up.
     for (let n = 0; n <= Number(values.rounds); n++)
       for (const { name, target, drive: load, costs } of rows) {
         const before = cpuMicroseconds([target.pid])
         const tally = await load(Number(values.seconds))
-        right(tally, name)
+        checkedAverageBytes(tally, name)
         if (n > 0) costs.push((cpuMicroseconds([target.pid]) - before) / tally.requests)
       }
     const [swarms, length] = [Number(values.watched), 5 * Number(values.seconds)]

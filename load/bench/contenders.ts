@@ -1,7 +1,6 @@
-// Who stands beside us in a benchmark, and how each is run so that it shows its best: the echo (the physical
-// limit), ours, opentracker as Debian packages it, aquatic_udp as crates.io has it, with each of its two ways
-// to a socket, bittorrent-tracker as npm has it. Refuses: to take part without a program; says what is
-// missing.
+// The servers in the UDP benchmark, each configured for its best performance: a UDP echo server (the upper
+// bound), Skep, opentracker from Debian, aquatic_udp from crates.io with and without io_uring, and
+// bittorrent-tracker from npm. A server that is unavailable is reported with the reason.
 
 import { spawnSync } from 'node:child_process'
 import { chmodSync, existsSync, mkdirSync, mkdtempSync, statSync, writeFileSync } from 'node:fs'
@@ -11,7 +10,7 @@ import { fileURLToPath } from 'node:url'
 import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
 import type { Model } from '../udp/model.ts'
 import { readConfigurationReference } from './checkout.ts'
-import { freePort, has, type Server, startServer } from './servers.ts'
+import { freePort, hasProgram, type Server, startServer } from './servers.ts'
 
 export const ECHO = 'echo'
 export const OURS = 'skep'
@@ -19,7 +18,7 @@ export const OURS = 'skep'
 const AQUATIC_URING = 'aquatic-uring'
 const NPM_TRACKER = 'bittorrent-tracker'
 const AQUATIC_VERSION = '0.9.0'
-/** A cargo build may take so long. */
+/** Timeout for a cargo build. */
 const BUILD_MS = 15 * 60_000
 
 export type Running = {
@@ -32,27 +31,30 @@ export type Running = {
 
 export type StartOptions = {
   readonly model: Model
-  /** Peers in the echo's answers: the average of what trackers would send. */
+  /** Number of peers in the echo server's responses. It is the average that a tracker would return. */
   readonly echoPeers: number
   readonly cores: string | undefined
   readonly workers: number
   readonly peerDetails: boolean
   readonly memory: string
-  /** Ours defends itself against floods, as it does by default. A few addresses with a load are one. */
+  /**
+   * True to keep Skep's flood protection on. It is off otherwise, because load from a few addresses looks
+   * like a flood.
+   */
   readonly defended?: boolean
 }
 
 export type Contender = {
   readonly name: string
-  /** It would take minutes to know a million peers. */
+  /** True if loading a million peers would take minutes. */
   readonly slow?: boolean
   start(folder: string, options: StartOptions): Promise<Running>
 }
 
-/** Built programs are kept here, outside the clone. */
+/** Returns the directory for compiled programs, outside the repository. */
 const cacheFolder = (): string => join(process.env.XDG_CACHE_HOME ?? join(homedir(), '.cache'), 'skep-bench')
 
-const begin = async (
+const startContender = async (
   name: string,
   folder: string,
   options: StartOptions,
@@ -70,31 +72,38 @@ const begin = async (
   return { name, port, httpPort, server, dataDir }
 }
 
-/** Ours refuses SKEP_* variables it does not know, and none may change what is measured. */
+/**
+ * Returns the environment without SKEP_* variables, which could change the configuration or be rejected as
+ * unknown.
+ */
 const cleanEnvironment = (): NodeJS.ProcessEnv =>
   Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('SKEP_')))
 
-/** A tree of this project with its packages installed: it runs on the Node that its own lockfile brings. */
+/** Returns the tracker of the Skep checkout at `root`, run with the given Node.js binary. */
 const skepOf = (name: string, root: string, node: string): Contender => ({
   name,
   start: (folder, options) =>
-    begin(name, folder, options, (port, httpPort, dataDir) => [
+    startContender(name, folder, options, (port, httpPort, dataDir) => [
       node,
       ...[join(root, 'skep.ts'), 'tracker', '--host', '127.0.0.1', '--udp-port', String(port)],
       ...['--http-port', String(httpPort), '--control-port', '0', '--replica-port', '0'],
       ...['--data-dir', join(dataDir, 'data'), '--udp-workers', String(options.workers)],
       ...['--peer-details', options.peerDetails ? 'on' : 'off', '--memory', options.memory],
       ...['--log-level', 'warn', '--allow-private-ips', 'auto'],
-      ...(options.defended === true || !defends(root) ? [] : ['--flood-threshold', '0']),
+      ...(options.defended === true || !hasFloodProtection(root) ? [] : ['--flood-threshold', '0']),
     ]),
 })
 
-/** Versions up to 0.3.0 do not know the option. */
-const defends = (root: string): boolean => readConfigurationReference(root).includes('flood-threshold')
+/** Returns true if the checkout has `--flood-threshold`. Versions up to 0.3.0 do not. */
+const hasFloodProtection = (root: string): boolean =>
+  readConfigurationReference(root).includes('flood-threshold')
 
 const ours = skepOf(OURS, fileURLToPath(new URL('../..', import.meta.url)), process.execPath)
 
-/** Another tree of ours, named after its folder: many have the same version. */
+/**
+ * Returns another Skep checkout, or the reason why it is unusable. It is named after its folder, because
+ * versions are not unique.
+ */
 function findBeside(root: string): Contender | string {
   const node = join(root, 'node_modules/.bin/node')
   if (!existsSync(node)) return `${root} is no tree of ours with its packages (npm ci there)`
@@ -102,7 +111,8 @@ function findBeside(root: string): Contender | string {
 }
 
 function findEcho(): Contender | string {
-  if (!has('cc')) return 'no C compiler (cc): without the echo there are no ratios to the physical limit'
+  if (!hasProgram('cc'))
+    return 'no C compiler (cc): without the echo there are no ratios to the physical limit'
   const source = fileURLToPath(new URL('./echo.c', import.meta.url))
   const program = join(cacheFolder(), 'echo')
   mkdirSync(cacheFolder(), { recursive: true })
@@ -113,20 +123,20 @@ function findEcho(): Contender | string {
   return {
     name: ECHO,
     start: (folder, options) =>
-      begin(ECHO, folder, options, (port) => [program, String(port), String(options.echoPeers)]),
+      startContender(ECHO, folder, options, (port) => [program, String(port), String(options.echoPeers)]),
   }
 }
 
 function findOpentracker(): Contender | string {
-  if (!has('opentracker')) return 'opentracker is not installed (Debian: apt-get install opentracker)'
+  if (!hasProgram('opentracker')) return 'opentracker is not installed (Debian: apt-get install opentracker)'
   return {
     name: 'opentracker',
     start: (folder, options) =>
-      begin('opentracker', folder, options, (port, _http, dataDir) => {
+      startContender('opentracker', folder, options, (port, _http, dataDir) => {
         const hashes: string[] = []
         for (let at = 0; at < options.model.hashes.length; at += 20)
           hashes.push(Buffer.from(options.model.hashes.subarray(at, at + 20)).toString('hex'))
-        // Debian's build answers announces without peers unless the torrent is on its white list.
+        // Debian's build returns no peers unless the torrent is on its whitelist.
         writeFileSync(join(dataDir, 'white.txt'), `${hashes.join('\n')}\n`)
         const lines = [
           `listen.udp 127.0.0.1:${port}`,
@@ -140,13 +150,13 @@ function findOpentracker(): Contender | string {
   }
 }
 
-/** `uring`: by io_uring instead of a call for each datagram; one build has both. */
+/** `uring` selects io_uring instead of one system call per datagram. One build supports both. */
 function findAquatic(mayBuild: boolean, uring = false): Contender | string {
   const name = uring ? AQUATIC_URING : 'aquatic'
   const root = join(cacheFolder(), AQUATIC_URING)
   const program = join(root, 'bin', 'aquatic_udp')
   if (!existsSync(program)) {
-    if (!has('cargo')) return `${name} is not built and there is no cargo`
+    if (!hasProgram('cargo')) return `${name} is not built and there is no cargo`
     if (!mayBuild) return `${name} is not built yet (a run without --quick builds it, about two minutes)`
     process.stderr.write(`building aquatic_udp ${AQUATIC_VERSION} with cargo, once, into ${root}\n`)
     const args = ['install', 'aquatic_udp', '--version', AQUATIC_VERSION, '--locked', '--root', root]
@@ -161,7 +171,7 @@ function findAquatic(mayBuild: boolean, uring = false): Contender | string {
   return {
     name,
     start: (folder, options) =>
-      begin(name, folder, options, (port, _http, dataDir) => {
+      startContender(name, folder, options, (port, _http, dataDir) => {
         const lines = [
           `socket_workers = ${options.workers}`,
           '[network]',
@@ -186,15 +196,18 @@ async function findBittorrentTracker(): Promise<Contender | string> {
   return {
     name: NPM_TRACKER,
     slow: true,
-    start: (place, options) =>
-      begin(NPM_TRACKER, place, options, (port) => [
+    start: (runDir, options) =>
+      startContender(NPM_TRACKER, runDir, options, (port) => [
         ...[process.execPath, program, '--udp', '--http', '--port', String(port), '--silent'],
         ...['--udp-hostname', '127.0.0.1', '--http-hostname', '127.0.0.1'],
       ]),
   }
 }
 
-/** Who can take part here, and why the others cannot. `beside`: other trees of ours. */
+/**
+ * Returns the available servers, and the reasons why the others are missing. `beside` lists other Skep
+ * checkouts.
+ */
 export async function findContenders(options: {
   build: boolean
   only?: readonly string[]
@@ -210,9 +223,9 @@ export async function findContenders(options: {
     [AQUATIC_URING, () => findAquatic(options.build, true)],
     [NPM_TRACKER, findBittorrentTracker],
   ]
-  const asked = finders.filter(([name]) => options.only?.includes(name) ?? true).map(([, find]) => find)
-  for (const tree of options.beside ?? []) asked.push(() => findBeside(resolve(tree)))
-  for (const find of asked) {
+  const selected = finders.filter(([name]) => options.only?.includes(name) ?? true).map(([, find]) => find)
+  for (const tree of options.beside ?? []) selected.push(() => findBeside(resolve(tree)))
+  for (const find of selected) {
     const found = await find()
     if (typeof found === 'string') missing.push(found)
     else if (contenders.some(({ name }) => name === found.name))

@@ -1,5 +1,4 @@
-// How long this disk takes to keep a write: the floor under every committed change.
-// Refuses: to leave its file behind.
+// Measures the latency of a synced write, which is the lower bound for committing a change.
 
 import { closeSync, fdatasyncSync, openSync, rmSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,7 +6,7 @@ import { quantile } from './table.ts'
 
 export type SyncedWrites = { readonly medianMs: number; readonly p99Ms: number; readonly count: number }
 
-/** Appends of `bytes`, each followed by fdatasync, in the folder that matters. */
+/** Times `count` appends of `bytes` to a temporary file in `folder`, each followed by fdatasync. */
 export function syncedWrites(folder: string, bytes: number, count: number): SyncedWrites {
   const path = join(folder, 'synced-writes.tmp')
   const fd = openSync(path, 'w')

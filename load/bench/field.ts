@@ -1,5 +1,5 @@
-// The field of a benchmark: contenders all alive at once, the same population in each, checked before they
-// count. Refuses: a place in the rounds to whoever fails the checks.
+// Prepares the servers for a benchmark. Starts them all, loads the same peer population into each, and
+// verifies their responses. A server that fails verification is excluded from the measurements.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Work } from '../udp/asks.ts'
@@ -21,38 +21,43 @@ import { cpuMicroseconds, residentBytes } from './process-cost.ts'
 import { short } from './table.ts'
 
 /**
- * Sources of the generator, and requests outstanding on each; more overflow the small receive buffers of
- * some.
+ * Number of generator sockets. With more than `WINDOW` requests in flight on each, the small receive buffers
+ * of some servers overflow.
  */
 const SOURCES = 8
 const WINDOW = 24
 const PRELOAD_WINDOW = 32
-/** Of all sources together, at ours: its answers wait for a disk, and its buffer has room for them. */
-const OUR_PRELOAD_WINDOW = 4096
-/** A preload may be as slow as this, and says so often how far it is. */
-const PRELOAD_LEAST_PER_MS = 10
-const PROGRESS_MS = 20_000
-/** At rest: so many looks in a row with at most this share of a core; it is waited for as long as this. */
-const REST_LOOK_MS = 500
-const REST_LOOKS = 3
-const REST_SHARE = 0.05
-const REST_MOST_LOOKS = 60
-/** Ours gives freed memory back every ten seconds, the empty server's, too. */
-const GIVEN_BACK_MS = 11_000
 /**
- * Some 110 s after a start V8 gives back 80 MB of its heaps. Where loading may last beyond that, it is waited
- * for at both ends, or it would seem that the peers took that much less.
+ * Total preload window for Skep. Its joins wait for a disk write, and its receive buffer can hold this many.
+ */
+const OUR_PRELOAD_WINDOW = 4096
+/** Slowest tolerated preload rate, in peers per millisecond. */
+const MIN_PRELOAD_PER_MS = 10
+const PROGRESS_MS = 20_000
+/**
+ * A server is idle after `IDLE_POLLS` consecutive polls at this interval in which it uses less than
+ * `IDLE_CPU_SHARE` of a core.
+ */
+const IDLE_POLL_MS = 500
+const IDLE_POLLS = 3
+const IDLE_CPU_SHARE = 0.05
+const MAX_IDLE_POLLS = 60
+/** Skep returns freed memory to the OS every ten seconds, even when it is empty. */
+const MEMORY_RELEASE_MS = 11_000
+/**
+ * About 110 s after startup, V8 releases 80 MB of heap. If loading may last that long, wait this time before
+ * both measurements, or the peers would appear to use 80 MB less.
  */
 const HEAPS_SHRUNK_MS = 140_000
 const LONG_LOAD_PEERS = 2_000_000
 export const READY_MS = 30_000
-const ANSWER_BYTES = 2048
-/** Checks before a contender counts. */
+const RESPONSE_BYTES = 2048
+/** Duration of the verification run. */
 const CHECK_MS = 1000
 const PEERS_TOLERANCE = 0.1
-const DIVERSITY_LEAST = 0.9
-const DIVERSITY_ANSWERS = 400
-const LOSS_MOST = 0.01
+const MIN_DIVERSITY = 0.9
+const DIVERSITY_SAMPLES = 400
+const MAX_LOSS = 0.01
 
 export type Entrant = {
   readonly running: Running
@@ -60,12 +65,12 @@ export type Entrant = {
   readonly bytesPerPeer: number
   readonly insertUs: number
   readonly peersPerAnnounce: number
-  /** Why it gets no number. */
+  /** The reason why this server is excluded, or undefined if it passed. */
   readonly failed: string | undefined
 }
 
-/** A population loaded into contenders that stay alive until `stop`. */
-export type Field = {
+/** A set of servers loaded with the same population. They keep running until `stop`. */
+export type ServerSet = {
   readonly model: Model
   readonly entrants: Entrant[]
   stop(): Promise<void>
@@ -82,7 +87,7 @@ export const baseWork = (numwant: number): Work => ({
   verify: true,
 })
 
-/** Peers an honest tracker returns on average: all others of the swarm, at most `numwant`. */
+/** Returns the average number of peers in a correct response: all others in the swarm, up to `numwant`. */
 function expectedPeers(model: Model, numwant: number): number {
   let sum = 0
   for (let t = 0; t < model.shape.torrents; t++) {
@@ -92,22 +97,25 @@ function expectedPeers(model: Model, numwant: number): number {
   return sum / model.shape.peers
 }
 
-export type FieldOptions = Omit<StartOptions, 'model' | 'echoPeers'> & {
+export type ServerSetOptions = Omit<StartOptions, 'model' | 'echoPeers'> & {
   readonly folder: string
   readonly say: (line: string) => void
-  /** Ours' memory counts: it is read when what was freed has been given back. */
+  /**
+   * True if memory use is being measured. It is then read only after freed memory has been returned to the
+   * OS.
+   */
   readonly weighed?: boolean
 }
 
-/** Starts the contenders one after the other, loads and checks each. */
-export async function openField(
+/** Starts, loads and verifies the servers one after another. */
+export async function openServerSet(
   contenders: readonly Contender[],
   shape: Shape,
   numwant: number,
-  options: FieldOptions,
-): Promise<Field> {
+  options: ServerSetOptions,
+): Promise<ServerSet> {
   const model = buildModel(shape)
-  // Each peer of a swarm has an address and port of its own.
+  // Each peer of a swarm needs a distinct address and port.
   const needed = Math.ceil(sizeOf(model, model.largest) / swarmLimit({ addresses: 1, sockets: 1 }))
   const sources = Math.max(SOURCES, needed)
   const homes: Homes = { addresses: sources, sockets: sources }
@@ -127,7 +135,7 @@ export async function openField(
       echoPeers: Math.round(expected),
     })
     const generator = await openGenerator(running.port, model, lists)
-    const entrant = await enter(running, generator, expected, numwant, options)
+    const entrant = await loadAndVerify(running, generator, expected, numwant, options)
     entrants.push(entrant)
     if (entrant.failed !== undefined) await running.server.stop()
     options.say(`${running.name}: ${entrant.failed ?? 'ready'}`)
@@ -138,16 +146,19 @@ export async function openField(
 async function openGenerator(port: number, model: Model, lists: Uint32Array[]): Promise<Generator> {
   const target = { address: '127.0.0.1', port, family: 4 as const }
   const sources = await defaultSources(target, lists.length)
-  const { io, homes, raw } = await openSources(target, sources, { engine: 'auto', answerBytes: ANSWER_BYTES })
+  const { io, homes, raw } = await openSources(target, sources, {
+    engine: 'auto',
+    answerBytes: RESPONSE_BYTES,
+  })
   return new Generator(io, model, { homes, family: 4, raw, loaded: false, seed: 1, lists })
 }
 
-async function enter(
+async function loadAndVerify(
   running: Running,
   generator: Generator,
   expected: number,
   numwant: number,
-  { say, weighed }: FieldOptions,
+  { say, weighed }: ServerSetOptions,
 ): Promise<Entrant> {
   const { server, name } = running
   const none = { running, generator, bytesPerPeer: Number.NaN, insertUs: Number.NaN, peersPerAnnounce: 0 }
@@ -160,11 +171,11 @@ async function enter(
     generator.swarms.assumeLoaded()
     return { ...none, failed: undefined }
   }
-  // What it holds before the first peer is not the peers'.
+  // Measure the baseline memory before the first peer.
   const peers = generator.model.shape.peers
-  const settleMs = weighed !== true ? 0 : peers > LONG_LOAD_PEERS ? HEAPS_SHRUNK_MS : GIVEN_BACK_MS
-  await atRest(server.pid, settleMs)
-  // A rest may outlast the connection IDs.
+  const settleMs = weighed !== true ? 0 : peers > LONG_LOAD_PEERS ? HEAPS_SHRUNK_MS : MEMORY_RELEASE_MS
+  await waitUntilIdle(server.pid, settleMs)
+  // The connection IDs may have expired during the wait.
   await generator.connect(READY_MS)
   const before = residentBytes([server.pid])
   const began = performance.now()
@@ -172,31 +183,31 @@ async function enter(
   const left = await preload(name, generator, work, say)
   const cpu = cpuMicroseconds([server.pid]) - cpuBefore
   say(`${name}: loaded ${peers} peers in ${((performance.now() - began) / 1000).toFixed(1)} s`)
-  await atRest(server.pid, settleMs)
+  await waitUntilIdle(server.pid, settleMs)
   const bytesPerPeer = (residentBytes([server.pid]) - before) / peers
   const loaded = { ...none, bytesPerPeer, insertUs: cpu / peers }
   if (left > 0) return { ...loaded, failed: `never acknowledged ${left} peers` }
   await generator.connect(READY_MS)
   const checked = await measure(generator, work, { warmMs: 500, ms: CHECK_MS, pids: [server.pid] })
-  const diversity = numwant > 0 ? await generator.diversity(DIVERSITY_ANSWERS, numwant) : 1
-  const failed = judge(checked, diversity, expected)
+  const diversity = numwant > 0 ? await generator.diversity(DIVERSITY_SAMPLES, numwant) : 1
+  const failed = exclusionReason(checked, diversity, expected)
   return { ...loaded, peersPerAnnounce: checked.peersPerAnnounce, failed }
 }
 
 /**
- * Until a process has nearly nothing to do any more: compilation, snapshots and their copies are not what it
- * holds.
+ * Waits until a process is idle, and then `settleMs` more, so that temporary memory for compilation and
+ * snapshots is not counted.
  */
-async function atRest(pid: number, settleMs: number): Promise<void> {
-  for (let looks = 0, idle = 0; looks < REST_MOST_LOOKS && idle < REST_LOOKS; looks++) {
+async function waitUntilIdle(pid: number, settleMs: number): Promise<void> {
+  for (let polls = 0, idle = 0; polls < MAX_IDLE_POLLS && idle < IDLE_POLLS; polls++) {
     const before = cpuMicroseconds([pid])
-    await sleep(REST_LOOK_MS)
-    idle = cpuMicroseconds([pid]) - before < REST_LOOK_MS * 1000 * REST_SHARE ? idle + 1 : 0
+    await sleep(IDLE_POLL_MS)
+    idle = cpuMicroseconds([pid]) - before < IDLE_POLL_MS * 1000 * IDLE_CPU_SHARE ? idle + 1 : 0
   }
   await sleep(settleMs)
 }
 
-/** Returns how many peers were never acknowledged. */
+/** Announces the whole population. Returns the number of peers that were never acknowledged. */
 function preload(
   name: string,
   generator: Generator,
@@ -205,26 +216,29 @@ function preload(
 ): Promise<number> {
   const { peers } = generator.model.shape
   const window = name.startsWith(OURS) ? Math.ceil(OUR_PRELOAD_WINDOW / generator.io.count) : PRELOAD_WINDOW
-  let saidMs = performance.now()
+  let lastProgressMs = performance.now()
   const progress = (done: number): void => {
-    if (performance.now() < saidMs + PROGRESS_MS) return
-    saidMs = performance.now()
+    if (performance.now() < lastProgressMs + PROGRESS_MS) return
+    lastProgressMs = performance.now()
     say(`${name}: ${short(done)} of ${short(peers)} peers`)
   }
   const loading = { ...work, window, numwant: 0 }
-  return generator.preload(loading, progress, Math.max(120_000, peers / PRELOAD_LEAST_PER_MS))
+  return generator.preload(loading, progress, Math.max(120_000, peers / MIN_PRELOAD_PER_MS))
 }
 
-/** Answers without peers are fast, and so are wrong ones: neither gets a number. */
-function judge(checked: Measured, diversity: number, expected: number): string | undefined {
+/**
+ * Returns the reason to exclude a server, or undefined. Wrong or empty responses would make it look unfairly
+ * fast.
+ */
+function exclusionReason(checked: Measured, diversity: number, expected: number): string | undefined {
   const kinds = Object.entries(checked.tally).filter(([, count]) => count > 0)
   if (faultsOf(checked.tally) > 0)
     return `wrong answers: ${kinds.map(([kind, count]) => `${kind} ${count}`).join(', ')}`
   if (checked.answers === 0) return 'did not answer'
-  if (checked.loss > LOSS_MOST) return `lost ${(checked.loss * 100).toFixed(2)} % of the answers`
+  if (checked.loss > MAX_LOSS) return `lost ${(checked.loss * 100).toFixed(2)} % of the answers`
   if (expected > 0 && Math.abs(checked.peersPerAnnounce / expected - 1) > PEERS_TOLERANCE)
     return `${checked.peersPerAnnounce.toFixed(1)} peers an announce where ${expected.toFixed(1)} are expected`
-  if (diversity < DIVERSITY_LEAST)
+  if (diversity < MIN_DIVERSITY)
     return `gives the same peers again and again (diversity ${diversity.toFixed(2)})`
   return undefined
 }

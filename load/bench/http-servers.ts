@@ -1,5 +1,5 @@
-// The servers that HTTP is measured at, and who asks them: ours, node:http with a constant body, kept
-// connections with one request each at a time. Refuses: targets that are not local; to judge answers.
+// Shared parts of the HTTP benchmarks: starting Skep and a constant-response node:http baseline on loopback,
+// and a load driver with one request in flight per connection.
 
 import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
@@ -15,13 +15,13 @@ export type Target = {
   readonly port: number
   readonly pid: number
   readonly server: Server | null
-  /** How it is asked; unsaid: over kept connections without TLS. */
-  readonly by?: By
+  /** Connection mode. The default is keep-alive without TLS. */
+  readonly by?: ConnectionMode
 }
-/** `fresh`: each request by a connection of its own. */
-export type By = 'tls' | 'tls, fresh'
+/** `tls, fresh` opens a new connection for each request. */
+export type ConnectionMode = 'tls' | 'tls, fresh'
 
-/** A small seeded generator (mulberry32), so that every run asks the same. */
+/** Returns a small seeded random generator (mulberry32), so that every run sends the same requests. */
 export function randomOf(seed: number): () => number {
   let state = seed
   return () => {
@@ -35,17 +35,22 @@ export function randomOf(seed: number): () => number {
 export type Tally = { requests: number; peers: number; bytes: number; wrong: string[] }
 export type Check = (head: string, body: Uint8Array, tally: Tally) => void
 
-/** What is measured is the server: its certificate is not looked at. */
-const open = (port: number, by: By | undefined, opened: () => void): Socket =>
+/** Opens a connection. The certificate is not verified, because only the server's cost is measured. */
+const open = (port: number, by: ConnectionMode | undefined, opened: () => void): Socket =>
   by === undefined
     ? connect(port, '127.0.0.1', opened)
     : connectTls({ port, host: '127.0.0.1', rejectUnauthorized: false }, opened)
 
 /**
- * Sends `requests` from `next()` on over kept connections, one at a time each; checks every answer when
- * asked.
+ * Sends requests over `CONNECTIONS` connections until `next` returns null. `check`, if given, is called for
+ * each response.
  */
-export function drive(port: number, next: () => string | null, check: Check | null, by?: By): Promise<Tally> {
+export function drive(
+  port: number,
+  next: () => string | null,
+  check: Check | null,
+  by?: ConnectionMode,
+): Promise<Tally> {
   const tally: Tally = { requests: 0, peers: 0, bytes: 0, wrong: [] }
   const fresh = by === 'tls, fresh'
   const client = () =>
@@ -83,7 +88,7 @@ export function drive(port: number, next: () => string | null, check: Check | nu
   return Promise.all(Array.from({ length: CONNECTIONS }, one)).then(() => tally)
 }
 
-/** Walks through all requests in a scattered order, for `seconds`. */
+/** Returns an iterator that yields the requests in a scattered order for `seconds`, and then null. */
 export function scattered<T>(requests: readonly T[], seconds: number): () => T | null {
   const until = performance.now() + seconds * 1000
   let n = 0
@@ -93,7 +98,9 @@ export function scattered<T>(requests: readonly T[], seconds: number): () => T |
 export const median = (numbers: readonly number[]): number =>
   [...numbers].sort((a, b) => a - b)[numbers.length >> 1]!
 
-/** The floor for anything on node:http: one fixed body, as long as an average answer. */
+/**
+ * Returns the source of the baseline: a node:http or node:https server that sends a fixed body of `bytes`.
+ */
 export const constantServer = (bytes: number, pem?: KeyPair): string => `
 const body = Buffer.alloc(${bytes}, 97)
 require('node:http${pem === undefined ? '' : 's'}').createServer(${JSON.stringify(pem ?? {})}, (request, response) => {
@@ -101,11 +108,11 @@ require('node:http${pem === undefined ? '' : 's'}').createServer(${JSON.stringif
   response.end(body)
 }).listen(Number(process.argv[1]), '127.0.0.1')`
 
-export async function reachable(port: number, server: Server, by?: By): Promise<void> {
-  const answers = () =>
+export async function reachable(port: number, server: Server, by?: ConnectionMode): Promise<void> {
+  const isReady = () =>
     new Promise<boolean>((done) => {
-      const asked = 'GET /readyz HTTP/1.1\r\nHost: t\r\nConnection: close\r\n\r\n'
-      const socket = open(port, by, () => socket.write(asked))
+      const probe = 'GET /readyz HTTP/1.1\r\nHost: t\r\nConnection: close\r\n\r\n'
+      const socket = open(port, by, () => socket.write(probe))
       let got = ''
       socket.on('data', (chunk: Buffer<ArrayBuffer>) => {
         got += chunk.toString('latin1')
@@ -119,7 +126,7 @@ export async function reachable(port: number, server: Server, by?: By): Promise<
   })
   for (let tries = 0; tries < 300; tries++) {
     if (ended !== '') throw new Error(ended)
-    if (await answers()) return
+    if (await isReady()) return
     await new Promise((done) => setTimeout(done, 100))
   }
   throw new Error('not ready after 30 s')
@@ -148,7 +155,7 @@ export async function start(
 
 const skep = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 
-export async function ours(
+export async function startSkep(
   folder: string,
   core: string | undefined,
   url: string | undefined,
@@ -174,7 +181,7 @@ export async function ours(
       join(folder, 'data'),
       '--log-level',
       'warn',
-      // A few addresses with all the load are a flood.
+      // Load from a few addresses would be treated as a flood.
       '--flood-threshold',
       '0',
     ],

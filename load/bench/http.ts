@@ -1,34 +1,34 @@
-// `npm run bench:http`: announces over HTTP against ours and against node:http with a constant body, in one
-// run: server CPU a request (all threads), requests a second, the ratio of the two. Every answer of the
-// warm-up is checked. Refuses: numbers for a server whose answers are wrong; targets that are not local.
+// Entry point of `npm run bench:http`. Compares HTTP announces against Skep with a constant-response
+// node:http server in one run. Reports server CPU time per request (all threads), requests per second and the
+// ratio. Every response is verified before the measurement, and only local targets are accepted.
 
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { cpus, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { makeAuthority } from '@skep/cli/authority.ts'
+import { createCertificateAuthority } from '@skep/cli/authority.ts'
 import { announceQuery, strictAnnounceReply } from '@skep/wire/http-tracker.ts'
 import {
   CONNECTIONS,
   constantServer,
   drive,
   median,
-  ours,
   randomOf,
   reachable,
   scattered,
   start,
+  startSkep,
   type Tally,
   type Target,
 } from './http-servers.ts'
 import { cpuMicroseconds } from './process-cost.ts'
-import { has, type Server } from './servers.ts'
+import { hasProgram, type Server } from './servers.ts'
 import { table } from './table.ts'
 
 /**
- * CPU a request that ours may cost, microseconds (1.5 times faster than a Go tracker's 31 on the machine of
- * the goal).
+ * Goal for CPU time per request, in microseconds. It is 1.5 times faster than the 31 us that a Go tracker
+ * took on the reference machine.
  */
 const GOAL_MICROSECONDS = 20
 const NUMWANT = 30
@@ -49,7 +49,8 @@ wrk generates the load where it is installed (Debian: apt-get install wrk), else
 type Round = { readonly perSecond: number; readonly microseconds: number }
 
 /**
- * One request a peer: skewed over the torrents, one in four leeching, all from this host by different ports.
+ * Returns one request per peer, with a skewed distribution over the torrents. One peer in four is a leecher,
+ * and the peers differ by port.
  */
 function requestsOf(torrents: number, peers: number): string[] {
   const random = randomOf(42)
@@ -68,7 +69,7 @@ function requestsOf(torrents: number, peers: number): string[] {
   })
 }
 
-function checkAnswer(head: string, body: Uint8Array, tally: Tally): void {
+function checkResponse(head: string, body: Uint8Array, tally: Tally): void {
   const reply = strictAnnounceReply(body)
   if (!head.startsWith('HTTP/1.1 200 ') || reply.kind !== 'announce') {
     tally.wrong.push(`${head.split('\r\n', 1)[0]}: ${JSON.stringify(reply)}`)
@@ -97,7 +98,8 @@ async function round(
   const before = cpuMicroseconds([target.pid])
   let count: number
   let elapsed: number
-  // wrk opens no connection for each request, and other rows are compared with that one.
+  // wrk cannot open a connection per request. All TLS rows use the built-in generator, so that they are
+  // comparable.
   if (script === null || target.by !== undefined) {
     const start = performance.now()
     const tally = await drive(target.port, scattered(requests, seconds), null, target.by)
@@ -132,16 +134,16 @@ async function main(args: string[]): Promise<number> {
     process.stdout.write(`${HELP}\n`)
     return 0
   }
-  const pinned = process.platform === 'linux' && cpus().length > 1 && has('taskset')
+  const pinned = process.platform === 'linux' && cpus().length > 1 && hasProgram('taskset')
   if (pinned) spawnSync('taskset', ['-a', '-c', '-p', '1', String(process.pid)], { stdio: 'ignore' })
   const folder = mkdtempSync(join(tmpdir(), 'skep-bench-http-'))
   const targets: Target[] = []
   try {
     const core = pinned ? '0' : undefined
-    const pem = makeAuthority('bench', 2).issue({ names: ['127.0.0.1'], days: 1 })
+    const pem = createCertificateAuthority('bench', 2).issue({ names: ['127.0.0.1'], days: 1 })
     for (const part of ['cert', 'key'] as const) writeFileSync(join(folder, part), pem[part])
     const secure = ['--tls-cert', join(folder, 'cert'), '--tls-key', join(folder, 'key')]
-    const tracker = await ours(folder, core, values.url, values.pid, secure)
+    const tracker = await startSkep(folder, core, values.url, values.pid, secure)
     targets.push(tracker)
     const requests = requestsOf(Number(values.torrents), Number(values.peers))
     const bytes = await preload(tracker, requests)
@@ -154,7 +156,7 @@ async function main(args: string[]): Promise<number> {
       for (const by of ['tls', 'tls, fresh'] as const)
         for (const target of [tracker, https]) targets.push({ ...target, by })
     }
-    const script = has('wrk') ? join(folder, 'announce.lua') : null
+    const script = hasProgram('wrk') ? join(folder, 'announce.lua') : null
     if (script !== null) {
       writeFileSync(join(folder, 'paths'), requests.map((request) => `${request.split(' ')[1]}\n`).join(''))
       writeFileSync(script, wrkScript(join(folder, 'paths')))
@@ -177,13 +179,14 @@ async function main(args: string[]): Promise<number> {
 }
 
 /**
- * Every peer joins, then every answer of a second walk is checked. Returns the bytes of an average answer.
+ * Registers every peer, then verifies every response of a second pass. Returns the average response size in
+ * bytes.
  */
 async function preload(tracker: Target, requests: readonly string[]): Promise<number> {
   let n = 0
   const joins = await drive(tracker.port, () => requests[n++] ?? null, null)
   n = 0
-  const checked = await drive(tracker.port, () => requests[n++] ?? null, checkAnswer)
+  const checked = await drive(tracker.port, () => requests[n++] ?? null, checkResponse)
   const wrong = [...joins.wrong, ...checked.wrong]
   if (wrong.length > 0) throw new Error(`${wrong.length} wrong answers, the first: ${wrong[0]}`)
   const peers = checked.peers / checked.requests
@@ -191,11 +194,11 @@ async function preload(tracker: Target, requests: readonly string[]): Promise<nu
   return Math.round(110 + 6 * peers)
 }
 
-const BY = { tls: 'TLS', 'tls, fresh': 'TLS, a connection each' } as const
+const MODE_LABELS = { tls: 'TLS', 'tls, fresh': 'TLS, a connection each' } as const
 
 function report(rounds: ReadonlyMap<Target, readonly Round[]>, generator: string, json: boolean): void {
   const rows = [...rounds].map(([{ name, by }, all]) => ({
-    name: by === undefined ? name : `${name} (${BY[by]})`,
+    name: by === undefined ? name : `${name} (${MODE_LABELS[by]})`,
     perSecond: Math.round(median(all.map((r) => r.perSecond))),
     microseconds: median(all.map((r) => r.microseconds)),
   }))
@@ -209,7 +212,7 @@ function report(rounds: ReadonlyMap<Target, readonly Round[]>, generator: string
     row.name,
     String(row.perSecond),
     row.microseconds.toFixed(2),
-    // Ours and the constant one stand in turn.
+    // Rows alternate between Skep and its baseline.
     (rows[i | 1]!.microseconds / row.microseconds).toFixed(2),
   ])
   process.stdout.write(

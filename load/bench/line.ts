@@ -1,8 +1,8 @@
-// A line through measured sizes. Refuses: to say that it holds beyond them.
+// Linear fit of memory size against the number of peers. It is valid only within the measured range.
 
 /**
- * bytes = `fixed` + `each` x peers, with the least squares of the relative errors, so that small sizes count
- * as much as large ones; `bend`: the size that lies farthest from it, as a share.
+ * Fits bytes = `fixed` + `each` * peers by least squares of the relative errors, so that small sizes weigh as
+ * much as large ones. `bend` is the point that deviates most from the line, with its relative deviation.
  */
 export function fit(sizes: readonly { peers: number; bytes: number }[]): {
   fixed: number

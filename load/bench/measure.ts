@@ -1,5 +1,5 @@
-// One measured window of a load: rates, waiting times, faults, and what the server spent on it.
-// Refuses: to compare; see rounds.ts.
+// Measures one window of UDP load: throughput, latency, invalid responses and the server's resource use.
+// rounds.ts compares the results of different servers.
 
 import type { Work } from '../udp/asks.ts'
 import type { Counts, Generator } from '../udp/generator.ts'
@@ -7,16 +7,16 @@ import { faultsOf, newTally, type Tally } from '../udp/verify.ts'
 import { cpuByThread, cpuMicroseconds, joules, residentBytes } from './process-cost.ts'
 
 export type Window = {
-  /** Asked but not counted before. */
+  /** Warm-up time, during which requests are sent but not counted. */
   readonly warmMs: number
   readonly ms: number
-  /** Processes of the server, to read their CPU time and memory; empty: unknown. */
+  /** The server's process IDs, for reading CPU time and memory. Empty if they are unknown. */
   readonly pids: readonly number[]
-  readonly progress?: (line: Live) => void
+  readonly progress?: (line: Progress) => void
 }
 
-/** What a progress line shows. */
-export type Live = {
+/** The values shown in a progress line. */
+export type Progress = {
   elapsedMs: number
   answersPerSecond: number
   lost: number
@@ -32,28 +32,31 @@ export type Measured = {
   readonly counts: Counts
   readonly tally: Tally
   readonly faults: number
-  /** Lost / sent. */
+  /** Fraction of the sent requests that were lost. */
   readonly loss: number
   readonly peersPerAnnounce: number
   readonly p50Ms: number
   readonly p99Ms: number
   readonly p999Ms: number
   readonly longestMs: number
-  /** CPU microseconds the server spent on an answer, all its threads; 0 when unknown. */
+  /** Server CPU microseconds per response, over all threads. It is 0 if unknown. */
   readonly cpuUs: number
-  /** The same on a join. */
+  /** Server CPU microseconds per join. */
   readonly cpuUsPerJoin: number
-  /** Cores the server kept busy; one saturated thread is 1. */
+  /** Server CPU use in cores. One saturated thread is 1. */
   readonly serverCores: number
   readonly generatorCores: number
   readonly residentBytes: number
-  /** Of the whole machine, generator included, on a million answers; NaN: it does not tell. */
+  /**
+   * Energy of the whole machine, including the generator, per million responses. Not a positive number if
+   * there is no energy counter.
+   */
   readonly joulesPerMillion: number
-  /** CPU microseconds an answer, by name of the server's thread. */
+  /** CPU microseconds per response, by server thread name. */
   readonly threads: Record<string, number>
 }
 
-export const answersOf = (counts: Counts): number =>
+export const responseCount = (counts: Counts): number =>
   counts.announces + counts.scrapes + counts.connects + counts.errors
 
 export async function measure(generator: Generator, work: Work, window: Window): Promise<Measured> {
@@ -68,7 +71,7 @@ export async function measure(generator: Generator, work: Work, window: Window):
   let last = { at: 0, answers: 0 }
   const elapsed = await generator.run(work, window.ms, (at) => {
     if (window.progress === undefined || at - last.at < 500) return
-    const answers = answersOf(generator.counts)
+    const answers = responseCount(generator.counts)
     window.progress({
       elapsedMs: at,
       answersPerSecond: ((answers - last.answers) / (at - last.at)) * 1000,
@@ -81,12 +84,12 @@ export async function measure(generator: Generator, work: Work, window: Window):
   const spent = cpuMicroseconds(pids) - cpu
   const ownSpent = process.cpuUsage(own)
   const { counts, latency } = generator
-  const answers = answersOf(counts)
+  const answers = responseCount(counts)
   const seconds = elapsed / 1000
-  const each = (microseconds: number, over: number): number => (over > 0 ? microseconds / over : 0)
+  const per = (microseconds: number, over: number): number => (over > 0 ? microseconds / over : 0)
   const byThread: Record<string, number> = {}
   for (const [name, all] of cpuByThread(pids)) {
-    const us = each(all - (threads.get(name) ?? 0), answers)
+    const us = per(all - (threads.get(name) ?? 0), answers)
     if (us >= 0.01) byThread[name] = us
   }
   const tally = { ...generator.verifier.tally }
@@ -99,17 +102,17 @@ export async function measure(generator: Generator, work: Work, window: Window):
     tally,
     faults: faultsOf(tally),
     loss: counts.sent > 0 ? counts.lost / counts.sent : 0,
-    peersPerAnnounce: each(counts.peers, counts.announces),
+    peersPerAnnounce: per(counts.peers, counts.announces),
     p50Ms: latency.quantile(0.5),
     p99Ms: latency.quantile(0.99),
     p999Ms: latency.quantile(0.999),
     longestMs: latency.longest,
-    cpuUs: each(spent, answers),
-    cpuUsPerJoin: each(spent, counts.joins),
+    cpuUs: per(spent, answers),
+    cpuUsPerJoin: per(spent, counts.joins),
     serverCores: spent / 1e6 / seconds,
     generatorCores: (ownSpent.user + ownSpent.system) / 1e6 / seconds,
     residentBytes: residentBytes(pids),
-    joulesPerMillion: each((joules() - energy) * 1e6, answers),
+    joulesPerMillion: per((joules() - energy) * 1e6, answers),
     threads: byThread,
   }
 }

@@ -1,5 +1,5 @@
-// What a server spent: CPU time of all threads and resident memory, read from /proc.
-// Refuses: systems without /proc (zeros, `known` is false).
+// Reads the CPU time and memory use of processes from /proc. On systems without /proc, the values are 0 and
+// `known` is false.
 
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 
@@ -13,7 +13,7 @@ const read = (path: string): string => {
   }
 }
 
-/** Microseconds of CPU that all live threads of the processes have used (schedstat counts nanoseconds). */
+/** Returns the CPU microseconds used by all live threads of the processes. schedstat reports nanoseconds. */
 export function cpuMicroseconds(pids: readonly number[]): number {
   let nanoseconds = 0
   for (const pid of pids) {
@@ -27,7 +27,7 @@ export function cpuMicroseconds(pids: readonly number[]): number {
   return nanoseconds / 1000
 }
 
-/** Microseconds by thread name, for whoever looks for what costs. */
+/** Returns the CPU microseconds used, by thread name. */
 export function cpuByThread(pids: readonly number[]): Map<string, number> {
   const all = new Map<string, number>()
   for (const pid of pids) {
@@ -44,34 +44,34 @@ export function cpuByThread(pids: readonly number[]): Map<string, number> {
   return all
 }
 
-/** Resident bytes of the processes. */
+/** Returns the total resident memory of the processes, in bytes. */
 export function residentBytes(pids: readonly number[]): number {
   let bytes = 0
   for (const pid of pids) bytes += Number(/VmRSS:\s+(\d+)/.exec(read(`/proc/${pid}/status`))?.[1] ?? 0) * 1024
   return bytes
 }
 
-/** Counters of whole processors (Linux' powercap), microjoules; they begin anew now and then. */
+/** Linux powercap (RAPL) energy counters per CPU package, in microjoules. They wrap around periodically. */
 const COUNTERS = ['intel-rapl:0', 'intel-rapl:1'].map((name) => `/sys/class/powercap/${name}/energy_uj`)
 
-/** Joules that this machine's processors have used; NaN: it does not tell. */
+/** Returns the energy used by this machine's CPUs in joules, or NaN if there is no readable counter. */
 export function joules(): number {
   const all = COUNTERS.map(read).filter((text) => text !== '')
   return all.length === 0 ? Number.NaN : all.reduce((sum, text) => sum + Number(text), 0) / 1e6
 }
 
-/** Ticks of /proc/PID/stat in a second, on every Linux that Node runs on. */
+/** Clock ticks per second in /proc/PID/stat. It is 100 on every Linux platform that Node.js supports. */
 const TICKS = 100
 
-/** Seconds of CPU that a process has used, threads that have ended included; to a hundredth. */
+/** Returns the CPU seconds used by a process, including threads that have exited. The resolution is 10 ms. */
 export function processSeconds(pid: number): number {
   const fields = read(`/proc/${pid}/stat`).split(') ')[1]?.split(' ') ?? []
   return (Number(fields[11] ?? 0) + Number(fields[12] ?? 0)) / TICKS
 }
 
-/** Resident memory that no file stands behind. */
+/** Returns a process's resident anonymous (not file-backed) memory, in bytes. */
 export const anonymousBytes = (pid: number): number =>
   Number(/RssAnon:\s+(\d+)/.exec(read(`/proc/${pid}/status`))?.[1] ?? 0) * 1024
 
-/** Milliseconds in which the host of a virtual machine gave its cores to others, all cores together. */
+/** Returns the hypervisor's steal time in milliseconds, summed over all cores. */
 export const stolenMs = (): number => (Number(read('/proc/stat').split(/\s+/)[8] ?? 0) * 1000) / TICKS

@@ -1,9 +1,8 @@
-// The benchmark's tables. Refuses: to leave out what failed; a contender without a number is listed with its
-// reason.
+// Formats the result tables of the UDP benchmark. A server without a result is listed with the reason.
 
 import { ECHO, OURS } from './contenders.ts'
 import type { Goal, Results } from './goals.ts'
-import type { Standing } from './rounds.ts'
+import type { ServerResult } from './rounds.ts'
 import type { ShapeRow } from './rows.ts'
 import { fixed, median, short, table } from './table.ts'
 
@@ -20,7 +19,7 @@ const HEAD = [
   'insert us',
 ]
 
-function standingCells(standing: Standing): string[] {
+function standingCells(standing: ServerResult): string[] {
   const { name } = standing
   if (standing.failed !== undefined) return [name, 'none:', standing.failed]
   const [low, high] = standing.overEchoQuartiles
@@ -38,7 +37,7 @@ function standingCells(standing: Standing): string[] {
   ]
 }
 
-function shapeTable(title: string, standings: readonly Standing[]): string {
+function shapeTable(title: string, standings: readonly ServerResult[]): string {
   const lines = [`\n${title}`, table(HEAD, standings.map(standingCells))]
   for (const { name, failed, rounds, timesOurs, timesOursInterval } of standings)
     if (failed === undefined && name.startsWith(`${OURS}-`)) {

@@ -1,51 +1,55 @@
-// Contenders side by side: visited in short windows in a new random order every round. Ratios are taken
-// within a round, where the machine's mood is shared. Refuses: a number to whoever answers wrongly.
+// Compares servers by measuring each for a short window, in a new random order every round. Ratios are
+// computed within a round, where the background load is similar. A server that gives wrong responses is
+// marked as failed.
 
 import type { Work } from '../udp/asks.ts'
 import { seeded } from '../udp/random.ts'
 import { ECHO, OURS } from './contenders.ts'
-import { type Entrant, type Field, READY_MS } from './field.ts'
+import { type Entrant, READY_MS, type ServerSet } from './field.ts'
 import { type Measured, measure } from './measure.ts'
 import { median, medianInterval, quantile } from './table.ts'
 
-/** A server that used less of its core was not the bottleneck. */
+/** A server that used less than this fraction of its core was not the bottleneck. */
 const SATURATED_CORES = 0.8
-const ROUND_LOSS_MOST = 0.001
+const MAX_ROUND_LOSS = 0.001
 
-export type Standing = {
+export type ServerResult = {
   readonly name: string
   readonly failed: string | undefined
   readonly rounds: Measured[]
   readonly answersPerSecond: number
   readonly cpuUs: number
-  /** Paired with the echo of the same round: CPU above it, and echo's CPU / this one's. */
+  /**
+   * CPU microseconds per response above those of the echo server in the same round. `speedOfEcho` is the echo
+   * server's CPU time divided by this server's.
+   */
   readonly overEchoUs: number
   readonly overEchoQuartiles: readonly [number, number]
   readonly speedOfEcho: number
-  /** This one's CPU / ours, paired: above 1 we are cheaper. */
+  /** This server's CPU time divided by Skep's, paired by round. Above 1, Skep is cheaper. */
   readonly timesOurs: number
-  /** 95 % interval of that median. */
+  /** The 95 % confidence interval of that median. */
   readonly timesOursInterval: readonly [number, number]
   readonly peersPerAnnounce: number
   readonly bytesPerPeer: number
   readonly insertUs: number
   readonly p50Ms: number
   readonly p99Ms: number
-  /** Doubts about the measurement itself. */
+  /** A warning about the validity of the measurement, if there is one. */
   readonly doubt: string | undefined
 }
 
-/** Visits everyone who passed, `rounds` times. */
-export async function playRounds(
-  field: Field,
+/** Measures every server that passed verification, `rounds` times. */
+export async function runRounds(
+  servers: ServerSet,
   work: Work,
   options: { rounds: number; warmMs: number; ms: number; seed: number; say: (line: string) => void },
-): Promise<Standing[]> {
-  const able = field.entrants.filter((entrant) => entrant.failed === undefined)
-  const results = new Map<string, Measured[]>(able.map(({ running }) => [running.name, []]))
+): Promise<ServerResult[]> {
+  const verified = servers.entrants.filter((entrant) => entrant.failed === undefined)
+  const results = new Map<string, Measured[]>(verified.map(({ running }) => [running.name, []]))
   const random = seeded(options.seed)
   for (let round = 0; round < options.rounds; round++) {
-    const order = [...able]
+    const order = [...verified]
     for (let i = order.length - 1; i > 0; i--) {
       const j = random.below(i + 1)
       ;[order[i], order[j]] = [order[j]!, order[i]!]
@@ -53,26 +57,26 @@ export async function playRounds(
     for (const { running, generator } of order) {
       if (!running.server.alive()) continue
       await generator.connect(READY_MS)
-      const its = { ...work, verify: work.verify && running.name !== ECHO }
-      const measured = await measure(generator, its, {
+      const serverWork = { ...work, verify: work.verify && running.name !== ECHO }
+      const measured = await measure(generator, serverWork, {
         warmMs: options.warmMs,
         ms: options.ms,
         pids: [running.server.pid],
       })
-      await generator.drain(its, work.timeoutMs / 5)
+      await generator.drain(serverWork, work.timeoutMs / 5)
       results.get(running.name)!.push(measured)
     }
     options.say(`round ${round + 1} of ${options.rounds}`)
   }
-  return field.entrants.map((entrant) => stand(entrant, results, options.rounds, work))
+  return servers.entrants.map((entrant) => summarize(entrant, results, options.rounds, work))
 }
 
-function stand(
+function summarize(
   entrant: Entrant,
   results: ReadonlyMap<string, Measured[]>,
   wanted: number,
   work: Work,
-): Standing {
+): ServerResult {
   const { name } = entrant.running
   const rounds = results.get(name) ?? []
   const echo = results.get(ECHO) ?? []
@@ -102,15 +106,16 @@ function stand(
     insertUs: entrant.insertUs,
     p50Ms: of((m) => m.p50Ms),
     p99Ms: of((m) => m.p99Ms),
-    doubt: doubtOf(rounds, work),
+    doubt: validityWarning(rounds, work),
   }
 }
 
-function doubtOf(rounds: readonly Measured[], work: Work): string | undefined {
-  const most = (test: (measured: Measured) => boolean): boolean =>
+function validityWarning(rounds: readonly Measured[], work: Work): string | undefined {
+  const inMostRounds = (test: (measured: Measured) => boolean): boolean =>
     rounds.filter(test).length > rounds.length / 2
-  if (work.rate === 0 && most((m) => m.serverCores < SATURATED_CORES))
+  if (work.rate === 0 && inMostRounds((m) => m.serverCores < SATURATED_CORES))
     return `the server had only ${(median(rounds.map((m) => m.serverCores)) * 100).toFixed(0)} % of its core`
-  if (most((m) => m.loss > ROUND_LOSS_MOST)) return 'more than 0.1 % of the answers lost in most rounds'
+  if (inMostRounds((m) => m.loss > MAX_ROUND_LOSS))
+    return 'more than 0.1 % of the answers lost in most rounds'
   return undefined
 }

@@ -1,20 +1,20 @@
-// The rows of the benchmark: which work is measured how. Every row starts its servers anew and ends them.
-// Refuses: to judge; goals are in goals.ts.
+// The measurements of the UDP benchmark: saturation, fixed rates, latency, joins, memory and scaling. Each
+// starts and stops its own servers, or reuses a loaded set. The goals are in goals.ts.
 
 import { cpus } from 'node:os'
 import type { Work } from '../udp/asks.ts'
 import type { Shape } from '../udp/model.ts'
 import { type Contender, OURS } from './contenders.ts'
 import { type SyncedWrites, syncedWrites } from './disk.ts'
-import { baseWork, type Field, openField } from './field.ts'
+import { baseWork, openServerSet, type ServerSet } from './field.ts'
 import { type Measured, measure } from './measure.ts'
-import { playRounds, type Standing } from './rounds.ts'
+import { runRounds, type ServerResult } from './rounds.ts'
 import { median } from './table.ts'
 
 export type BenchSettings = {
   readonly folder: string
   readonly rounds: number
-  /** Measured window of one visit. */
+  /** Measurement window per server and round. */
   readonly windowMs: number
   readonly cores: string | undefined
   readonly seed: number
@@ -25,9 +25,9 @@ export type ShapeRow = {
   readonly name: string
   readonly shape: Shape
   readonly numwant: number
-  readonly standings: Standing[]
+  readonly standings: ServerResult[]
 }
-export type RateRow = { readonly name: string; readonly rate: number; readonly standings: Standing[] }
+export type RateRow = { readonly name: string; readonly rate: number; readonly standings: ServerResult[] }
 export type LatencyRow = {
   readonly name: string
   readonly rate: number
@@ -41,7 +41,7 @@ export type JoinRow = {
   readonly rate: number
   readonly joinsPerSecond: number
   readonly cpuUs: number
-  /** Its CPU / this tree's, paired. */
+  /** This server's CPU time divided by this tree's, paired by round. */
   readonly timesOurs: number
   readonly p50Ms: number
   readonly p99Ms: number
@@ -53,7 +53,7 @@ export type ScalingRow = {
   readonly workers: number
   readonly answersPerSecond: number
   readonly cpuUs: number
-  /** Its answers a second / those of one worker, paired. */
+  /** Throughput divided by that of one worker, paired by round. */
   readonly timesOne: number
 }
 
@@ -63,13 +63,13 @@ const SHAPES = {
   large: { name: '10k torrents, 1M peers, 50 wanted', torrents: 10_000, peers: 1_000_000, numwant: 50 },
 } as const
 
-/** With a fixed rate, requests leave in groups: the reference figures were taken so. */
+/** Burst size at a fixed rate. The reference figures were measured with this value. */
 const RATE_BURST = 8
 const RATE_WINDOW = 512
 const WARM_MS = 100
 const LATENCY_MS = 3000
-/** Joins fill the table, and a larger one is another measurement. */
-const JOIN_ROUNDS_MOST = 9
+/** Limit on join rounds. Joins grow the table, and a much larger table would change what is measured. */
+const MAX_JOIN_ROUNDS = 9
 
 export const shapeOf = (torrents: number, peers: number): Shape => ({
   torrents,
@@ -91,48 +91,51 @@ const start = (
   say: settings.say,
 })
 
-/** Saturated answers of one shape; `also` goes on with the loaded field before it is stopped. */
+/**
+ * Measures saturated throughput for one population. `also` runs more measurements before the servers are
+ * stopped.
+ */
 export async function shapeRow(
   which: keyof typeof SHAPES,
   contenders: readonly Contender[],
   settings: BenchSettings,
-  also: (field: Field, row: ShapeRow) => Promise<void> = async () => {},
+  also: (servers: ServerSet, row: ShapeRow) => Promise<void> = async () => {},
 ): Promise<ShapeRow> {
   const { name, torrents, peers, numwant } = SHAPES[which]
   const shape = shapeOf(torrents, peers)
   settings.say(`== ${name}`)
-  const field = await openField(contenders, shape, numwant, start(settings))
+  const servers = await openServerSet(contenders, shape, numwant, start(settings))
   try {
-    const standings = await playRounds(field, baseWork(numwant), {
+    const standings = await runRounds(servers, baseWork(numwant), {
       ...settings,
       warmMs: WARM_MS,
       ms: settings.windowMs,
     })
     const row = { name, shape, numwant, standings }
-    await also(field, row)
+    await also(servers, row)
     return row
   } finally {
-    await field.stop()
+    await servers.stop()
   }
 }
 
-/** A fixed number of requests a second, on a field that is already loaded. */
-export async function rateRow(field: Field, rate: number, settings: BenchSettings): Promise<RateRow> {
+/** Measures a fixed request rate on servers that are already loaded. */
+export async function rateRow(servers: ServerSet, rate: number, settings: BenchSettings): Promise<RateRow> {
   settings.say(`== fixed ${rate} requests/s`)
   const work: Work = { ...baseWork(30), rate, burst: RATE_BURST, window: RATE_WINDOW }
-  const standings = await playRounds(field, work, { ...settings, warmMs: WARM_MS, ms: settings.windowMs })
+  const standings = await runRounds(servers, work, { ...settings, warmMs: WARM_MS, ms: settings.windowMs })
   return { name: `fixed ${rate}/s offered`, rate, standings }
 }
 
-/** Each contender at half of what it can. */
+/** Measures each server's latency at half of its saturated throughput. */
 export async function latencyRows(
-  field: Field,
+  servers: ServerSet,
   row: ShapeRow,
   settings: BenchSettings,
 ): Promise<LatencyRow[]> {
   settings.say('== latency at half load')
   const rows: LatencyRow[] = []
-  for (const { running, generator, failed } of field.entrants) {
+  for (const { running, generator, failed } of servers.entrants) {
     const best =
       row.standings.find((standing) => standing.name === running.name)?.answersPerSecond ?? Number.NaN
     if (failed !== undefined || !Number.isFinite(best)) continue
@@ -156,20 +159,20 @@ export async function latencyRows(
 }
 
 /**
- * First joins through Raft of one: saturated, at 30,000/s, at half of saturation; and the disk beside it.
- * `trees`: ours first; the others take turns with it.
+ * Measures joins through a single-node Raft log at saturation, at 30,000 per second and at half load, and the
+ * disk's synced write latency. The first of `trees` is this tree, and the others are interleaved with it.
  */
 export async function joinRows(
   trees: readonly Contender[],
   settings: BenchSettings,
 ): Promise<{ rows: JoinRow[]; beside: JoinRow[]; disk: SyncedWrites }> {
   settings.say('== first joins of new peers')
-  const field = await openField(trees, shapeOf(10_000, 20_000), 30, start(settings))
+  const servers = await openServerSet(trees, shapeOf(10_000, 20_000), 30, start(settings))
   try {
     const [rows, beside]: [JoinRow[], JoinRow[]] = [[], []]
-    const rounds = Math.min(settings.rounds, JOIN_ROUNDS_MOST)
-    const play = async (name: string, work: Work): Promise<JoinRow> => {
-      const standings = await playRounds(field, work, { ...settings, rounds, warmMs: 300, ms: 1000 })
+    const rounds = Math.min(settings.rounds, MAX_JOIN_ROUNDS)
+    const measureJoins = async (name: string, work: Work): Promise<JoinRow> => {
+      const standings = await runRounds(servers, work, { ...settings, rounds, warmMs: 300, ms: 1000 })
       const [own, ...others] = standings.map((standing) => joinRowOf(name, work.rate, standing))
       settings.say(`${name}: ${own!.joinsPerSecond.toFixed(0)} joins/s, ${own!.cpuUs.toFixed(2)} us`)
       rows.push(own!)
@@ -177,18 +180,18 @@ export async function joinRows(
       return own!
     }
     const joins: Work = { ...baseWork(30), mix: [1, 0, 0], joinsPermille: 1000, timeoutMs: 5000 }
-    const { joinsPerSecond } = await play('saturated', { ...joins, window: 128 })
+    const { joinsPerSecond } = await measureJoins('saturated', { ...joins, window: 128 })
     const paced = { ...joins, window: RATE_WINDOW, burst: RATE_BURST }
-    await play('30,000/s offered', { ...paced, rate: 30_000 })
-    await play('half load', { ...paced, rate: Math.max(1000, Math.round(joinsPerSecond / 2)) })
-    return { rows, beside, disk: syncedWrites(field.entrants[0]!.running.dataDir, 16_384, 300) }
+    await measureJoins('30,000/s offered', { ...paced, rate: 30_000 })
+    await measureJoins('half load', { ...paced, rate: Math.max(1000, Math.round(joinsPerSecond / 2)) })
+    return { rows, beside, disk: syncedWrites(servers.entrants[0]!.running.dataDir, 16_384, 300) }
   } finally {
-    await field.stop()
+    await servers.stop()
   }
 }
 
-/** Throws when it has failed its checks. */
-function joinRowOf(name: string, rate: number, standing: Standing): JoinRow {
+/** Converts a server's result to a row. Throws if the server failed verification. */
+function joinRowOf(name: string, rate: number, standing: ServerResult): JoinRow {
   const { rounds, failed, cpuUs, timesOurs, p50Ms, p99Ms } = standing
   if (failed !== undefined) throw new Error(`${standing.name} ${failed}`)
   return {
@@ -200,7 +203,7 @@ function joinRowOf(name: string, rate: number, standing: Standing): JoinRow {
   }
 }
 
-/** Resident bytes the peers added, a peer. */
+/** Measures the resident bytes added per peer. */
 export async function memoryRow(
   ours: Contender,
   torrents: number,
@@ -212,14 +215,14 @@ export async function memoryRow(
   settings.say(`== memory: ${name}`)
   const memory = peers > 2_000_000 ? '4GiB' : '1GiB'
   const options = { ...start(settings, { details, memory }), weighed: true }
-  const field = await openField([ours], shapeOf(torrents, peers), 0, options)
-  await field.stop()
-  return { name, peers, bytesPerPeer: field.entrants[0]!.bytesPerPeer }
+  const servers = await openServerSet([ours], shapeOf(torrents, peers), 0, options)
+  await servers.stop()
+  return { name, peers, bytesPerPeer: servers.entrants[0]!.bytesPerPeer }
 }
 
 /**
- * From two workers up, as cores allow: the generator keeps the last core, the workers get the others. Of
- * two cores the second worker shares the generator's.
+ * Measures throughput with two or more workers, as far as cores allow. The generator keeps the last core. On
+ * a two-core machine, the second worker shares that core.
  */
 export async function scalingRows(ours: Contender, settings: BenchSettings): Promise<ScalingRow[] | string> {
   if (cpus().length < 2) return 'scaling needs two cores or more'
@@ -233,10 +236,10 @@ export async function scalingRows(ours: Contender, settings: BenchSettings): Pro
         name: many.name,
       }),
     }
-    const field = await openField([ours, many], shapeOf(10_000, 100_000), 30, start(settings))
+    const servers = await openServerSet([ours, many], shapeOf(10_000, 100_000), 30, start(settings))
     try {
       const work = { ...baseWork(30), window: 24 * workers }
-      const [one, all] = await playRounds(field, work, {
+      const [one, all] = await runRounds(servers, work, {
         ...settings,
         warmMs: WARM_MS,
         ms: settings.windowMs,
@@ -245,7 +248,7 @@ export async function scalingRows(ours: Contender, settings: BenchSettings): Pro
       const timesOne = median(rounds.map((m, i) => m.answersPerSecond / one!.rounds[i]!.answersPerSecond))
       rows.push({ workers, answersPerSecond, cpuUs, timesOne })
     } finally {
-      await field.stop()
+      await servers.stop()
     }
   }
   return rows

@@ -1,17 +1,17 @@
-// Processes a benchmark starts: pinned to a core, logged to a file, ended whatever happens.
-// Refuses: to leave one behind.
+// Process helpers for benchmarks. A server can be pinned to cores, logs to a file, and is killed when this
+// process exits.
 
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { createSocket } from 'node:dgram'
 import { closeSync, existsSync, openSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 
-/** Grace between SIGTERM and SIGKILL. */
+/** Grace period between SIGTERM and SIGKILL. */
 const GRACE_MS = 5000
 
 export type Server = {
   readonly pid: number
-  /** Resolves to a sentence if the process ends by itself. */
+  /** Resolves to a description of the exit when the process ends. */
   readonly ended: Promise<string>
   readonly alive: () => boolean
   stop(): Promise<void>
@@ -24,10 +24,10 @@ process.on('exit', () => {
 })
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => process.exit(130))
 
-export const has = (program: string): boolean =>
+export const hasProgram = (program: string): boolean =>
   spawnSync('sh', ['-c', `command -v ${program}`], { stdio: 'ignore' }).status === 0
 
-/** `cores`: a list as taskset takes it; undefined leaves the process free. */
+/** Starts a server. `cores` is a CPU list for taskset, or undefined for no pinning. */
 export function startServer(
   command: readonly string[],
   options: { cores?: string | undefined; log: string; cwd?: string; env?: NodeJS.ProcessEnv },
@@ -63,13 +63,13 @@ export function startServer(
   }
 }
 
-/** '' when the log's folder has gone with the benchmark. */
+/** Returns the last three lines of a log, or '' if the log has already been deleted. */
 function lastLines(path: string): string {
   if (!existsSync(path)) return ''
   return readFileSync(path, 'utf8').trim().split('\n').slice(-3).join(' | ')
 }
 
-/** A port that is free for UDP and TCP now. */
+/** Returns a port that is currently free for both UDP and TCP. */
 export async function freePort(): Promise<number> {
   for (;;) {
     const tcp = createServer()

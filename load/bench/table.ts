@@ -1,4 +1,4 @@
-// Plain tables and numbers for people. Refuses: colours, boxes, anything a log would garble.
+// Plain-text tables, number formatting and basic statistics for benchmark reports.
 
 export type Align = 'left' | 'right'
 
@@ -24,7 +24,7 @@ export function table(
 export const fixed = (value: number, digits = 2): string =>
   Number.isFinite(value) ? value.toFixed(digits) : '-'
 
-/** 253,000 -> `253k`. */
+/** Formats a number with a suffix, for example 253,000 as `253k`. */
 export function short(value: number): string {
   if (!Number.isFinite(value)) return '-'
   if (value >= 10_000_000) return `${(value / 1e6).toFixed(0)}M`
@@ -41,13 +41,13 @@ export function median(values: readonly number[]): number {
   return sorted.length % 2 === 1 ? sorted[middle]! : (sorted[middle - 1]! + sorted[middle]!) / 2
 }
 
-/** The value below which a share of all lies. */
+/** Returns the quantile for `share` (0 to 1), or NaN if there are no values. */
 export function quantile(values: readonly number[], share: number): number {
   const sorted = [...values].sort((a, b) => a - b)
   return sorted[Math.min(sorted.length - 1, Math.floor(share * sorted.length))] ?? Number.NaN
 }
 
-/** Where the median lies with 95 % certainty, by the ranks of the values (no shape is assumed). */
+/** Returns a distribution-free 95 % confidence interval of the median, based on ranks. */
 export function medianInterval(values: readonly number[]): readonly [number, number] {
   const sorted = [...values].sort((a, b) => a - b)
   const reach = (1.96 * Math.sqrt(sorted.length)) / 2

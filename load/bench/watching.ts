@@ -1,6 +1,6 @@
-// What a watcher of many swarms costs while a thousand of them change a second: CPU of the thread that lists,
-// and what the others spend more than without a watcher, while the same announces come. Refuses: a figure if
-// it was not told of each change.
+// Measures the cost of watching many swarms while 1,000 of them change per second. The cost is the CPU time
+// of the listing thread, plus the increase in the other threads over a run without a watcher. The measurement
+// fails if the watcher misses changes.
 
 import { hkdfSync } from 'node:crypto'
 import { readFileSync } from 'node:fs'
@@ -11,15 +11,15 @@ import { listingToken } from '@skep/wire/network-key.ts'
 import { drive, median, type Target } from './http-servers.ts'
 import { cpuByThread, cpuMicroseconds } from './process-cost.ts'
 
-/** Swarms that change each second. */
+/** Number of swarms that change per second. */
 export const CHANGES = 1000
 
 export type Watching = {
-  /** Of the table, all of them watched. */
+  /** Number of swarms in the table. All are watched. */
   readonly swarms: number
-  /** Parts of a core that the watcher costs. */
+  /** CPU cost of the watcher, as a fraction of a core. */
   readonly share: number
-  /** The same of the announces that change the swarms. */
+  /** CPU cost of the announces that change the swarms, as a fraction of a core. */
   readonly announces: number
 }
 
@@ -29,11 +29,11 @@ const hashOf = (n: number): Uint8Array => {
   return bytes
 }
 
-/** Peer `peer` joins swarm `n`. */
+/** Returns the HTTP request with which `peer` joins swarm `n`. */
 function joinOf(n: number, peer: number): string {
-  const said = { uploaded: 0, downloaded: 0, left: 5, numwant: 0, event: 'started' } as const
+  const fields = { uploaded: 0, downloaded: 0, left: 5, numwant: 0, event: 'started' } as const
   const peerId = Buffer.from(`-SK0100-${String(peer).padStart(12, '0')}`)
-  const query = announceQuery({ ...said, infoHash: hashOf(n), peerId, port: 1024 + peer })
+  const query = announceQuery({ ...fields, infoHash: hashOf(n), peerId, port: 1024 + peer })
   return `GET /announce?${query} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n`
 }
 
@@ -43,7 +43,7 @@ async function joins(port: number, from: number, count: number, peer: number): P
   if (requests !== count) throw new Error(`${requests} of ${count} joins were answered`)
 }
 
-/** Counts the swarms of gRPC's messages (field 3) as they come, in whatever pieces. */
+/** Counts the swarms (field 3) in a stream of gRPC messages, which may be split at any byte. */
 class Counter {
   swarms = 0
   private rest = Buffer.alloc(0)
@@ -73,7 +73,7 @@ class Counter {
   }
 }
 
-/** Watches all; `end` resolves once the tracker knows that nobody does any more. */
+/** Watches all swarms. `end` closes the session and resolves once it is closed. */
 function watch(port: number, token: string): { readonly counter: Counter; end(): Promise<void> } {
   const counter = new Counter()
   const session = connect(`http://127.0.0.1:${port}`)
@@ -94,7 +94,7 @@ function watch(port: number, token: string): { readonly counter: Counter; end():
 
 type Cost = { readonly listing: number; readonly others: number }
 
-/** Microseconds. */
+/** Returns the CPU microseconds used by the listing thread and by all other threads. */
 function spent(pid: number): Cost {
   const listing = cpuByThread([pid]).get('listing') ?? 0
   return { listing, others: cpuMicroseconds([pid]) - listing }
@@ -107,7 +107,7 @@ const until = async (seen: () => boolean): Promise<void> => {
   }
 }
 
-/** `folder`: where the tracker has its data. */
+/** Runs the measurement. `folder` contains the tracker's data directory. */
 export async function watching(
   { port, pid }: Target,
   folder: string,
@@ -119,32 +119,32 @@ export async function watching(
   const token = listingToken(key, hkdfSync)
   await joins(port, 0, swarms, 1)
   let peer = 2
-  /** Parts of a core while swarms change: of the thread that lists, and of the others. */
+  /** Changes swarms for `length` seconds, and returns the CPU use as fractions of a core. */
   const load = async (length: number): Promise<Cost> => {
-    const [before, begun] = [spent(pid), performance.now()]
+    const [before, startMs] = [spent(pid), performance.now()]
     for (let second = 1; second <= length; second++) {
       await joins(port, ((peer * CHANGES) % swarms) | 0, CHANGES, peer++)
-      await new Promise((done) => setTimeout(done, Math.max(0, begun + second * 1000 - performance.now())))
+      await new Promise((done) => setTimeout(done, Math.max(0, startMs + second * 1000 - performance.now())))
     }
-    const [now, microseconds] = [spent(pid), (performance.now() - begun) * 1000]
+    const [now, microseconds] = [spent(pid), (performance.now() - startMs) * 1000]
     return {
       listing: (now.listing - before.listing) / microseconds,
       others: (now.others - before.others) / microseconds,
     }
   }
   await load(1)
-  const [without, with_]: [Cost[], Cost[]] = [[], []]
+  const [without, withWatcher]: [Cost[], Cost[]] = [[], []]
   for (let round = 0; round < rounds; round++) {
     without.push(await load(seconds))
     const { counter, end } = watch(port, token)
     await until(() => counter.swarms >= swarms)
     const before = counter.swarms
-    with_.push(await load(seconds))
+    withWatcher.push(await load(seconds))
     await until(() => counter.swarms >= before + seconds * CHANGES)
     await end()
   }
   const announces = median(without.map(({ others }) => others))
-  // The machine's other work makes the difference of two rounds a little more or less than nothing.
-  const more = Math.max(0, median(with_.map(({ others }) => others)) - announces)
-  return { swarms, share: median(with_.map(({ listing }) => listing)) + more, announces }
+  // Noise can make the difference slightly negative.
+  const more = Math.max(0, median(withWatcher.map(({ others }) => others)) - announces)
+  return { swarms, share: median(withWatcher.map(({ listing }) => listing)) + more, announces }
 }

@@ -1,11 +1,11 @@
-// What a script gets from the bridge: true answers from a tracker that is honest, a violation for each lie
-// of one that is not, an end to every request, and nothing for those who may not ask.
+// Tests the bridge's HTTP and WebSocket API against correct, misbehaving and silent trackers, and its access
+// checks.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { type TestContext, test } from 'node:test'
 import { WebSocket } from 'ws'
-import { type Lie, openTracker } from '../honest-tracker.case.ts'
+import { type Misbehavior, openTracker } from '../honest-tracker.case.ts'
 import * as record from '../k6/records.ts'
 import { type Bridge, openBridge } from './doors.ts'
 import type { Report } from './ledger.ts'
@@ -25,7 +25,7 @@ async function open(t: TestContext, timeoutMs = 30_000): Promise<Bridge> {
   return bridge
 }
 
-async function tracker(t: TestContext, lie: Lie): Promise<string> {
+async function tracker(t: TestContext, lie: Misbehavior): Promise<string> {
   const one = await openTracker(lie, '127.0.0.1')
   t.after(() => one.close())
   return `udp://127.0.0.1:${one.port}/announce`
@@ -34,7 +34,7 @@ async function tracker(t: TestContext, lie: Lie): Promise<string> {
 const at = (bridge: Bridge, path: string, to: string): string =>
   `http://127.0.0.1:${bridge.port}${path}?to=${encodeURIComponent(to)}`
 
-async function ask(bridge: Bridge, to: string, ...records: number[][]): Promise<Uint32Array> {
+async function postBatch(bridge: Bridge, to: string, ...records: number[][]): Promise<Uint32Array> {
   const body = new Uint8Array(Uint32Array.from(records.flat()).buffer)
   const response = await fetch(at(bridge, '/batch', to), { method: 'POST', headers: HEADERS, body })
   if (response.status !== 200) assert.fail(await response.text())
@@ -44,17 +44,17 @@ async function ask(bridge: Bridge, to: string, ...records: number[][]): Promise<
 const report = async (bridge: Bridge, to: string): Promise<Report> =>
   (await (await fetch(at(bridge, '/report', to), { headers: HEADERS })).json()) as Report
 
-test('peers of one torrent hear of each other, and every request of a batch has its answer', async (t) => {
+test('peers of a torrent see each other, and every request of a batch gets a response', async (t) => {
   const [bridge, to] = [await open(t), await tracker(t, 'none')]
-  const first = await ask(bridge, to, [record.ANNOUNCE | STARTED | WANT, 41, 5, 0, 1, 0, 0, 0])
+  const first = await postBatch(bridge, to, [record.ANNOUNCE | STARTED | WANT, 41, 5, 0, 1, 0, 0, 0])
   assert.deepEqual([first[0]! >>> 8, first[1], first[4], first[5]], [record.ANSWERED, 41, 1, 0])
-  const second = await ask(bridge, to, [record.ANNOUNCE | STARTED | WANT, 42, 5, 1, 0, 0, 0, 0])
+  const second = await postBatch(bridge, to, [record.ANNOUNCE | STARTED | WANT, 42, 5, 1, 0, 0, 0, 0])
   assert.deepEqual([second[0]! >>> 16, second[4], second[5]], [1, 1, 1])
   const many = [record.MANY_ANNOUNCES | STARTED | (50 << 16), 43, 100, 10, 20, 1000, 0, record.WANT_ALL << 8]
-  const batch = await ask(bridge, to, many)
+  const batch = await postBatch(bridge, to, many)
   assert.deepEqual([...batch.subarray(1, 8)], [43, 1000, 0, 0, 0, 0, 0])
   assert.equal(batch[10], 1000)
-  const scraped = await ask(bridge, to, [record.SCRAPE, 44, 5, 0, 0, 0, 0, 0])
+  const scraped = await postBatch(bridge, to, [record.SCRAPE, 44, 5, 0, 0, 0, 0, 0])
   assert.deepEqual([scraped[1], scraped[4], scraped[5]], [44, 1, 1])
   const { counts, waits } = await report(bridge, to)
   assert.deepEqual([counts.lost, counts.violations, waits.announce.count], [0, 0, 1002])
@@ -66,54 +66,57 @@ for (const [lie, kind] of [
   ['count', 'wrongCounts'],
   ['action', 'wrongAction'],
   ['short', 'wrongLength'],
-] as const satisfies readonly (readonly [Lie, string])[])
-  test(`a tracker that lies (${lie}) is seen`, async (t) => {
+] as const satisfies readonly (readonly [Misbehavior, string])[])
+  test(`counts a violation when the tracker misbehaves (${lie})`, async (t) => {
     const [bridge, to] = [await open(t), await tracker(t, lie)]
-    const batch = await ask(bridge, to, [record.MANY_ANNOUNCES | (50 << 16), 1, 0, 0, 1, 10, 0, 0])
+    const batch = await postBatch(bridge, to, [record.MANY_ANNOUNCES | (50 << 16), 1, 0, 0, 1, 10, 0, 0])
     assert.ok(batch[6]! > 0)
     const { tally } = await report(bridge, to)
     assert.ok(tally[kind] > 0, JSON.stringify(tally))
   })
 
-test('errors are told from answers, and a connection ID that is no longer good is renewed', async (t) => {
+test('counts error responses separately, and renews a rejected connection ID', async (t) => {
   const bridge = await open(t)
   const many = [record.MANY_ANNOUNCES | (50 << 16), 1, 0, 0, 1, 100, 0, 0]
   const refusing = await tracker(t, 'error')
-  assert.deepEqual([...(await ask(bridge, refusing, many)).subarray(2, 5)], [0, 0, 100])
+  assert.deepEqual([...(await postBatch(bridge, refusing, many)).subarray(2, 5)], [0, 0, 100])
   assert.deepEqual((await report(bridge, refusing)).errorTexts, { 'go away': 100 })
-  // It refuses every fiftieth announce.
+  // This tracker rejects the connection ID of every fiftieth announce.
   const fewer = many.with(5, 60)
-  assert.deepEqual([...(await ask(bridge, await tracker(t, 'stale id'), fewer)).subarray(2, 5)], [60, 0, 0])
+  assert.deepEqual(
+    [...(await postBatch(bridge, await tracker(t, 'stale id'), fewer)).subarray(2, 5)],
+    [60, 0, 0],
+  )
 })
 
-test('what a silent tracker owes is lost, and nobody waits for ever', async (t) => {
+test('reports requests to a silent tracker as lost after the timeout', async (t) => {
   const [bridge, to] = [await open(t, 100), await tracker(t, 'silence')]
   const [single, batch] = await Promise.all([
-    ask(bridge, to, [record.ANNOUNCE, 1, 0, 0, 0, 0, 0, 0]),
-    ask(bridge, to, [record.MANY_ANNOUNCES, 2, 0, 0, 1, 500, 0, 0]),
+    postBatch(bridge, to, [record.ANNOUNCE, 1, 0, 0, 0, 0, 0, 0]),
+    postBatch(bridge, to, [record.MANY_ANNOUNCES, 2, 0, 0, 1, 500, 0, 0]),
   ])
   assert.equal((single[0]! >>> 8) & 0xff, record.LOST)
   assert.deepEqual([...batch.subarray(2, 6)], [0, 500, 0, 0])
 })
 
-test('a conversation has its answers over one WebSocket', async (t) => {
+test('returns responses over a WebSocket, and closes it on a malformed message', async (t) => {
   const [bridge, to] = [await open(t), await tracker(t, 'none')]
-  const talk = new WebSocket(at(bridge, '/talk', to).replace('http', 'ws'), { headers: HEADERS })
-  await once(talk, 'open')
+  const socket = new WebSocket(at(bridge, '/talk', to).replace('http', 'ws'), { headers: HEADERS })
+  await once(socket, 'open')
   const records = [1, 2, 3].map((id) => [record.ANNOUNCE | STARTED, id, id, 0, 0, 0, 0, 0])
-  talk.send(new Uint8Array(Uint32Array.from(records.flat()).buffer))
+  socket.send(new Uint8Array(Uint32Array.from(records.flat()).buffer))
   const ids: number[] = []
   while (ids.length < 3) {
-    const [data] = (await once(talk, 'message')) as [Buffer]
+    const [data] = (await once(socket, 'message')) as [Buffer]
     for (let from = 0; from < data.length; from += record.RECORD_BYTES) ids.push(data.readUInt32LE(from + 4))
   }
   assert.deepEqual(ids.sort(), [1, 2, 3])
-  talk.send(new Uint8Array(5))
-  const [code] = await once(talk, 'close')
+  socket.send(new Uint8Array(5))
+  const [code] = await once(socket, 'close')
   assert.equal(code, 1008)
 })
 
-test('browsers, strangers, bad records and trackers of others are refused, each with the reason', async (t) => {
+test('rejects browsers, missing tokens, malformed records and remote trackers, each with a reason', async (t) => {
   const [bridge, to] = [await open(t), await tracker(t, 'none')]
   const refused = async (url: string, headers: Record<string, string>, body: Uint8Array<ArrayBuffer>) => {
     const response = await fetch(url, { method: 'POST', headers, body })
@@ -132,7 +135,7 @@ test('browsers, strangers, bad records and trackers of others are refused, each 
   )
 })
 
-test('torrents follow from the seed alone: white lists can be made before', () => {
+test('info hashes depend only on the seed, so whitelists can be generated in advance', () => {
   assert.equal(infoHashText(7, 0), infoHashText(7, 0))
   assert.match(infoHashText(7, 1), /^[0-9a-f]{40}$/)
   assert.notEqual(infoHashText(7, 0), infoHashText(8, 0))

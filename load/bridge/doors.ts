@@ -1,24 +1,26 @@
-// How scripts reach the bridge: POST /batch for whoever asks and waits, a WebSocket at /talk for
-// conversations, GET /report for what became of it all since POST /begin. On the loopback interface only,
-// with the token, never for a browser. Refuses: messages longer than a limit, and more waiting requests than
-// a limit.
+// The bridge's API for scripts. It listens only on loopback, requires the token and rejects requests from
+// browsers. Message sizes and pending requests are limited.
+//
+// - `POST /batch` sends records and returns when all have completed.
+// - `GET /talk` opens a WebSocket that streams records and results.
+// - `POST /begin` resets the statistics, and `GET /report` returns them.
 
 import { timingSafeEqual } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
 import { type WebSocket, WebSocketServer } from 'ws'
-import { RECORD_BYTES, RECORDS_MOST } from '../k6/records.ts'
+import { MAX_RECORDS, RECORD_BYTES } from '../k6/records.ts'
 import { TargetError } from '../udp/target.ts'
 import { type Head, type Refusal, type Refuse, type Reply, type Route, serveHttp } from './http.ts'
-import { type Ask, type Job, readAsk, writeAnswer } from './job.ts'
+import { encodeJobResult, type Job, type JobRequest, readJobRequest } from './job.ts'
 import { Load, type LoadSettings } from './load.ts'
 
-/** Trackers of one bridge. */
-const LOADS_MOST = 16
-/** Records of one WebSocket that wait for their answers. */
-const WAITING_MOST = 4 * RECORDS_MOST
-const MESSAGE_MOST = RECORDS_MOST * RECORD_BYTES
-/** RFC 6455, 7.4.1. */
+/** Maximum number of loads (tracker and peer population) per bridge. */
+const MAX_LOADS = 16
+/** Maximum number of pending records per WebSocket. */
+const MAX_PENDING_RECORDS = 4 * MAX_RECORDS
+const MAX_MESSAGE_BYTES = MAX_RECORDS * RECORD_BYTES
+/** WebSocket close codes (RFC 6455, section 7.4.1). */
 const [GOING_AWAY, POLICY] = [1001, 1008]
 
 export type Bridge = { readonly port: number; readonly loads: () => readonly Load[]; close(): Promise<void> }
@@ -30,58 +32,62 @@ export async function openBridge(port: number, token: string, settings: LoadSett
     const key = `${crowd} ${to}`
     let load = loads.get(key)
     if (load !== undefined) return load
-    if (loads.size >= LOADS_MOST)
-      return Promise.reject(new TargetError(`one bridge loads at most ${LOADS_MOST} trackers`))
-    if (!(crowd >= 0 && crowd < LOADS_MOST)) return Promise.reject(new TargetError('there is no such crowd'))
+    if (loads.size >= MAX_LOADS)
+      return Promise.reject(new TargetError(`one bridge loads at most ${MAX_LOADS} trackers`))
+    if (!(crowd >= 0 && crowd < MAX_LOADS)) return Promise.reject(new TargetError('there is no such crowd'))
     load = Load.open(to, crowd, settings)
     loads.set(key, load)
     load.then(
       (one) => open.push(one),
-      // A name that is unknown now may be known later.
+      // Do not cache failures. The host name may resolve later.
       () => loads.delete(key),
     )
     return load
   }
-  const talks = new WebSocketServer({ noServer: true, perMessageDeflate: false, maxPayload: MESSAGE_MOST })
-  const server = await serveHttp(port, MESSAGE_MOST, (head) => routeOf(head, token, loadOf, talks))
+  const webSockets = new WebSocketServer({
+    noServer: true,
+    perMessageDeflate: false,
+    maxPayload: MAX_MESSAGE_BYTES,
+  })
+  const server = await serveHttp(port, MAX_MESSAGE_BYTES, (head) => routeOf(head, token, loadOf, webSockets))
   return {
     port: server.port,
     loads: () => open,
     async close() {
       for (const load of open) load.close()
-      for (const talk of talks.clients) talk.close(GOING_AWAY)
+      for (const webSocket of webSockets.clients) webSocket.close(GOING_AWAY)
       server.close()
     },
   }
 }
 
-/** A tracker, and which peers ask it. */
-type Whom = { readonly to: string; readonly crowd: number }
-type LoadOf = (whom: Whom) => Promise<Load>
+/** A tracker URL and the number of the peer population (`crowd`) that announces to it. */
+type LoadTarget = { readonly to: string; readonly crowd: number }
+type LoadOf = (target: LoadTarget) => Promise<Load>
 
-function routeOf(head: Head, token: string, loadOf: LoadOf, talks: WebSocketServer): Route {
-  const refusal = refusalOf(head, token)
+function routeOf(head: Head, token: string, loadOf: LoadOf, webSockets: WebSocketServer): Route {
+  const refusal = checkAccess(head, token)
   if (refusal !== undefined) return { refusal }
   const { pathname, searchParams } = new URL(head.url, 'http://bridge')
-  const whom = { to: searchParams.get('to') ?? '', crowd: Number(searchParams.get('crowd') ?? 0) }
+  const target = { to: searchParams.get('to') ?? '', crowd: Number(searchParams.get('crowd') ?? 0) }
   switch (`${head.method} ${pathname}`) {
     case 'POST /batch':
-      return { answer: batches(whom, loadOf) }
+      return { answer: batches(target, loadOf) }
     case 'POST /begin':
     case 'GET /report':
       return {
         answer: (_, reply, refuse) => {
-          loadOf(whom).then(
+          loadOf(target).then(
             (load) => {
               if (pathname === '/begin') load.begin()
               reply('application/json', Buffer.from(JSON.stringify(load.report())))
             },
-            (error: Error) => refuse(...whyNot(error)),
+            (error: Error) => refuse(...errorResponse(error)),
           )
         },
       }
     case 'GET /talk':
-      return { upgrade: (socket, refuse) => void accept(talks, head, socket, loadOf(whom), refuse) }
+      return { upgrade: (socket, refuse) => void accept(webSockets, head, socket, loadOf(target), refuse) }
     default:
       return {
         refusal: [404, 'there is POST /batch, POST /begin, GET /report and a WebSocket at /talk'],
@@ -89,62 +95,65 @@ function routeOf(head: Head, token: string, loadOf: LoadOf, talks: WebSocketServ
   }
 }
 
-/** Undefined for who may go on. */
-function refusalOf({ headers }: Head, token: string): Refusal | undefined {
+/** Returns the status and message with which to reject a request, or undefined if it is authorized. */
+function checkAccess({ headers }: Head, token: string): Refusal | undefined {
   if (headers.origin !== undefined) return [403, 'browsers have no business here']
-  const shown = Buffer.from(headers.authorization ?? '')
-  const right = Buffer.from(`Bearer ${token}`)
-  if (shown.length !== right.length || !timingSafeEqual(shown, right))
+  const presented = Buffer.from(headers.authorization ?? '')
+  const expected = Buffer.from(`Bearer ${token}`)
+  if (presented.length !== expected.length || !timingSafeEqual(presented, expected))
     return [401, 'the token is missing or wrong: it is in the address that the bridge printed']
   return undefined
 }
 
-const whyNot = (error: Error): Refusal => [error instanceof TargetError ? 400 : 500, error.message]
+const errorResponse = (error: Error): Refusal => [error instanceof TargetError ? 400 : 500, error.message]
 
-/** Answers messages, each when all its records have their answers. */
-function batches(whom: Whom, loadOf: LoadOf): Extract<Route, { answer: unknown }>['answer'] {
+/** Returns the handler of `POST /batch`. It responds once all records of the message have completed. */
+function batches(target: LoadTarget, loadOf: LoadOf): Extract<Route, { answer: unknown }>['answer'] {
   let known: Load | undefined
-  const ask = (load: Load, asks: readonly Ask[], reply: Reply): void => {
-    const answers: Uint8Array[] = []
-    load.ask(asks, (job) => {
-      answers.push(writeAnswer(job))
-      if (answers.length === asks.length)
-        reply('application/octet-stream', answers.length === 1 ? answers[0]! : Buffer.concat(answers))
+  const submit = (load: Load, requests: readonly JobRequest[], reply: Reply): void => {
+    const results: Uint8Array[] = []
+    load.ask(requests, (job) => {
+      results.push(encodeJobResult(job))
+      if (results.length === requests.length)
+        reply('application/octet-stream', results.length === 1 ? results[0]! : Buffer.concat(results))
     })
   }
   return (body, reply, refuse) => {
-    const asks = readAsks(body)
-    if (typeof asks === 'string') return refuse(400, asks)
-    if (known !== undefined) return ask(known, asks, reply)
-    loadOf(whom).then(
+    const requests = parseRequests(body)
+    if (typeof requests === 'string') return refuse(400, requests)
+    if (known !== undefined) return submit(known, requests, reply)
+    loadOf(target).then(
       (load) => {
         known = load
-        ask(load, asks, reply)
+        submit(load, requests, reply)
       },
-      (error: Error) => refuse(...whyNot(error)),
+      (error: Error) => refuse(...errorResponse(error)),
     )
   }
 }
 
-/** The records of a message, or what is wrong with it. */
-function readAsks(message: Buffer): Ask[] | string {
+/** Parses the records of a message. Returns an error message if it is malformed. */
+function parseRequests(message: Buffer): JobRequest[] | string {
   const { length } = message
   if (length === 0 || length % RECORD_BYTES !== 0)
     return `a message consists of records of ${RECORD_BYTES} bytes`
   const words = new Uint32Array(length >> 2)
   new Uint8Array(words.buffer).set(message)
-  const asks: Ask[] = []
+  const requests: JobRequest[] = []
   for (let at = 0; at < words.length; at += RECORD_BYTES >> 2) {
-    const ask = readAsk(words, at)
-    if (typeof ask === 'string') return ask
-    asks.push(ask)
+    const submit = readJobRequest(words, at)
+    if (typeof submit === 'string') return submit
+    requests.push(submit)
   }
-  return asks
+  return requests
 }
 
-/** Whoever opens a WebSocket says nothing before it is accepted (RFC 6455, 4.1). */
+/**
+ * Completes the WebSocket handshake once the load is open. The client sends nothing before then (RFC 6455,
+ * section 4.1).
+ */
 async function accept(
-  talks: WebSocketServer,
+  webSockets: WebSocketServer,
   head: Head,
   socket: Socket,
   load: Promise<Load>,
@@ -152,36 +161,36 @@ async function accept(
 ): Promise<void> {
   try {
     const known = await load
-    // Of a request it reads what a head has: method, URL and headers.
-    talks.handleUpgrade(head as unknown as IncomingMessage, socket, Buffer.alloc(0), (talk) =>
-      converse(talk, known),
+    // `handleUpgrade` reads only the method, URL and headers of the request.
+    webSockets.handleUpgrade(head as unknown as IncomingMessage, socket, Buffer.alloc(0), (webSocket) =>
+      serveWebSocket(webSocket, known),
     )
   } catch (error) {
-    refuse(...whyNot(error as Error))
+    refuse(...errorResponse(error as Error))
   }
 }
 
-/** Answers of one turn of the event loop leave in one message. */
-function converse(talk: WebSocket, load: Load): void {
-  let answers: Uint8Array[] = []
+/** Serves a WebSocket. Results from one event loop iteration are sent in one message. */
+function serveWebSocket(webSocket: WebSocket, load: Load): void {
+  let results: Uint8Array[] = []
   let waiting = 0
   const flush = (): void => {
-    const all = answers
-    answers = []
-    talk.send(all.length === 1 ? all[0]! : Buffer.concat(all))
+    const all = results
+    results = []
+    webSocket.send(all.length === 1 ? all[0]! : Buffer.concat(all))
   }
   const done = (job: Job): void => {
     waiting--
-    if (talk.readyState !== talk.OPEN) return
-    if (answers.push(writeAnswer(job)) === 1) setImmediate(flush)
+    if (webSocket.readyState !== webSocket.OPEN) return
+    if (results.push(encodeJobResult(job)) === 1) setImmediate(flush)
   }
-  talk.on('error', () => {})
-  talk.on('message', (data: Buffer) => {
-    const asks = readAsks(data)
-    if (typeof asks === 'string') return talk.close(POLICY, asks)
-    waiting += asks.length
-    if (waiting > WAITING_MOST)
-      return talk.close(POLICY, `more than ${WAITING_MOST} records wait for answers`)
-    load.ask(asks, done)
+  webSocket.on('error', () => {})
+  webSocket.on('message', (data: Buffer) => {
+    const requests = parseRequests(data)
+    if (typeof requests === 'string') return webSocket.close(POLICY, requests)
+    waiting += requests.length
+    if (waiting > MAX_PENDING_RECORDS)
+      return webSocket.close(POLICY, `more than ${MAX_PENDING_RECORDS} records wait for answers`)
+    load.ask(requests, done)
   })
 }

@@ -1,7 +1,7 @@
-// The requests of all scripts to one tracker: sends them in batches from sources that each keep a connection
-// ID, again when nothing comes (BEP 15: after 15 x 2^n seconds), and holds every answer against what was
-// announced. Every job ends: what has no answer in time is lost, what found no room is held. Refuses: clocks
-// (the time is an argument).
+// Sends all scripts' UDP requests to one tracker. Requests go out in batches from source sockets that each
+// hold a connection ID, and are retransmitted after 15 * 2^n seconds (BEP 15). Every response is checked
+// against what was announced. Every job completes: a request that times out counts as `lost`, and one that
+// could not be sent in time counts as `held`.
 
 import { ANNOUNCE, CONNECT, ERROR, SCRAPE } from '@skep/wire/udp-tracker.ts'
 import { InFlight } from '../udp/in-flight.ts'
@@ -10,43 +10,43 @@ import { writeConnect, writeScrape } from '../udp/requests.ts'
 import type { LoadSockets } from '../udp/sockets.ts'
 import { faultsOf, read32 } from '../udp/verify.ts'
 import { Job } from './job.ts'
-import type { Ledger } from './ledger.ts'
+import type { LoadStats } from './ledger.ts'
 import { type AnnounceFields, writeAnnounce } from './packets.ts'
-import { type Announced, type Places, portOf, socketOf, writeInfoHash } from './peers.ts'
+import { type Announced, portOf, type SourceLayout, socketOf, writeInfoHash } from './peers.ts'
 
 export type Settings = {
-  /** Torrents and peers follow from it. */
+  /** Seed from which the torrents and peers are derived. */
   readonly seed: number
-  /** A request without an answer for so long is lost. */
+  /** A request without a response for this long counts as lost. */
   readonly timeoutMs: number
-  /** Until a request is sent again; twice as long each further time. */
+  /** Delay before the first retransmission. It doubles with each one. */
   readonly retransmitMs: number
   /**
-   * Requests of batches without a time that wait for answers at once. Who receives with a usual buffer loses
-   * what comes beyond some 270.
+   * Maximum number of in-flight requests from unpaced batches. A receiver with a default socket buffer drops
+   * datagrams beyond about 270.
    */
   readonly window: number
-  /** Most requests a second. */
+  /** Maximum requests per second. */
   readonly rateMost: number
-  /** BEP 41 options that follow each announce. */
+  /** BEP 41 options appended to each announce. */
   readonly options: Uint8Array
 }
 
-/** BEP 15: a client may use a connection ID for one minute; a new one is asked for before. */
+/** BEP 15 lets a client use a connection ID for one minute. It is renewed earlier, after `ID_RENEW_MS`. */
 const ID_LIFE_MS = 60_000
 const ID_RENEW_MS = 50_000
-/** Between connects that nobody answers. */
-const CONNECT_AGAIN_MS = 1000
-/** Between looks at what is late. */
+/** Retry interval for connect requests. */
+const CONNECT_RETRY_MS = 1000
+/** Interval between timeout scans. */
 const SWEEP_MS = 10
-/** Requests that wait for an answer, of all scripts. */
+/** Maximum number of requests in flight, over all scripts. */
 const SLOTS = 16_384
-/** Requests that may leave in one turn: answers are read between them. */
-const TURN_MOST = 512
-/** What a late turn may make up for, milliseconds of the highest rate. */
-const OWED_MS = 20
-/** Kinds of requests in flight. */
-const [ASKS_ID, ASKS] = [1, 2]
+/** Maximum number of requests sent per loop iteration, so that responses are read in between. */
+const MAX_SENDS_PER_ITERATION = 512
+/** Burst allowance of the rate limit, in milliseconds at the maximum rate. */
+const BURST_MS = 20
+/** Kinds of in-flight request: the bridge's own connect, and a job's request. */
+const [KIND_CONNECT, KIND_JOB] = [1, 2]
 const IDLE = new Job(
   {
     action: 0,
@@ -69,31 +69,42 @@ const IDLE = new Job(
 
 export class Exchange {
   private readonly io: LoadSockets
-  private readonly places: Places
+  private readonly places: SourceLayout
   private readonly announced: Announced
-  private readonly ledger: Ledger
+  private readonly ledger: LoadStats
   private readonly settings: Settings
   private readonly flights: InFlight
   private readonly jobs: Job[] = []
-  /** By slot: whose request it is, until when it waits, when it is sent again, how often it was. */
+  /**
+   * Per slot: the owning job, the deadline, the next retransmission time and the number of retransmissions.
+   */
   private readonly jobOf: Job[]
   private readonly endAt: Float64Array
-  private readonly againAt: Float64Array
+  private readonly retransmitAt: Float64Array
   private readonly tries: Uint8Array
-  /** By source: connection ID, since when, when it was last asked for, requests that wait for one. */
+  /**
+   * Per source: the connection ID, when it was received, when one was last requested, and the slots waiting
+   * to be sent.
+   */
   private readonly idHigh: Int32Array
   private readonly idLow: Int32Array
   private readonly idAt: Float64Array
-  private readonly askedAt: Float64Array
+  private readonly connectSentAt: Float64Array
   private readonly unsent: number[][]
   private readonly lengths: Int32Array
   private readonly fields: AnnounceFields
   private sweptAt = 0
-  private heardAt = Number.NEGATIVE_INFINITY
+  private lastReceivedAt = Number.NEGATIVE_INFINITY
   private filledAt = 0
   private allowance = 0
 
-  constructor(io: LoadSockets, places: Places, announced: Announced, ledger: Ledger, settings: Settings) {
+  constructor(
+    io: LoadSockets,
+    places: SourceLayout,
+    announced: Announced,
+    ledger: LoadStats,
+    settings: Settings,
+  ) {
     this.io = io
     this.places = places
     this.announced = announced
@@ -103,12 +114,12 @@ export class Exchange {
     const size = this.flights.room
     this.jobOf = new Array(size).fill(IDLE)
     this.endAt = new Float64Array(size)
-    this.againAt = new Float64Array(size)
+    this.retransmitAt = new Float64Array(size)
     this.tries = new Uint8Array(size)
     this.idHigh = new Int32Array(io.count)
     this.idLow = new Int32Array(io.count)
     this.idAt = new Float64Array(io.count).fill(Number.NEGATIVE_INFINITY)
-    this.askedAt = new Float64Array(io.count).fill(Number.NEGATIVE_INFINITY)
+    this.connectSentAt = new Float64Array(io.count).fill(Number.NEGATIVE_INFINITY)
     this.unsent = Array.from({ length: io.count }, () => [])
     this.lengths = new Int32Array(io.slotsMost)
     const none = { idHigh: 0, idLow: 0, transaction: 0, torrent: 0, peer: 0, left: 0, event: 0 }
@@ -119,18 +130,21 @@ export class Exchange {
     this.jobs.push(job)
   }
 
-  /** Something is under way. */
+  /** True while any job is unfinished. */
   get busy(): boolean {
     return this.jobs.length > 0
   }
 
-  /** Sends what may leave, takes what has come; returns whether anything has. */
+  /**
+   * Runs one iteration: receives responses, handles timeouts and sends requests. Returns true if anything was
+   * received.
+   */
   turn(now: number): boolean {
-    const came = this.receive()
+    const received = this.receive()
     if (now - this.sweptAt >= SWEEP_MS) this.sweep(now)
     this.fill(now)
     for (let k = 0; k < this.io.count; k++) this.flush(k, now)
-    return came
+    return received
   }
 
   close(): void {
@@ -142,61 +156,65 @@ export class Exchange {
     this.io.close()
   }
 
-  /** Requests of the jobs in the order in which they came, as far as window and rate let. */
+  /** Queues the jobs' requests in arrival order, as far as the window and the rate limit allow. */
   private fill(now: number): void {
     const { flights, settings, jobs, places } = this
-    const owed = Math.min(now - this.filledAt, OWED_MS)
+    const owed = Math.min(now - this.filledAt, BURST_MS)
     this.allowance = Math.min(
       this.allowance + (owed * settings.rateMost) / 1000,
-      Math.max(1, (OWED_MS * settings.rateMost) / 1000),
+      Math.max(1, (BURST_MS * settings.rateMost) / 1000),
     )
     this.filledAt = now
-    let most = Math.min(TURN_MOST, Math.floor(this.allowance), flights.room - 3 * this.io.count)
-    // Half a window at once: a datagram that leaves alone costs several times as much.
+    let budget = Math.min(
+      MAX_SENDS_PER_ITERATION,
+      Math.floor(this.allowance),
+      flights.room - 3 * this.io.count,
+    )
+    // Refill only when half the window is free, because a datagram sent alone costs several times as much.
     const room = flights.room - (SLOTS - settings.window)
     const reserve = room >= settings.window >> 1 ? SLOTS - settings.window : SLOTS
-    for (let j = 0; j < jobs.length && most > 0; j++) {
+    for (let j = 0; j < jobs.length && budget > 0; j++) {
       const job = jobs[j]!
       const { ask } = job
-      const least = ask.n > 1 && ask.spreadMs === 0 ? reserve : 0
-      while (most > 0 && job.next < ask.n && flights.room > least && job.due() <= now) {
+      const reserved = ask.n > 1 && ask.spreadMs === 0 ? reserve : 0
+      while (budget > 0 && job.next < ask.n && flights.room > reserved && job.due() <= now) {
         const peer = ask.peer + job.next++
         const torrent = ask.torrents === 1 ? ask.torrent : ask.torrent + torrentOf(peer, ask.torrents)
         const k = socketOf(places, peer)
-        const slot = flights.take(ASKS, k, torrent, peer, now)
+        const slot = flights.take(KIND_JOB, k, torrent, peer, now)
         this.jobOf[slot] = job
         this.endAt[slot] = now + settings.timeoutMs
-        this.againAt[slot] = now + settings.retransmitMs
+        this.retransmitAt[slot] = now + settings.retransmitMs
         this.tries[slot] = 0
         this.unsent[k]!.push(slot)
         job.waiting++
-        most--
+        budget--
         this.allowance--
       }
     }
   }
 
-  /** Writes and sends what waits for source k, once it has a connection ID. */
+  /** Encodes and sends the requests queued for source `k`, once it has a connection ID. */
   private flush(k: number, now: number): void {
     const slots = this.unsent[k]!
     if (slots.length === 0) return
     const connects = this.jobOf[slots[0]!]!.ask.action === CONNECT
     if (!connects && now - this.idAt[k]! > ID_RENEW_MS) {
-      if (now - this.askedAt[k]! > CONNECT_AGAIN_MS) this.askId(k, now)
+      if (now - this.connectSentAt[k]! > CONNECT_RETRY_MS) this.sendConnect(k, now)
       if (now - this.idAt[k]! > ID_LIFE_MS) return
     }
     const { io, flights } = this
-    const plain = this.settings.options.length === 0
+    const noOptions = this.settings.options.length === 0
     const refused: number[] = []
     for (let from = 0; from < slots.length; ) {
       let count = 0
       let left = 0
-      // Announces of one size leave in one buffer, which the kernel cuts.
-      if (plain && this.announces(slots[from]!)) {
+      // Announces of equal size are sent as one buffer, which the kernel segments (UDP GSO).
+      if (noOptions && this.isAnnounce(slots[from]!)) {
         while (
           count < io.segmentsMost &&
           from + count < slots.length &&
-          this.announces(slots[from + count]!)
+          this.isAnnounce(slots[from + count]!)
         ) {
           this.writeAnnounce(io.segments, count * 98, k, slots[from + count]!)
           count++
@@ -210,7 +228,7 @@ export class Exchange {
         left = io.sendSlots(k, count, this.lengths)
       }
       this.ledger.counts.sent += left
-      // What the system did not take leaves in another turn.
+      // Datagrams that the kernel did not accept are retried in the next iteration.
       for (let i = from + left; i < from + count; i++) refused.push(slots[i]!)
       from += count
     }
@@ -218,15 +236,15 @@ export class Exchange {
     this.unsent[k] = refused
   }
 
-  private announces(slot: number): boolean {
+  private isAnnounce(slot: number): boolean {
     const { action } = this.jobOf[slot]!.ask
-    return this.flights.kind[slot] === ASKS && (action === ANNOUNCE || action === 3)
+    return this.flights.kind[slot] === KIND_JOB && (action === ANNOUNCE || action === 3)
   }
 
   private write(out: Uint8Array, at: number, k: number, slot: number): number {
     const { flights, settings } = this
     const job = this.jobOf[slot]!
-    if (this.announces(slot)) {
+    if (this.isAnnounce(slot)) {
       this.writeAnnounce(out, at, k, slot)
       out.set(settings.options, at + 98)
       return 98 + settings.options.length
@@ -261,14 +279,14 @@ export class Exchange {
     writeAnnounce(out, at, fields)
   }
 
-  private askId(k: number, now: number): void {
+  private sendConnect(k: number, now: number): void {
     if (this.flights.room === 0) return
-    const slot = this.flights.take(ASKS_ID, k, 0, 0, now)
+    const slot = this.flights.take(KIND_CONNECT, k, 0, 0, now)
     this.jobOf[slot] = IDLE
-    this.endAt[slot] = now + CONNECT_AGAIN_MS
-    this.againAt[slot] = Number.POSITIVE_INFINITY
+    this.endAt[slot] = now + CONNECT_RETRY_MS
+    this.retransmitAt[slot] = Number.POSITIVE_INFINITY
     this.tries[slot] = 0
-    this.askedAt[k] = now
+    this.connectSentAt[k] = now
     this.lengths[0] = 16
     writeConnect(this.io.slots, 0, this.flights.transaction[slot]!)
     this.ledger.counts.sent += this.io.sendSlots(k, 1, this.lengths)
@@ -276,20 +294,20 @@ export class Exchange {
 
   private receive(): boolean {
     const { io } = this
-    let came = false
+    let received = false
     for (let k = 0; k < io.count; k++) {
       if (!io.came(k)) continue
       const n = io.receive(k)
       if (n <= 0) continue
-      came = true
+      received = true
       const now = performance.now()
-      this.heardAt = now
-      for (let i = 0; i < n; i++) this.hear(k, i * io.inStride, io.inLengths[i]!, now)
+      this.lastReceivedAt = now
+      for (let i = 0; i < n; i++) this.onResponse(k, i * io.inStride, io.inLengths[i]!, now)
     }
-    return came
+    return received
   }
 
-  private hear(k: number, at: number, length: number, now: number): void {
+  private onResponse(k: number, at: number, length: number, now: number): void {
     const { flights, ledger } = this
     const { tally } = ledger
     const bytes = this.io.inBytes
@@ -312,7 +330,7 @@ export class Exchange {
     }
     const waited = now - flights.sentAt[slot]!
     const before = faultsOf(tally)
-    const wanted = job.scrapes ? SCRAPE : this.announces(slot) ? ANNOUNCE : CONNECT
+    const wanted = job.scrapes ? SCRAPE : this.isAnnounce(slot) ? ANNOUNCE : CONNECT
     ledger.answered(wanted, waited)
     if (action !== wanted) tally.wrongAction++
     else if (wanted === CONNECT) {
@@ -322,7 +340,7 @@ export class Exchange {
         this.idLow[k] = read32(bytes, at + 12)
         this.idAt[k] = now
       }
-    } else if (wanted === SCRAPE) this.scraped(job, slot, at, length)
+    } else if (wanted === SCRAPE) this.onScrapeResponse(job, slot, at, length)
     else {
       const peers = this.announced.check(
         bytes,
@@ -343,7 +361,7 @@ export class Exchange {
     this.release(slot)
   }
 
-  private scraped(job: Job, slot: number, at: number, length: number): void {
+  private onScrapeResponse(job: Job, slot: number, at: number, length: number): void {
     const { tally } = this.ledger
     const bytes = this.io.inBytes
     const { hashes, torrent, torrents } = job.ask
@@ -360,7 +378,10 @@ export class Exchange {
     }
   }
 
-  /** A connection ID that the tracker no longer takes is renewed once; every other error is the answer. */
+  /**
+   * Handles an error response. A rejected connection ID is renewed once. Any other error completes the
+   * request.
+   */
   private refused(k: number, slot: number, at: number, length: number): void {
     const text = Buffer.from(this.io.inBytes.subarray(at + 8, at + Math.min(length, 120))).toString('latin1')
     const job = this.jobOf[slot]!
@@ -376,7 +397,7 @@ export class Exchange {
     this.release(slot)
   }
 
-  /** What is late is sent again, or lost; what could not leave in time is held. */
+  /** Retransmits or times out overdue requests, and gives up on requests that could not be sent in time. */
   private sweep(now: number): void {
     const { flights, settings, ledger } = this
     this.sweptAt = now
@@ -384,20 +405,20 @@ export class Exchange {
     for (let slot = 0; slot < this.endAt.length; slot++) {
       if (flights.kind[slot] === 0) continue
       if (now >= this.endAt[slot]!) this.lose(slot)
-      else if (now >= this.againAt[slot]! && now - this.idAt[flights.socket[slot]!]! <= ID_LIFE_MS) {
+      else if (now >= this.retransmitAt[slot]! && now - this.idAt[flights.socket[slot]!]! <= ID_LIFE_MS) {
         this.tries[slot]!++
-        this.againAt[slot] = now + settings.retransmitMs * 2 ** (this.tries[slot]! & (RENEWED - 1))
+        this.retransmitAt[slot] = now + settings.retransmitMs * 2 ** (this.tries[slot]! & (RENEWED - 1))
         this.jobOf[slot]!.retransmitted++
         ledger.counts.retransmitted++
         this.unsent[flights.socket[slot]!]!.push(slot)
       }
     }
-    const silent = now - this.heardAt > settings.timeoutMs
+    const silent = now - this.lastReceivedAt > settings.timeoutMs
     for (let j = this.jobs.length - 1; j >= 0; j--) {
       const job = this.jobs[j]!
       const left = job.ask.n - job.next
       if (left === 0 || now - job.due() < settings.timeoutMs) continue
-      // A tracker that says nothing at all is why there is no room.
+      // If the tracker is silent, that is why the window is full, so count the requests as lost.
       if (silent) job.lost += left
       else job.held += left
       ledger.counts[silent ? 'lost' : 'held'] += left
@@ -410,7 +431,7 @@ export class Exchange {
     const waiting = this.unsent[this.flights.socket[slot]!]!
     const at = waiting.indexOf(slot)
     if (at >= 0) waiting.splice(at, 1)
-    if (this.flights.kind[slot] === ASKS) {
+    if (this.flights.kind[slot] === KIND_JOB) {
       this.jobOf[slot]!.lost++
       this.ledger.counts.lost++
     }
@@ -419,10 +440,10 @@ export class Exchange {
 
   private release(slot: number): void {
     const job = this.jobOf[slot]!
-    const mine = this.flights.kind[slot] === ASKS
+    const belongsToJob = this.flights.kind[slot] === KIND_JOB
     this.flights.release(slot)
     this.jobOf[slot] = IDLE
-    if (!mine) return
+    if (!belongsToJob) return
     job.waiting--
     this.finish(job)
   }
@@ -436,8 +457,8 @@ export class Exchange {
   }
 }
 
-/** Bit of `tries`: this request has got a new connection ID already. */
+/** Flag in `tries`: this request has already been retried with a new connection ID. */
 const RENEWED = 0x80
 
-/** The same peer is always in the same torrent. */
+/** Maps a peer to its torrent, deterministically. */
 const torrentOf = (peer: number, torrents: number): number => (mix(peer, 0x70aa) >>> 0) % torrents

@@ -1,6 +1,6 @@
-// The HTTP/1.1 that scripts speak with a bridge: small requests one after another, on connections that stay
-// open and show the same head again and again. Node's own server takes more CPU for such a request than all
-// else that a bridge does. Refuses: bodies of unknown length, long heads, and whom the route refuses.
+// A minimal HTTP/1.1 server for the bridge. Scripts send small sequential requests with identical heads over
+// keep-alive connections, so the parsed head is cached per connection. node:http would use more CPU per
+// request than all the rest of the bridge. Chunked bodies and oversized heads or bodies are rejected.
 
 import { once } from 'node:events'
 import { createServer, type Socket } from 'node:net'
@@ -8,41 +8,41 @@ import { createServer, type Socket } from 'node:net'
 export type Head = {
   readonly method: string
   readonly url: string
-  /** Names in lower case. */
+  /** Header names are in lower case. */
   readonly headers: Readonly<Record<string, string>>
 }
 export type Reply = (type: string, body: Uint8Array) => void
 export type Refusal = readonly [status: number, text: string]
 export type Refuse = (...refusal: Refusal) => void
-/** What becomes of requests with one head: asked once, however often it comes. */
+/** How to handle requests with a given head. It is reused while a connection repeats that head. */
 export type Route =
   | { readonly refusal: Refusal }
   | { readonly answer: (body: Buffer, reply: Reply, refuse: Refuse) => void }
-  /** The connection speaks something else from now on. */
+  /** Hands the connection over to another protocol. */
   | { readonly upgrade: (socket: Socket, refuse: Refuse) => void }
 
-/** Bytes. */
-const HEAD_MOST = 8192
-const CONNECTIONS_MOST = 20_000
+/** Maximum size of a request head. */
+const MAX_HEAD_BYTES = 8192
+const MAX_CONNECTIONS = 20_000
 const END = '\r\n\r\n'
 
-export type Doors = { readonly port: number; close(): void }
+export type HttpListener = { readonly port: number; close(): void }
 
-/** Answers at 127.0.0.1. `bodyMost`: bytes. */
+/** Listens on 127.0.0.1. `maxBodyBytes` limits the size of request bodies. */
 export async function serveHttp(
   port: number,
-  bodyMost: number,
+  maxBodyBytes: number,
   routeOf: (head: Head) => Route,
-): Promise<Doors> {
+): Promise<HttpListener> {
   const sockets = new Set<Socket>()
   const server = createServer({ noDelay: true }, (socket) => {
     sockets.add(socket)
     socket.on('close', () => sockets.delete(socket))
     socket.on('error', () => {})
-    const connection = new Connection(socket, bodyMost, routeOf)
+    const connection = new Connection(socket, maxBodyBytes, routeOf)
     socket.on('data', connection.take)
   })
-  server.maxConnections = CONNECTIONS_MOST
+  server.maxConnections = MAX_CONNECTIONS
   server.listen(port, '127.0.0.1')
   await once(server, 'listening')
   return {
@@ -56,31 +56,32 @@ export async function serveHttp(
 
 class Connection {
   private readonly socket: Socket
-  private readonly bodyMost: number
+  private readonly maxBodyBytes: number
   private readonly routeOf: (head: Head) => Route
-  /** The last head as it came, what follows from it, and how long its body is. */
+  /** The raw bytes of the last head, with its route and body length. */
   private head = Buffer.alloc(0)
   private route: Route = { refusal: [400, 'no request'] }
   private bodyBytes = 0
-  /** What has come and is no whole request yet, or waits for the one before it. */
+  /** Buffered input: an incomplete request, or pipelined requests that wait for the current one. */
   private rest: Buffer = this.head
   private busy = false
 
-  constructor(socket: Socket, bodyMost: number, routeOf: (head: Head) => Route) {
+  constructor(socket: Socket, maxBodyBytes: number, routeOf: (head: Head) => Route) {
     this.socket = socket
-    this.bodyMost = bodyMost
+    this.maxBodyBytes = maxBodyBytes
     this.routeOf = routeOf
   }
 
   readonly take = (data: Buffer): void => {
     this.rest = this.rest.length === 0 ? data : Buffer.concat([this.rest, data])
     if (!this.busy) this.next()
-    else if (this.rest.length > HEAD_MOST + this.bodyMost) this.refuse(400, 'one request after another')
+    else if (this.rest.length > MAX_HEAD_BYTES + this.maxBodyBytes)
+      this.refuse(400, 'one request after another')
   }
 
   private next(): void {
     const { rest } = this
-    if (rest.length === 0 || (!this.isKnown() && !this.readHead())) return
+    if (rest.length === 0 || (!this.repeatsHead() && !this.readHead())) return
     const { route, head } = this
     if ('refusal' in route) {
       this.refuse(...route.refusal)
@@ -98,18 +99,18 @@ class Connection {
     route.answer(rest.subarray(head.length, end), this.reply, this.refuse)
   }
 
-  private isKnown(): boolean {
+  private repeatsHead(): boolean {
     const { length } = this.head
     return (
       length > 0 && this.rest.length >= length && this.rest.compare(this.head, 0, length, 0, length) === 0
     )
   }
 
-  /** Whether a whole head is there. */
+  /** Parses and routes a new head. Returns false if it is incomplete or too large. */
   private readHead(): boolean {
     const end = this.rest.indexOf(END)
-    if (end > HEAD_MOST || (end < 0 && this.rest.length > HEAD_MOST)) {
-      this.refuse(431, `a head has at most ${HEAD_MOST} bytes`)
+    if (end > MAX_HEAD_BYTES || (end < 0 && this.rest.length > MAX_HEAD_BYTES)) {
+      this.refuse(431, `a head has at most ${MAX_HEAD_BYTES} bytes`)
       return false
     }
     if (end < 0) return false
@@ -121,8 +122,8 @@ class Connection {
         ? { refusal: [400, 'this is no HTTP/1.1'] }
         : head.headers['transfer-encoding'] !== undefined
           ? { refusal: [411, 'a body needs its content-length'] }
-          : this.bodyBytes > this.bodyMost
-            ? { refusal: [413, `a message has at most ${this.bodyMost} bytes`] }
+          : this.bodyBytes > this.maxBodyBytes
+            ? { refusal: [413, `a message has at most ${this.maxBodyBytes} bytes`] }
             : this.routeOf(head)
     return true
   }
@@ -139,7 +140,8 @@ class Connection {
   }
 
   private readonly refuse: Refuse = (status, text) => {
-    // What still comes of this request is read and thrown away: else its sender would not see the answer.
+    // Discard the rest of the request. Unread input would reset the connection before the client sees the
+    // response.
     this.socket.off('data', this.take).resume()
     this.socket.end(
       `HTTP/1.1 ${status} Refused\r\ncontent-type: text/plain\r\nconnection: close\r\n` +

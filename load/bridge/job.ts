@@ -1,17 +1,18 @@
-// What one record of a script asks for, and what has come of it so far. Refuses: sockets and clocks.
+// A job is one request record from a script, with its results so far. This module also decodes request
+// records and encodes result records, whose layout is defined in ../k6/records.ts.
 
 import * as record from '../k6/records.ts'
 
-export type Ask = {
-  /** Of ../k6/records.ts; MANY_* are announces and scrapes whose peers follow one another. */
+export type JobRequest = {
+  /** An action of ../k6/records.ts. The MANY_* actions are batches for consecutive peers. */
   readonly action: number
   readonly event: number
-  /** -1: as many as the tracker likes. */
+  /** Number of peers wanted, or -1 for the tracker's default. */
   readonly numwant: number
   readonly id: number
   readonly torrent: number
   readonly peer: number
-  /** Bytes; of many, `seeders` (0 to 255 of 255) have nothing left. */
+  /** Bytes left to download. In a batch, about `seeders` of every 256 peers report 0 instead. */
   readonly left: number
   readonly torrents: number
   readonly n: number
@@ -22,9 +23,9 @@ export type Ask = {
 }
 
 export class Job {
-  readonly ask: Ask
+  readonly ask: JobRequest
   readonly at: number
-  /** Requests that have left, and those of them that wait for an answer. */
+  /** Number of requests started so far. `waiting` counts those that are still in flight. */
   next = 0
   waiting = 0
   answered = 0
@@ -35,7 +36,7 @@ export class Job {
   retransmitted = 0
   peers = 0
   longest = 0
-  /** Of the last answer. */
+  /** This field and the three counts below hold the values of the last response. */
   interval = 0
   leechers = 0
   seeders = 0
@@ -43,7 +44,7 @@ export class Job {
   readonly latencies: Float32Array
   readonly done: (job: Job) => void
 
-  constructor(ask: Ask, at: number, done: (job: Job) => void) {
+  constructor(ask: JobRequest, at: number, done: (job: Job) => void) {
     this.ask = ask
     this.at = at
     this.done = done
@@ -58,7 +59,7 @@ export class Job {
     return this.ask.action >= record.MANY_ANNOUNCES
   }
 
-  /** When the next request is due. */
+  /** Returns the time at which the next request is due. */
   due(): number {
     const { spreadMs, n } = this.ask
     return spreadMs === 0 ? this.at : this.at + (this.next * spreadMs) / n
@@ -73,8 +74,8 @@ export class Job {
 
 const NONE = new Float32Array(0)
 
-/** The record at word `at`, or why it is none. */
-export function readAsk(words: Uint32Array, at: number): Ask | string {
+/** Decodes the request record at word index `at`. Returns an error message if it is invalid. */
+export function readJobRequest(words: Uint32Array, at: number): JobRequest | string {
   const head = words[at]!
   const action = head & 0xff
   const numwant = head >>> 16
@@ -83,7 +84,7 @@ export function readAsk(words: Uint32Array, at: number): Ask | string {
   if (event > 3) return `there is no event ${event}`
   const many = action >= record.MANY_ANNOUNCES
   const last = words[at + 7]!
-  const ask: Ask = {
+  const ask: JobRequest = {
     action,
     event,
     numwant: numwant === 0xffff ? -1 : numwant,
@@ -98,21 +99,23 @@ export function readAsk(words: Uint32Array, at: number): Ask | string {
     want: many ? (last >>> 8) & 0xff : record.WANT_NONE,
     hashes: many ? Math.max(1, (last >>> 16) & 0xff) : 1,
   }
-  if (ask.n < 1 || ask.n > record.BATCH_MOST) return `a batch has from 1 to ${record.BATCH_MOST} requests`
+  if (ask.n < 1 || ask.n > record.MAX_BATCH_REQUESTS)
+    return `a batch has from 1 to ${record.MAX_BATCH_REQUESTS} requests`
   if (ask.torrents < 1) return 'a batch needs a torrent'
-  if (ask.torrent + ask.torrents > record.TORRENTS_MOST)
-    return `torrents have numbers below ${record.TORRENTS_MOST}`
-  if (ask.peer + ask.n > record.PEERS_MOST) return `peers have numbers below ${record.PEERS_MOST}`
-  if (ask.hashes > record.HASHES_MOST) return `a scrape has at most ${record.HASHES_MOST} info_hashes`
-  if (ask.spreadMs > record.SPREAD_MOST_MS) return `a batch takes at most ${record.SPREAD_MOST_MS} ms`
+  if (ask.torrent + ask.torrents > record.MAX_TORRENTS)
+    return `torrents have numbers below ${record.MAX_TORRENTS}`
+  if (ask.peer + ask.n > record.MAX_PEERS) return `peers have numbers below ${record.MAX_PEERS}`
+  if (ask.hashes > record.MAX_SCRAPE_HASHES)
+    return `a scrape has at most ${record.MAX_SCRAPE_HASHES} info_hashes`
+  if (ask.spreadMs > record.MAX_SPREAD_MS) return `a batch takes at most ${record.MAX_SPREAD_MS} ms`
   return ask
 }
 
-/** What a leecher of a batch still lacks, bytes. */
+/** The `left` value of leechers in a batch, in bytes. */
 const LEFT = 0x3200_0000
 
-/** The answer's bytes. */
-export function writeAnswer(job: Job): Uint8Array {
+/** Encodes the result record of a finished job. */
+export function encodeJobResult(job: Job): Uint8Array {
   const { ask } = job
   const status =
     job.held > 0 ? record.HELD : job.errors > 0 ? record.ERRED : job.lost > 0 ? record.LOST : record.ANSWERED
@@ -128,7 +131,7 @@ export function writeAnswer(job: Job): Uint8Array {
     words[7] = job.completed
     return new Uint8Array(words.buffer)
   }
-  const latencies = wanted(job)
+  const latencies = requestedLatencies(job)
   const words = new Uint32Array(
     Math.ceil((2 * record.RECORD_WORDS + latencies.length) / record.RECORD_WORDS) * record.RECORD_WORDS,
   )
@@ -144,7 +147,7 @@ export function writeAnswer(job: Job): Uint8Array {
   return new Uint8Array(words.buffer)
 }
 
-function wanted({ ask, latencies, answered }: Job): Float32Array {
+function requestedLatencies({ ask, latencies, answered }: Job): Float32Array {
   const all = latencies.subarray(0, answered)
   if (ask.want !== record.WANT_QUANTILES || answered <= record.QUANTILES) return all
   all.sort()

@@ -1,25 +1,24 @@
-// What became of all requests of a run: counts, exact histograms of waiting times, and one line for each
-// second, from which plots are made. Refuses: clocks (the time is an argument).
+// Statistics for all requests of a run: counters, latency histograms, and a time series for plots.
 
 import { Latency } from '../udp/latency.ts'
 import { faultsOf, newTally, type Tally } from '../udp/verify.ts'
 
 export const ACTIONS = ['connect', 'announce', 'scrape'] as const
-/** Lines that are kept; when there are more, each stands for twice the time. */
-const LINES_MOST = 1200
-/** Texts of error answers that are told apart. */
-const TEXTS_MOST = 8
+/** Maximum number of points in the time series. When it is reached, adjacent points are merged. */
+const MAX_POINTS = 1200
+/** Maximum number of distinct error messages that are counted. */
+const MAX_ERROR_TEXTS = 8
 
-/** Milliseconds. */
-type Waits = { count: number; p50: number; p90: number; p99: number; p999: number; longest: number }
+/** Latency statistics in milliseconds. */
+type LatencyStats = { count: number; p50: number; p90: number; p99: number; p999: number; longest: number }
 
-export type Line = {
+export type TimeSeriesPoint = {
   /** Seconds since the first request. */
   readonly at: number
   readonly sent: number
   readonly answered: number
   readonly lost: number
-  /** Milliseconds, of announces. */
+  /** Announce latency in milliseconds. */
   readonly p50: number
   readonly p99: number
   readonly longest: number
@@ -30,7 +29,7 @@ export type Counts = {
   answered: number
   lost: number
   errors: number
-  /** Requests that never left: the bridge had no room or no time for them. */
+  /** Requests that were never sent, because the window or the rate limit held them back until the timeout. */
   held: number
   retransmitted: number
   violations: number
@@ -40,12 +39,12 @@ export type Counts = {
 export type Report = {
   readonly seconds: number
   readonly counts: Counts
-  readonly waits: Record<(typeof ACTIONS)[number], Waits>
+  readonly waits: Record<(typeof ACTIONS)[number], LatencyStats>
   readonly tally: Tally
   readonly errorTexts: Record<string, number>
-  /** Seconds that a line stands for. */
+  /** Seconds covered by each point of `lines`. */
   readonly lineSeconds: number
-  readonly lines: readonly Line[]
+  readonly lines: readonly TimeSeriesPoint[]
 }
 
 const newCounts = (): Counts => ({
@@ -59,19 +58,19 @@ const newCounts = (): Counts => ({
   peers: 0,
 })
 
-export class Ledger {
+export class LoadStats {
   counts = newCounts()
   readonly tally = newTally()
   private readonly waits = ACTIONS.map(() => new Latency())
   private readonly errorTexts = new Map<string, number>()
   private readonly now = new Latency()
-  private lines: Line[] = []
+  private lines: TimeSeriesPoint[] = []
   private lineMs = 1000
-  private begun = -1
+  private startMs = -1
   private lineAt = 0
   private before = { sent: 0, answered: 0, lost: 0 }
 
-  /** `action`: its place in ACTIONS. */
+  /** Records a response. `action` is an index into `ACTIONS`. */
   answered(action: number, milliseconds: number): void {
     this.counts.answered++
     this.waits[action]!.add(milliseconds)
@@ -80,30 +79,30 @@ export class Ledger {
 
   error(text: string): void {
     this.counts.errors++
-    if (this.errorTexts.size < TEXTS_MOST || this.errorTexts.has(text))
+    if (this.errorTexts.size < MAX_ERROR_TEXTS || this.errorTexts.has(text))
       this.errorTexts.set(text, (this.errorTexts.get(text) ?? 0) + 1)
   }
 
-  /** What comes from now on counts. Wrong answers are never forgotten. */
+  /** Resets the statistics. The counts of invalid responses are kept. */
   begin(): void {
     this.counts = newCounts()
     for (const waits of [...this.waits, this.now]) waits.clear()
     this.lines = []
     this.lineMs = 1000
-    this.begun = -1
+    this.startMs = -1
     this.before = { sent: 0, answered: 0, lost: 0 }
   }
 
-  /** To be called several times a second: closes lines whose time is over. */
+  /** Appends the time series points that are complete. Call it several times per second. */
   tick(nowMs: number): void {
-    if (this.begun < 0) {
+    if (this.startMs < 0) {
       if (this.counts.sent === 0) return
-      this.begun = this.lineAt = nowMs
+      this.startMs = this.lineAt = nowMs
     }
     while (nowMs - this.lineAt >= this.lineMs) {
       const { sent, answered, lost } = this.counts
       this.lines.push({
-        at: (this.lineAt - this.begun) / 1000,
+        at: (this.lineAt - this.startMs) / 1000,
         sent: sent - this.before.sent,
         answered: answered - this.before.answered,
         lost: lost - this.before.lost,
@@ -114,7 +113,7 @@ export class Ledger {
       this.before = { sent, answered, lost }
       this.now.clear()
       this.lineAt += this.lineMs
-      if (this.lines.length >= LINES_MOST) this.halve()
+      if (this.lines.length >= MAX_POINTS) this.halve()
     }
   }
 
@@ -130,7 +129,7 @@ export class Ledger {
       longest: one.longest,
     }))
     return {
-      seconds: this.begun < 0 ? 0 : (nowMs - this.begun) / 1000,
+      seconds: this.startMs < 0 ? 0 : (nowMs - this.startMs) / 1000,
       counts: { ...this.counts },
       waits: { connect: waits[0]!, announce: waits[1]!, scrape: waits[2]! },
       tally: this.tally,
@@ -140,9 +139,9 @@ export class Ledger {
     }
   }
 
-  /** Two lines become one: sums, and the worse of the waits. */
+  /** Merges pairs of points, adding the counts and keeping the higher latencies. */
   private halve(): void {
-    const halved: Line[] = []
+    const halved: TimeSeriesPoint[] = []
     for (let i = 0; i + 1 < this.lines.length; i += 2) {
       const [a, b] = [this.lines[i]!, this.lines[i + 1]!]
       halved.push({

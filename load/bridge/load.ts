@@ -1,29 +1,29 @@
-// One tracker under load: its sources, what is asked of it, and the turns in which that leaves and is
-// answered. Between them the process sleeps until something comes. Refuses: trackers elsewhere that nobody
-// has called theirs.
+// The load on one tracker: its source sockets, its request queue, and the loop that sends and receives.
+// Between iterations the process sleeps until a socket is readable. Remote trackers are rejected unless the
+// user has declared them their own.
 
 import { encodeUrlData } from '@skep/wire/udp-tracker.ts'
 import type { LoadSockets } from '../udp/sockets.ts'
 import { defaultSources, isLocal, openSources, readTarget, TargetError } from '../udp/target.ts'
 import { Exchange, type Settings } from './exchange.ts'
-import { type Ask, Job } from './job.ts'
-import { Ledger, type Report } from './ledger.ts'
+import { Job, type JobRequest } from './job.ts'
+import { LoadStats, type Report } from './ledger.ts'
 import { Announced } from './peers.ts'
 
 export type LoadSettings = Omit<Settings, 'options'> & {
   readonly sources: number
   readonly engine: 'auto' | 'mmsg' | 'dgram'
-  /** The trackers that scripts name may be elsewhere than on this machine. */
+  /** True if scripts may name trackers on other machines (`--i-own-this-tracker`). */
   readonly owned: boolean
 }
 
-/** Longest answer: 74 IPv6 peers, and room to see that one is too long. */
-const ANSWER_BYTES = 2048
-/** While requests wait for answers, scripts are heard after so long at the latest. */
+/** Receive buffer size. It holds a response with 74 IPv6 peers, with room to detect an oversized one. */
+const RESPONSE_BYTES = 2048
+/** Maximum sleep while requests are in flight, so that new requests from scripts are picked up promptly. */
 const SLEEP_MS = 1
-/** BEP 41: path and query beyond it have no room in a request. */
-const PATH_MOST = 200
-/** Who sends no more than this tells a tracker nothing that it does not know. */
+/** Maximum length of the path and query that are sent as BEP 41 URL data. */
+const MAX_PATH_LENGTH = 200
+/** Paths that carry no information, and so are not sent as URL data. */
 const PLAIN_PATHS = ['', '/', '/announce']
 
 export class Load {
@@ -31,12 +31,12 @@ export class Load {
   readonly engine: string
   private readonly io: LoadSockets
   private readonly exchange: Exchange
-  private readonly ledger: Ledger
+  private readonly ledger: LoadStats
   private asleep = false
-  private called = false
+  private scheduled = false
   private closed = false
 
-  private constructor(url: string, io: LoadSockets, exchange: Exchange, ledger: Ledger) {
+  private constructor(url: string, io: LoadSockets, exchange: Exchange, ledger: LoadStats) {
     this.url = url
     this.engine = io.engine
     this.io = io
@@ -44,7 +44,10 @@ export class Load {
     this.ledger = ledger
   }
 
-  /** `crowd`: each has addresses of its own. TargetError says what is wrong with the URL. */
+  /**
+   * Opens the sockets for a tracker URL. Each `crowd` number has its own source addresses. Throws TargetError
+   * if the URL is invalid or not allowed.
+   */
   static async open(url: string, crowd: number, settings: LoadSettings): Promise<Load> {
     const target = await readTarget(url)
     if (!isLocal(target) && !settings.owned)
@@ -52,7 +55,8 @@ export class Load {
         `${target.address} is not this machine. A load on a tracker of others is an attack; if it is yours, start the bridge with --i-own-this-tracker`,
       )
     const path = /^\w+:\/\/[^/?]*(.*)$/.exec(url)?.[1] ?? ''
-    if (path.length > PATH_MOST) throw new TargetError(`the path has more than ${PATH_MOST} characters`)
+    if (path.length > MAX_PATH_LENGTH)
+      throw new TargetError(`the path has more than ${MAX_PATH_LENGTH} characters`)
     const options = encodeUrlData(
       PLAIN_PATHS.includes(path) ? new Uint8Array(0) : new TextEncoder().encode(path),
     )
@@ -60,24 +64,24 @@ export class Load {
     const sources = crowds.slice(-settings.sources)
     const { io, homes, raw } = await openSources(target, sources, {
       engine: settings.engine,
-      answerBytes: ANSWER_BYTES,
+      answerBytes: RESPONSE_BYTES,
     })
-    const ledger = new Ledger()
+    const ledger = new LoadStats()
     const announced = new Announced(homes, target.family, raw)
     return new Load(url, io, new Exchange(io, homes, announced, ledger, { ...settings, options }), ledger)
   }
 
-  /** Each ask gets a job, which ends within twice the time-out. */
-  ask(asks: readonly Ask[], done: (job: Job) => void): void {
+  /** Starts a job for each request. Each job finishes within twice the timeout. */
+  ask(requests: readonly JobRequest[], done: (job: Job) => void): void {
     const now = performance.now()
-    for (const ask of asks) this.exchange.add(new Job(ask, now, done))
-    if (this.called) return
-    // What is asked in one turn of the event loop leaves together.
-    this.called = true
-    setImmediate(this.call)
+    for (const request of requests) this.exchange.add(new Job(request, now, done))
+    if (this.scheduled) return
+    // Requests from one event loop iteration are sent together.
+    this.scheduled = true
+    setImmediate(this.runScheduled)
   }
 
-  /** What was asked so far does not count. */
+  /** Resets the statistics. */
   begin(): void {
     this.ledger.begin()
   }
@@ -88,26 +92,26 @@ export class Load {
 
   close(): void {
     this.closed = true
-    // Who sleeps on the sockets closes them when it wakes.
+    // If a poll is pending on the sockets, its callback closes them.
     if (!this.asleep) this.exchange.close()
   }
 
-  private readonly call = (): void => {
-    // Whoever woke meanwhile has seen to it.
-    if (this.called && !this.closed) this.turn()
+  private readonly runScheduled = (): void => {
+    // A wake-up since then may already have run the iteration.
+    if (this.scheduled && !this.closed) this.iterate()
   }
 
-  private turn(): void {
-    this.called = false
-    const came = this.exchange.turn(performance.now())
+  private iterate(): void {
+    this.scheduled = false
+    const received = this.exchange.turn(performance.now())
     if (this.asleep || !this.exchange.busy) return
     this.asleep = true
-    this.io.ready(came ? 0 : SLEEP_MS, this.wake)
+    this.io.ready(received ? 0 : SLEEP_MS, this.wake)
   }
 
   private readonly wake = (): void => {
     this.asleep = false
     if (this.closed) this.exchange.close()
-    else this.turn()
+    else this.iterate()
   }
 }

@@ -1,5 +1,5 @@
-// The one request of BEP 15 that a bridge writes by itself; the others are in ../udp/requests.ts.
-// Refuses: to allocate.
+// Encodes the bridge's BEP 15 announce requests without allocating. Connect and scrape requests are in
+// ../udp/requests.ts.
 
 import { ANNOUNCE } from '@skep/wire/udp-tracker.ts'
 import { mix } from '../udp/random.ts'
@@ -12,15 +12,15 @@ export type AnnounceFields = {
   seed: number
   torrent: number
   peer: number
-  /** Bytes. */
+  /** Bytes left to download. */
   left: number
   event: number
-  /** -1: as many as the tracker likes. */
+  /** Number of peers wanted, or -1 for the tracker's default. */
   numwant: number
   port: number
 }
 
-/** 98 bytes at `at`. */
+/** Writes a 98-byte announce request at offset `at`. */
 export function writeAnnounce(out: Uint8Array, at: number, fields: AnnounceFields): void {
   const view = viewOf(out)
   view.setInt32(at, fields.idHigh)
@@ -39,7 +39,7 @@ export function writeAnnounce(out: Uint8Array, at: number, fields: AnnounceField
   view.setUint16(at + 96, fields.port)
 }
 
-/** Two buffers are written to in the life of a load: each keeps its view. */
+/** One cached view per buffer. A load writes to only two buffers. */
 const views = new WeakMap<Uint8Array, DataView>()
 function viewOf(out: Uint8Array): DataView {
   let view = views.get(out)

@@ -1,29 +1,37 @@
-// Who a load's peers are, by number: info_hash, peer_id, address and port follow from torrent, peer and a
-// seed. And what may be in an answer: peers that were announced to that torrent, each once. Refuses: sockets
-// and clocks.
+// Derives each simulated peer's info hash, peer ID, address and port from its torrent number, peer number and
+// a seed. Also validates responses: they may list only peers that were announced to that torrent, each at
+// most once.
 
 import { mix } from '../udp/random.ts'
 import { read32, type Tally } from '../udp/verify.ts'
 
-/** First announced port, and how many are used. */
-const PORT_FIRST = 1024
+/** First announced port. `PORTS` is the number of ports used. */
+const FIRST_PORT = 1024
 const PORTS = 64_000
-/** Peers that are remembered, 8 bytes each in a table that is at most half full; beyond, less is checked. */
-const KNOWN_MOST = 1 << 22
-const KNOWN_FIRST = 1 << 16
-/** Peers of one answer that are looked at for doubles: a power of two above twice what a datagram holds. */
+/**
+ * Maximum number of remembered peers, at 8 bytes each in a table that is at most half full. Beyond it, peer
+ * lists and counts are no longer checked.
+ */
+const MAX_KNOWN_PEERS = 1 << 22
+const INITIAL_TABLE_SIZE = 1 << 16
+/**
+ * Size of the duplicate detection table: a power of two that is more than twice the number of peers in a
+ * datagram.
+ */
 const SEEN = 1024
 
-/** Where peers live: `addresses` different ones, and so many sockets on each. */
-export type Places = { readonly addresses: number; readonly sockets: number }
+/**
+ * The number of source addresses and the total number of sockets, which are spread evenly over the addresses.
+ */
+export type SourceLayout = { readonly addresses: number; readonly sockets: number }
 
-export const socketOf = ({ addresses, sockets }: Places, peer: number): number => {
+export const socketOf = ({ addresses, sockets }: SourceLayout, peer: number): number => {
   const each = sockets / addresses
   return (peer % addresses) * each + (Math.floor(peer / addresses) % each)
 }
 
-export const portOf = ({ addresses }: Places, peer: number): number =>
-  PORT_FIRST + (Math.floor(peer / addresses) % PORTS)
+export const portOf = ({ addresses }: SourceLayout, peer: number): number =>
+  FIRST_PORT + (Math.floor(peer / addresses) % PORTS)
 
 const put32 = (out: Uint8Array, at: number, value: number): void => {
   out[at] = value >>> 24
@@ -32,13 +40,13 @@ const put32 = (out: Uint8Array, at: number, value: number): void => {
   out[at + 3] = value
 }
 
-/** 20 bytes at `at`. */
+/** Writes the torrent's 20-byte info hash at offset `at`. */
 export function writeInfoHash(out: Uint8Array, at: number, seed: number, torrent: number): void {
   for (let word = 0; word < 5; word++)
     put32(out, at + 4 * word, mix(torrent + word * 0x9e3779b9, seed ^ word))
 }
 
-/** `bytes` in hexadecimal, as white lists want them. */
+/** Returns the torrent's info hash in hex, as used in whitelists. */
 export function infoHashText(seed: number, torrent: number): string {
   const bytes = new Uint8Array(20)
   writeInfoHash(bytes, 0, seed, torrent)
@@ -47,7 +55,7 @@ export function infoHashText(seed: number, torrent: number): string {
 
 const CLIENT = new TextEncoder().encode('-SK0100-')
 
-/** 20 bytes at `at`. */
+/** Writes the 20-byte peer ID at offset `at`. */
 export function writePeerId(out: Uint8Array, at: number, seed: number, peer: number): void {
   for (let i = 0; i < CLIENT.length; i++) out[at + i] = CLIENT[i]!
   put32(out, at + 8, peer)
@@ -56,32 +64,32 @@ export function writePeerId(out: Uint8Array, at: number, seed: number, peer: num
 }
 
 /**
- * Holds answers against what was announced. A peer is known by torrent, address and port; where all sources
- * have one address, by the port alone, since a network in between may give them another one.
+ * Validates responses against the announced peers. A peer is identified by torrent, address and port. If all
+ * sources share one address, the address is ignored, because NAT may change it.
  */
 export class Announced {
-  private readonly places: Places
+  private readonly places: SourceLayout
   private readonly addresses: Map<number, number>
   private readonly peerBytes: number
-  /** Keys of peers by open addressing; 0: free. */
-  private known = new Float64Array(KNOWN_FIRST)
+  /** Open-addressing hash set of peer keys. 0 marks a free slot. */
+  private known = new Float64Array(INITIAL_TABLE_SIZE)
   private count = 0
-  /** Different peers by torrent. */
+  /** Number of distinct peers per torrent. */
   private inTorrent = new Uint32Array(1024)
   private readonly seen = new Float64Array(SEEN)
   private readonly seenAt = new Uint32Array(SEEN)
   private stamp = 0
 
-  /** `raw`: the sources' addresses, 4 or 16 bytes each. */
-  constructor(places: Places, family: 4 | 6, raw: readonly Uint8Array[]) {
+  /** `raw` holds the source addresses, 4 or 16 bytes each. */
+  constructor(places: SourceLayout, family: 4 | 6, raw: readonly Uint8Array[]) {
     this.places = places
     this.peerBytes = family === 4 ? 6 : 18
     this.addresses = new Map(raw.map((bytes, i) => [read32(bytes, bytes.length - 4), i]))
   }
 
-  /** An announce leaves: from now on that peer may be returned. */
+  /** Records that a peer is being announced. From now on, responses may list it. */
   add(torrent: number, peer: number): void {
-    if (this.count >= KNOWN_MOST) return
+    if (this.count >= MAX_KNOWN_PEERS) return
     const key = keyOf(torrent, peer % this.places.addresses, portOf(this.places, peer))
     const at = this.find(key)
     if (this.known[at] === key) return
@@ -96,7 +104,7 @@ export class Announced {
     if (this.count * 2 > this.known.length) this.grow()
   }
 
-  /** Counts what is wrong with an announce's answer into `tally`; returns how many peers it has. */
+  /** Validates an announce response and adds any violations to `tally`. Returns its number of peers. */
   check(bytes: Uint8Array, at: number, length: number, torrent: number, peer: number, tally: Tally): number {
     const step = this.peerBytes
     const peers = Math.floor((length - 20) / step)
@@ -105,7 +113,7 @@ export class Announced {
       return 0
     }
     this.checkCounts(read32(bytes, at + 12) >>> 0, read32(bytes, at + 16) >>> 0, torrent, tally)
-    if (this.count >= KNOWN_MOST) return peers
+    if (this.count >= MAX_KNOWN_PEERS) return peers
     const own = keyOf(torrent, peer % this.places.addresses, portOf(this.places, peer))
     this.stamp = (this.stamp + 1) >>> 0
     for (let i = 0, q = at + 20 + step - 6; i < peers; i++, q += step) {
@@ -113,18 +121,18 @@ export class Announced {
       const key = keyOf(torrent, address, (bytes[q + 4]! << 8) | bytes[q + 5]!)
       if (address < 0 || this.known[this.find(key)] !== key) tally.foreignPeer++
       else if (key === own) tally.askerReturned++
-      else if (this.twice(key)) tally.duplicatePeer++
+      else if (this.isDuplicate(key)) tally.duplicatePeer++
     }
     return peers
   }
 
-  /** No swarm has more peers than were ever announced to it. */
+  /** Checks that a swarm has no more peers than were ever announced to it. */
   checkCounts(leechers: number, seeders: number, torrent: number, tally: Tally): void {
-    if (this.count >= KNOWN_MOST) return
+    if (this.count >= MAX_KNOWN_PEERS) return
     if (leechers + seeders > (this.inTorrent[torrent] ?? 0)) tally.wrongCounts++
   }
 
-  private twice(key: number): boolean {
+  private isDuplicate(key: number): boolean {
     let at = slotOf(key) & (SEEN - 1)
     while (this.seenAt[at] === this.stamp) {
       if (this.seen[at] === key) return true
@@ -135,7 +143,7 @@ export class Announced {
     return false
   }
 
-  /** Where the key is, or would be. */
+  /** Returns the slot that holds `key`, or the free slot where it belongs. */
   private find(key: number): number {
     const { known } = this
     const mask = known.length - 1
@@ -151,7 +159,9 @@ export class Announced {
   }
 }
 
-/** A peer in a torrent as one whole number below 2^47: torrent + 1, 10 address, 16 port. */
+/**
+ * Packs a peer into an integer below 2^47: torrent + 1, then 10 bits of address index, then 16 bits of port.
+ */
 const keyOf = (torrent: number, address: number, port: number): number =>
   ((torrent + 1) * 1024 + address) * 65_536 + port
 

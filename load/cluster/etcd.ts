@@ -1,19 +1,19 @@
-// etcd beside us: three members on the same disk, puts of 64 bytes by gRPC (HTTP/2) from many clients at
-// once, every one synced and committed, as etcd does by default. Refuses: versions other than what the
-// machine has; says what is missing.
+// The etcd comparison of the cluster benchmark. Runs three members of the installed etcd on the same disk,
+// and sends 64-byte puts over gRPC from many concurrent clients. Each put is synced and committed, as is
+// etcd's default.
 
 import { mkdtempSync } from 'node:fs'
 import { type ClientHttp2Session, connect } from 'node:http2'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { cpuMicroseconds } from '../bench/process-cost.ts'
-import { freePort, has, type Server, startServer } from '../bench/servers.ts'
+import { freePort, hasProgram, type Server, startServer } from '../bench/servers.ts'
 import { median } from '../bench/table.ts'
 
 const MEMBERS = 3
 const SESSIONS = 8
-/** Puts under way at once, over all sessions: as many as still raised its throughput. */
-const ABREAST = 512
+/** Concurrent puts over all sessions. More did not raise etcd's throughput. */
+const CONCURRENCY = 512
 const VALUE_BYTES = 64
 const READY_MS = 30_000
 const WARM_MS = 1000
@@ -28,16 +28,19 @@ export type EtcdRow = {
   readonly failed: number
 }
 
-/** Puts a second of three members, asked in equal parts; or why there is no figure. */
+/**
+ * Measures put throughput with the load spread over all members. Returns the reason instead if it cannot be
+ * measured.
+ */
 export async function etcdRow(
   folder: string,
   rounds: number,
   windowMs: number,
   say: (line: string) => void,
 ): Promise<EtcdRow | string> {
-  if (!has('etcd')) return 'etcd is not installed (Debian: apt-get install etcd-server)'
+  if (!hasProgram('etcd')) return 'etcd is not installed (Debian: apt-get install etcd-server)'
   say("== etcd's puts")
-  const place = mkdtempSync(join(folder, 'etcd-'))
+  const dataDir = mkdtempSync(join(folder, 'etcd-'))
   const ports: [number, number][] = []
   for (let i = 0; i < MEMBERS; i++) ports.push([await freePort(), await freePort()])
   const url = (port: number): string => `http://127.0.0.1:${port}`
@@ -45,12 +48,12 @@ export async function etcdRow(
   const servers = ports.map(([client, peer], i) =>
     startServer(
       [
-        ...['etcd', '--name', `e${i}`, '--data-dir', join(place, `e${i}`), '--log-level', 'error'],
+        ...['etcd', '--name', `e${i}`, '--data-dir', join(dataDir, `e${i}`), '--log-level', 'error'],
         ...['--listen-client-urls', url(client), '--advertise-client-urls', url(client)],
         ...['--listen-peer-urls', url(peer), '--initial-advertise-peer-urls', url(peer)],
         ...['--initial-cluster', initial, '--initial-cluster-state', 'new'],
       ],
-      { log: join(place, `e${i}.log`) },
+      { log: join(dataDir, `e${i}.log`) },
     ),
   )
   const sessions: ClientHttp2Session[] = []
@@ -93,8 +96,8 @@ async function healthy(ports: readonly number[], servers: readonly Server[]): Pr
   for (const [i, port] of ports.entries())
     for (;;) {
       if (!servers[i]!.alive()) throw new Error(await servers[i]!.ended)
-      const answer = await fetch(`http://127.0.0.1:${port}/health`).catch(() => undefined)
-      if (answer !== undefined && /"true"/.test(await answer.text())) break
+      const response = await fetch(`http://127.0.0.1:${port}/health`).catch(() => undefined)
+      if (response !== undefined && /"true"/.test(await response.text())) break
       if (performance.now() > until) throw new Error('not healthy in time')
       await sleep(100)
     }
@@ -110,8 +113,8 @@ const HEADERS = {
 let number = 0
 
 /**
- * A PutRequest as gRPC frames it: key (field 1) and value (field 2). A key each, as each of our joins is a
- * new peer.
+ * Returns a gRPC-framed PutRequest with key (field 1) and value (field 2). Every key is new, just as every
+ * join in Skep's benchmark is a new peer.
  */
 function putRequest(): Buffer {
   const key = `peer-${String(++number).padStart(12, '0')}`
@@ -126,7 +129,7 @@ function putRequest(): Buffer {
   return Buffer.concat([head, body])
 }
 
-/** True when etcd says that it is stored (grpc-status 0). */
+/** Sends one put. Resolves to true if it succeeded (grpc-status 0). */
 const put = (session: ClientHttp2Session): Promise<boolean> =>
   new Promise((done) => {
     const stream = session.request(HEADERS)
@@ -154,10 +157,10 @@ async function window(
     while (performance.now() - begin < milliseconds) {
       const sent = performance.now()
       if (await put(session)) times.push(performance.now() - sent)
-      else if (++failed > ABREAST) return
+      else if (++failed > CONCURRENCY) return
     }
   }
-  await Promise.all(Array.from({ length: ABREAST }, (_, i) => client(sessions[i % sessions.length]!)))
+  await Promise.all(Array.from({ length: CONCURRENCY }, (_, i) => client(sessions[i % sessions.length]!)))
   const seconds = (performance.now() - begin) / 1000
   const spent = cpuMicroseconds(pids) - cpu
   const ownSpent = process.cpuUsage(own)

@@ -1,5 +1,5 @@
-// A cluster of real replicas for a benchmark: a process each on loopback, asked by its ports, killed and
-// started again. Refuses: to leave a process behind (bench/servers.ts ends them), and other machines.
+// Starts a cluster of real replica processes on loopback for benchmarks, and queries and restarts its
+// members.
 
 import { hkdfSync, randomBytes } from 'node:crypto'
 import { mkdirSync, mkdtempSync, writeFileSync } from 'node:fs'
@@ -10,7 +10,7 @@ import { freePort, type Server, startServer } from '../bench/servers.ts'
 
 const HOST = '127.0.0.1'
 const READY_MS = 60_000
-const ASK_MS = 5000
+const REQUEST_TIMEOUT_MS = 5000
 const OWN_TREE = fileURLToPath(new URL('../..', import.meta.url))
 
 export type Member = {
@@ -32,29 +32,35 @@ export type Cluster = {
 
 export const pidsOf = ({ members }: Cluster): number[] => members.map(({ server }) => server.pid)
 
-/** Ours refuses SKEP_* variables it does not know, and none may change what is measured. */
+/**
+ * Returns the environment without SKEP_* variables, which could change the configuration or be rejected as
+ * unknown.
+ */
 const cleanEnvironment = (): NodeJS.ProcessEnv =>
   Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('SKEP_')))
 
-/** Starts `count` replicas (one: alone, without peers) of a tree of ours, and waits until all answer. */
+/**
+ * Starts `count` replicas from the checkout `tree` and waits until all serve. A count of 1 starts a
+ * standalone tracker.
+ */
 export async function openCluster(
   folder: string,
   count: number,
-  more: readonly string[] = [],
+  extraArgs: readonly string[] = [],
   tree = OWN_TREE,
 ): Promise<Cluster> {
-  const place = mkdtempSync(join(folder, `cluster-of-${count}-`))
+  const clusterDir = mkdtempSync(join(folder, `cluster-of-${count}-`))
   const key = randomBytes(32).toString('hex')
-  const keyFile = join(place, 'network.key')
+  const keyFile = join(clusterDir, 'network.key')
   writeFileSync(keyFile, `${key}\n`, { mode: 0o600 })
-  const options = { cwd: place, env: cleanEnvironment() }
+  const options = { cwd: clusterDir, env: cleanEnvironment() }
   const ports: number[][] = []
   for (let i = 0; i < count; i++)
     ports.push([await freePort(), await freePort(), await freePort(), await freePort()])
   const initial = ports.map((list, i) => `r${i}=${HOST}:${list[3]}`).join(',')
   const members = ports.map(([udp, http, control, replica], i): Member => {
     const name = `r${i}`
-    mkdirSync(join(place, name))
+    mkdirSync(join(clusterDir, name))
     const command = [
       ...[
         process.execPath,
@@ -68,20 +74,20 @@ export async function openCluster(
         String(udp),
       ],
       ...['--http-port', String(http), '--control-port', String(control), '--network-key-file', keyFile],
-      ...['--data-dir', join(place, name), '--udp-workers', '1', '--peer-details', 'off'],
+      ...['--data-dir', join(clusterDir, name), '--udp-workers', '1', '--peer-details', 'off'],
       ...['--memory', '1GiB', '--log-level', 'warn', '--replica-port', String(replica)],
-      // A few addresses with all the load are a flood.
+      // Load from a few addresses would be treated as a flood.
       ...['--flood-threshold', '0'],
-      // Leadership stays where it is: some rows are asked of the leader.
+      // Keep leadership where it is, because some measurements target the leader.
       ...(count > 1 ? ['--initial-members', initial, '--replica-host', HOST, '--prefer-highest', 'off'] : []),
-      ...more,
+      ...extraArgs,
     ]
-    const log = join(place, `${name}.log`)
+    const log = join(clusterDir, `${name}.log`)
     const server = startServer(command, { ...options, log })
     return { name, udp: udp!, http: http!, control: control!, command, log, server }
   })
   const token = Buffer.from(hkdfSync('sha256', key, '', 'skep control api v1', 32)).toString('base64url')
-  const cluster = { members, folder: place, token, options }
+  const cluster = { members, folder: clusterDir, token, options }
   await ready(cluster)
   return cluster
 }
@@ -95,11 +101,11 @@ export function restart(cluster: Cluster, member: Member): void {
 }
 
 const get = (member: Member, path: string): Promise<Response | undefined> =>
-  fetch(`http://${HOST}:${member.http}${path}`, { signal: AbortSignal.timeout(ASK_MS) }).catch(
+  fetch(`http://${HOST}:${member.http}${path}`, { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) }).catch(
     () => undefined,
   )
 
-/** All of them say that they answer; throws the reason when one ended instead. */
+/** Waits until all replicas serve. Throws if one exits. */
 export async function ready(cluster: Cluster): Promise<void> {
   const until = performance.now() + READY_MS
   for (const member of cluster.members)
@@ -122,11 +128,11 @@ export type Stats = {
 }
 
 export async function statsOf(member: Member): Promise<Stats | undefined> {
-  const answer = await get(member, '/stats')
-  return answer?.ok === true ? ((await answer.json()) as Stats) : undefined
+  const response = await get(member, '/stats')
+  return response?.ok === true ? ((await response.json()) as Stats) : undefined
 }
 
-/** Who leads; undefined: nobody does just now. */
+/** Returns the serving leader, or undefined if there is none at the moment. */
 export async function leaderOf(cluster: Cluster): Promise<Member | undefined> {
   for (const member of cluster.members)
     if (member.server.alive()) {
@@ -146,27 +152,27 @@ export async function untilLeader(cluster: Cluster): Promise<Member> {
   }
 }
 
-/** A figure of /metrics; with `label`, of the series that has it. */
+/** Returns the value of the first series in /metrics with this name whose line contains `label`, or NaN. */
 export async function metricOf(member: Member, name: string, label = ''): Promise<number> {
-  const answer = await get(member, '/metrics')
-  const text = answer?.ok === true ? await answer.text() : ''
+  const response = await get(member, '/metrics')
+  const text = response?.ok === true ? await response.text() : ''
   const line = text.split('\n').find((each) => each.startsWith(name) && each.includes(label))
   return Number(line?.split(' ').at(-1) ?? Number.NaN)
 }
 
-/** A call of the control API; throws what it was refused with. */
+/** Calls a control API method. Throws with the response body if the call fails. */
 export async function control(
   cluster: Cluster,
   member: Member,
   call: string,
   request: object,
 ): Promise<void> {
-  const answer = await fetch(`http://${HOST}:${member.control}/skep.cluster.v1.Cluster/${call}`, {
+  const response = await fetch(`http://${HOST}:${member.control}/skep.cluster.v1.Cluster/${call}`, {
     method: 'POST',
     headers: { authorization: `Bearer ${cluster.token}`, 'content-type': 'application/json' },
     body: JSON.stringify(request),
     signal: AbortSignal.timeout(20_000),
   })
-  const text = await answer.text()
-  if (!answer.ok) throw new Error(`${call}: ${text.slice(0, 200)}`)
+  const text = await response.text()
+  if (!response.ok) throw new Error(`${call}: ${text.slice(0, 200)}`)
 }

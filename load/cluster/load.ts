@@ -1,8 +1,7 @@
-// Loads on several replicas at once from one thread, and what that costs them: joins and mixes, in windows.
-// Refuses: to spin. Generator and replicas share the cores, so a generator that finds nothing to do sleeps a
-// moment.
+// Drives UDP load against several replicas from one thread, and measures their cost over a time window. The
+// generator shares cores with the replicas, so it sleeps briefly when idle instead of spinning.
 
-import { answersOf } from '../bench/measure.ts'
+import { responseCount } from '../bench/measure.ts'
 import { cpuByThread, cpuMicroseconds } from '../bench/process-cost.ts'
 import type { Work } from '../udp/asks.ts'
 import { Generator } from '../udp/generator.ts'
@@ -14,10 +13,10 @@ import type { Cluster, Member } from './field.ts'
 import { pidsOf } from './field.ts'
 
 const SOURCES = 8
-const ANSWER_BYTES = 2048
+const RESPONSE_BYTES = 2048
 const CONNECT_MS = 20_000
 const PRELOAD_MS = 180_000
-/** Between looks at what got lost. */
+/** Interval between timeout scans. */
 const SLICE_MS = 20
 const NAP_MS = 0.2
 
@@ -25,7 +24,7 @@ const nap = (() => {
   const cell = new Int32Array(new SharedArrayBuffer(4))
   return (milliseconds: number): void => void Atomics.wait(cell, 0, 0, milliseconds)
 })()
-const turn = (): Promise<void> => new Promise((done) => setImmediate(done))
+const yieldToEventLoop = (): Promise<void> => new Promise((done) => setImmediate(done))
 
 export const clusterWork = (joinsPermille: number, more: Partial<Work> = {}): Work => ({
   mix: [1, 0, 0],
@@ -40,7 +39,8 @@ export const clusterWork = (joinsPermille: number, more: Partial<Work> = {}): Wo
 })
 
 /**
- * A generator a member, each with torrents of its own (`seed` + i), so that all peers are different; loaded.
+ * Opens and preloads one generator per member. Each has its own torrents (`seed` + i), so that all peers are
+ * distinct.
  */
 export async function openLoads(
   members: readonly Member[],
@@ -54,7 +54,7 @@ export async function openLoads(
     const model = buildModel({ ...shape, seed: seed + i })
     const { io, homes, raw } = await openSources(target, sources, {
       engine: 'auto',
-      answerBytes: ANSWER_BYTES,
+      answerBytes: RESPONSE_BYTES,
     })
     const load = new Generator(io, model, { homes, family: 4, raw, loaded: false, seed: seed + i })
     loads.push(load)
@@ -70,8 +70,10 @@ export const closeLoads = (loads: readonly Generator[]): void => {
   for (const load of loads) load.close()
 }
 
-/** Asks on all loads for so long. A rate is that of all loads together. */
-export async function play(loads: readonly Generator[], work: Work, milliseconds: number): Promise<number> {
+/**
+ * Runs all generators for `milliseconds` and returns the elapsed time. `work.rate` is their combined rate.
+ */
+async function runLoads(loads: readonly Generator[], work: Work, milliseconds: number): Promise<number> {
   const each = { ...work, rate: work.rate / loads.length }
   const begin = performance.now()
   const end = begin + milliseconds
@@ -83,9 +85,9 @@ export async function play(loads: readonly Generator[], work: Work, milliseconds
       let before = 0
       let after = 0
       for (const load of loads) {
-        before += answersOf(load.counts)
+        before += responseCount(load.counts)
         load.round(each, now)
-        after += answersOf(load.counts)
+        after += responseCount(load.counts)
         now = performance.now()
       }
       if (after === before) {
@@ -94,7 +96,7 @@ export async function play(loads: readonly Generator[], work: Work, milliseconds
       }
     }
     for (const load of loads) load.sweep(each.timeoutMs)
-    await turn()
+    await yieldToEventLoop()
   }
   return performance.now() - begin
 }
@@ -102,7 +104,7 @@ export async function play(loads: readonly Generator[], work: Work, milliseconds
 export type ClusterWindow = {
   readonly answersPerSecond: number
   readonly joinsPerSecond: number
-  /** CPU microseconds of all replicas, an answer and a join. */
+  /** CPU microseconds of all replicas per response. `cpuUsPerJoin` is the same per join. */
   readonly cpuUs: number
   readonly cpuUsPerJoin: number
   readonly clusterCores: number
@@ -122,7 +124,7 @@ export async function measureCluster(
   window: { warmMs: number; ms: number },
 ): Promise<ClusterWindow> {
   const pids = pidsOf(cluster)
-  if (window.warmMs > 0) await play(loads, work, window.warmMs)
+  if (window.warmMs > 0) await runLoads(loads, work, window.warmMs)
   for (const load of loads) {
     load.reset()
     Object.assign(load.verifier.tally, newTally())
@@ -130,11 +132,11 @@ export async function measureCluster(
   const cpu = cpuMicroseconds(pids)
   const byThread = cpuByThread(pids)
   const own = process.cpuUsage()
-  const seconds = (await play(loads, work, window.ms)) / 1000
+  const seconds = (await runLoads(loads, work, window.ms)) / 1000
   const spent = cpuMicroseconds(pids) - cpu
   const ownSpent = process.cpuUsage(own)
   const sum = (pick: (load: Generator) => number): number => loads.reduce((all, load) => all + pick(load), 0)
-  const answers = sum((load) => answersOf(load.counts))
+  const answers = sum((load) => responseCount(load.counts))
   const joins = sum((load) => load.counts.joins)
   const latency = new Latency()
   for (const load of loads) latency.merge(load.latency)
@@ -164,7 +166,7 @@ export async function measureCluster(
   }
 }
 
-/** Takes what still comes, so that the next window does not meet it. */
+/** Receives the outstanding responses, so that they do not spill into the next window. */
 export async function drain(loads: readonly Generator[], work: Work, milliseconds: number): Promise<void> {
   await Promise.all(loads.map((load) => load.drain(work, milliseconds)))
 }

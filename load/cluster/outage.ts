@@ -1,11 +1,11 @@
-// How long clients hear nothing when the leader is killed, and what a planned move costs them: a small steady
-// load on every replica, each request and answer with its time. Refuses: averages; an outage is the longest
-// silence, a move its worst wait.
+// Measures the client-visible outage when the leader is killed, and the added latency of a planned leadership
+// transfer. A light, steady load on every replica records the time of each request and response. An outage is
+// reported as the longest gap between responses, and a transfer as the highest latency.
 
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { decodeAnswer, EVENT_STARTED, encodeRequest } from '@skep/wire/udp-tracker.ts'
+import { decodeUdpResponse, EVENT_STARTED, encodeRequest } from '@skep/wire/udp-tracker.ts'
 import { median } from '../bench/table.ts'
 import {
   type Cluster,
@@ -21,35 +21,36 @@ import {
 import type { ClusterSettings } from './rows.ts'
 
 const HOST = '127.0.0.1'
-/** Between requests to one replica; joins and scrapes take turns. */
-const EVERY_MS = 2
+/** Interval between requests to one replica. Joins and scrapes alternate. */
+const INTERVAL_MS = 2
 /**
- * To each replica: the answers to all that waited come at once, and a small receive buffer would lose some.
+ * Sockets per replica. After an outage all pending responses arrive at once, and one receive buffer would
+ * drop some.
  */
 const SOCKETS = 8
 const BUFFER_BYTES = 4 << 20
-const ID_LIFE_MS = 45_000
-/** Without an answer for so long: unanswered. */
-const ANSWER_MS = 6000
-/** All is well once every survivor has answered joins for so long without a pause. */
-const WELL_MS = 500
-const OUTAGE_MOST_MS = 30_000
+const ID_RENEW_MS = 45_000
+/** A request without a response for this long counts as unanswered. */
+const RESPONSE_TIMEOUT_MS = 6000
+/** The cluster has recovered once every survivor has responded promptly to joins for this long. */
+const RECOVERED_MS = 500
+const MAX_OUTAGE_MS = 30_000
 const CALM_MS = 1000
 const MOVE_MS = 1500
 
-type Asked = { readonly join: boolean; readonly sentMs: number; answeredMs: number }
-type Way = {
+type ProbeRequest = { readonly join: boolean; readonly sentMs: number; answeredMs: number }
+type MemberProbe = {
   readonly member: Member
   readonly sockets: readonly Socket[]
-  readonly asked: Map<number, Asked>
-  all: Asked[]
+  readonly asked: Map<number, ProbeRequest>
+  all: ProbeRequest[]
   id: bigint
   idAtMs: number
 }
 
-/** Asks every member all the time. */
+/** Sends requests to every member continuously, and records their times. */
 class Probe {
-  readonly ways: Way[] = []
+  readonly ways: MemberProbe[] = []
   private readonly run = Math.floor(Math.random() * 2 ** 32)
   private transaction = 0
   private timer: NodeJS.Timeout | undefined
@@ -58,18 +59,18 @@ class Probe {
   async start(members: readonly Member[]): Promise<void> {
     for (const member of members) {
       const sockets = Array.from({ length: SOCKETS }, () => createSocket('udp4'))
-      const way: Way = { member, sockets, asked: new Map(), all: [], id: 0n, idAtMs: -Infinity }
+      const target: MemberProbe = { member, sockets, asked: new Map(), all: [], id: 0n, idAtMs: -Infinity }
       for (const socket of sockets) {
         socket.bind(0, HOST)
         await once(socket, 'listening')
         socket.on('error', () => {})
-        socket.on('message', (bytes) => this.take(way, bytes))
+        socket.on('message', (bytes) => this.onResponse(target, bytes))
         socket.setRecvBufferSize(BUFFER_BYTES)
       }
-      this.ways.push(way)
+      this.ways.push(target)
     }
     this.dueMs = performance.now()
-    this.timer = setInterval(() => this.tick(), EVERY_MS)
+    this.timer = setInterval(() => this.tick(), INTERVAL_MS)
   }
 
   stop(): void {
@@ -77,36 +78,37 @@ class Probe {
     for (const { sockets } of this.ways) for (const socket of sockets) socket.close()
   }
 
-  way(member: Member): Way {
-    return this.ways.find((way) => way.member === member)!
+  way(member: Member): MemberProbe {
+    return this.ways.find((target) => target.member === member)!
   }
 
   forget(): void {
-    for (const way of this.ways) way.all = []
+    for (const target of this.ways) target.all = []
   }
 
   private tick(): void {
     const now = performance.now()
     this.dueMs = Math.max(this.dueMs, now - 20)
-    for (; this.dueMs <= now; this.dueMs += EVERY_MS) for (const way of this.ways) this.one(way, now)
+    for (; this.dueMs <= now; this.dueMs += INTERVAL_MS) for (const target of this.ways) this.one(target, now)
   }
 
-  private one(way: Way, now: number): void {
+  private one(target: MemberProbe, now: number): void {
     const transactionId = (this.transaction = (this.transaction + 1) & 0x7fffffff)
-    const socket = way.sockets[(transactionId >>> 2) % SOCKETS]!
-    const send = (bytes: Uint8Array): void => socket.send(bytes, way.member.udp, HOST)
-    // Connection IDs are the cluster's, and these sockets share an address: one ID is good for all.
-    if (now - way.idAtMs > ID_LIFE_MS && transactionId % 16 < this.ways.length)
+    const socket = target.sockets[(transactionId >>> 2) % SOCKETS]!
+    const send = (bytes: Uint8Array): void => socket.send(bytes, target.member.udp, HOST)
+    // A connection ID is valid at every replica and these sockets share one address, so one ID serves them
+    // all.
+    if (now - target.idAtMs > ID_RENEW_MS && transactionId % 16 < this.ways.length)
       send(encodeRequest({ kind: 'connect', transactionId }))
-    if (way.id === 0n) return
+    if (target.id === 0n) return
     const join = transactionId % 2 === 0
-    const asked: Asked = { join, sentMs: now, answeredMs: Number.NaN }
-    way.asked.set(transactionId, asked)
-    way.all.push(asked)
+    const asked: ProbeRequest = { join, sentMs: now, answeredMs: Number.NaN }
+    target.asked.set(transactionId, asked)
+    target.all.push(asked)
     const infoHash = Buffer.alloc(20, 0x5c)
     infoHash.writeUInt32BE(this.run, 0)
     infoHash.writeUInt32BE(transactionId >>> 5, 4)
-    const connectionId = way.id
+    const connectionId = target.id
     if (!join) {
       send(encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [infoHash] }))
       return
@@ -122,29 +124,29 @@ class Probe {
     )
   }
 
-  private take(way: Way, bytes: Buffer): void {
-    const answer = decodeAnswer(bytes, 4)
+  private onResponse(target: MemberProbe, bytes: Buffer): void {
+    const response = decodeUdpResponse(bytes, 4)
     const now = performance.now()
-    if (answer.kind === 'connect') {
+    if (response.kind === 'connect') {
       for (const each of this.ways) {
-        each.id = answer.connectionId
+        each.id = response.connectionId
         each.idAtMs = now
       }
       return
     }
-    if (answer.kind !== 'announce' && answer.kind !== 'scrape') return
-    const asked = way.asked.get(answer.transactionId >>> 0)
+    if (response.kind !== 'announce' && response.kind !== 'scrape') return
+    const asked = target.asked.get(response.transactionId >>> 0)
     if (asked === undefined) return
     asked.answeredMs = now
-    way.asked.delete(answer.transactionId >>> 0)
-    for (const [number, old] of way.asked) {
-      if (now - old.sentMs < 2 * ANSWER_MS) break
-      way.asked.delete(number)
+    target.asked.delete(response.transactionId >>> 0)
+    for (const [number, old] of target.asked) {
+      if (now - old.sentMs < 2 * RESPONSE_TIMEOUT_MS) break
+      target.asked.delete(number)
     }
   }
 }
 
-/** The longest time without an answer from `fromMs` to `toMs`. */
+/** Returns the longest gap between responses from `fromMs` to `toMs`. */
 export function longestSilence(answeredMs: readonly number[], fromMs: number, toMs: number): number {
   const inside = answeredMs.filter((at) => at > fromMs && at < toMs).sort((a, b) => a - b)
   let last = fromMs
@@ -160,16 +162,17 @@ export type OutageRow = {
   readonly keepaliveMs: number
   readonly kills: number
   /**
-   * Of each kill the worse of the survivors: without any answer, and without a join answered; milliseconds.
+   * For each kill, the longest gap between responses at any survivor, in milliseconds. `joinsSilentMs` counts
+   * only joins.
    */
   readonly silentMs: readonly number[]
   readonly joinsSilentMs: readonly number[]
   readonly unanswered: number
-  /** Requests to the survivors in the time of all outages. */
+  /** Number of requests sent to the survivors during all outages. */
   readonly asked: number
 }
 
-/** Kills the leader again and again; the killed one comes back before the next. */
+/** Kills the leader repeatedly. The killed replica is restarted before the next kill. */
 export async function outageRow(settings: ClusterSettings, keepaliveMs: number): Promise<OutageRow> {
   settings.say(`== kill -9 of the leader, keepalive ${keepaliveMs} ms`)
   const cluster = await openCluster(settings.folder, settings.replicas, [
@@ -190,15 +193,17 @@ export async function outageRow(settings: ClusterSettings, keepaliveMs: number):
         .map((member) => probe.way(member))
       const killedMs = performance.now()
       process.kill(leader.server.pid, 'SIGKILL')
-      const wellMs = await untilWell(survivors, killedMs)
-      const times = (way: Way, join: boolean): number[] =>
-        way.all.filter((one) => one.answeredMs > 0 && (one.join || !join)).map((one) => one.answeredMs)
-      silentMs.push(Math.max(...survivors.map((way) => longestSilence(times(way, false), killedMs, wellMs))))
-      joinsSilentMs.push(
-        Math.max(...survivors.map((way) => longestSilence(times(way, true), killedMs, wellMs))),
+      const recoveredMs = await waitForRecovery(survivors, killedMs)
+      const times = (target: MemberProbe, join: boolean): number[] =>
+        target.all.filter((one) => one.answeredMs > 0 && (one.join || !join)).map((one) => one.answeredMs)
+      silentMs.push(
+        Math.max(...survivors.map((target) => longestSilence(times(target, false), killedMs, recoveredMs))),
       )
-      const during = survivors.flatMap((way) =>
-        way.all.filter((one) => one.sentMs > killedMs && one.sentMs < wellMs),
+      joinsSilentMs.push(
+        Math.max(...survivors.map((target) => longestSilence(times(target, true), killedMs, recoveredMs))),
+      )
+      const during = survivors.flatMap((target) =>
+        target.all.filter((one) => one.sentMs > killedMs && one.sentMs < recoveredMs),
       )
       await leader.server.ended
       restart(cluster, leader)
@@ -218,19 +223,22 @@ export async function outageRow(settings: ClusterSettings, keepaliveMs: number):
   }
 }
 
-/** When the survivors have answered joins without a pause for a while. */
-async function untilWell(survivors: readonly Way[], killedMs: number): Promise<number> {
+/** Waits until the survivors have responded promptly to joins for `RECOVERED_MS`, and returns that time. */
+async function waitForRecovery(survivors: readonly MemberProbe[], killedMs: number): Promise<number> {
   for (;;) {
     await sleep(20)
     const now = performance.now()
-    // An outage begins a lease after the kill at the latest: nothing before it was noticed counts as well.
-    const well = survivors.every((way) => {
-      const joins = way.all.filter((one) => one.join && one.sentMs > now - WELL_MS && one.sentMs < now - 100)
-      const quick = joins.length > 20 && joins.every((one) => one.answeredMs - one.sentMs < WELL_MS / 2)
+    // The outage may start up to a lease after the kill, so responses from just after the kill do not show
+    // recovery.
+    const recovered = survivors.every((target) => {
+      const joins = target.all.filter(
+        (one) => one.join && one.sentMs > now - RECOVERED_MS && one.sentMs < now - 100,
+      )
+      const quick = joins.length > 20 && joins.every((one) => one.answeredMs - one.sentMs < RECOVERED_MS / 2)
       return quick
     })
-    if (well && now - killedMs > WELL_MS * 2) return now
-    if (now - killedMs > OUTAGE_MOST_MS) throw new Error('the survivors did not answer again')
+    if (recovered && now - killedMs > RECOVERED_MS * 2) return now
+    if (now - killedMs > MAX_OUTAGE_MS) throw new Error('the survivors did not answer again')
   }
 }
 
@@ -238,14 +246,17 @@ export type MoveRow = {
   readonly moves: number
   readonly asked: number
   readonly unanswered: number
-  /** Of each move: the longest wait in it, less the longest in as long a time just before; milliseconds. */
+  /**
+   * For each transfer, the highest latency minus the highest in an equally long period before it, in
+   * milliseconds.
+   */
   readonly addedMs: readonly number[]
   readonly longestMs: readonly number[]
-  /** Longest waits just before. */
+  /** Highest latency in the period before each transfer. */
   readonly quietMs: readonly number[]
 }
 
-/** Moves leadership on purpose while all are asked. */
+/** Measures planned leadership transfers under load. */
 export async function moveRow(settings: ClusterSettings): Promise<MoveRow> {
   settings.say('== leadership moved on purpose')
   const cluster: Cluster = await openCluster(settings.folder, settings.replicas)
@@ -261,18 +272,18 @@ export async function moveRow(settings: ClusterSettings): Promise<MoveRow> {
       const to = others[move % others.length]!
       probe.forget()
       await sleep(MOVE_MS)
-      const begunMs = performance.now()
+      const startMs = performance.now()
       await control(cluster, leader, 'TransferLeadership', { member: to.name })
       await sleep(MOVE_MS)
       if ((await leaderOf(cluster)) !== to) throw new Error(`${to.name} does not lead after the move`)
-      await sleep(ANSWER_MS / 2)
-      const all = probe.ways.flatMap((way) => way.all)
+      await sleep(RESPONSE_TIMEOUT_MS / 2)
+      const all = probe.ways.flatMap((target) => target.all)
       const waits = (fromMs: number): number[] =>
         all
           .filter((one) => one.sentMs >= fromMs && one.sentMs < fromMs + MOVE_MS && one.answeredMs > 0)
           .map((one) => one.answeredMs - one.sentMs)
-      const [quiet, moving] = [Math.max(...waits(begunMs - MOVE_MS)), Math.max(...waits(begunMs))]
-      const during = all.filter((one) => one.sentMs >= begunMs && one.sentMs < begunMs + MOVE_MS)
+      const [quiet, moving] = [Math.max(...waits(startMs - MOVE_MS)), Math.max(...waits(startMs))]
+      const during = all.filter((one) => one.sentMs >= startMs && one.sentMs < startMs + MOVE_MS)
       asked += during.length
       unanswered += during.filter((one) => Number.isNaN(one.answeredMs)).length
       longestMs.push(moving)

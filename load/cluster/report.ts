@@ -1,7 +1,6 @@
-// The tables of the cluster's benchmark, and our goals for it. Refuses: to leave out what could not be
-// measured.
+// Result tables and performance goals of the cluster benchmark.
 
-import { type Goal, least, most } from '../bench/goals.ts'
+import { type Goal, goalAtLeast, goalAtMost } from '../bench/goals.ts'
 import { fixed, median, short, table } from '../bench/table.ts'
 import type { EtcdRow } from './etcd.ts'
 import type { MoveRow, OutageRow } from './outage.ts'
@@ -16,59 +15,61 @@ export type ClusterResults = {
   outages: OutageRow[]
   moves?: MoveRow
   transfer?: TransferRow
-  /** What is not there, and why. */
+  /** The measurements that were skipped, each with the reason. */
   missing: string[]
 }
 
-const JOINS_LEAST = 100_000
-const JOIN_MOST_US = 11
-const JOIN_36K_MOST_US = 18
-const JOIN_36K_P99_MOST_MS = 10
-const ETCD_TIMES_LEAST = 10
-const MIX_LEAST = 0.85
-const CHANGE_BYTES_MOST = 40
-const REFRESH_BYTES_MOST = 4
+const MIN_JOINS_PER_SECOND = 100_000
+const MAX_JOIN_US = 11
+const MAX_JOIN_36K_US = 18
+const MAX_JOIN_36K_P99_MS = 10
+const MIN_TIMES_ETCD = 10
+const MIN_MIX_RATIO = 0.85
+const MAX_CHANGE_BYTES = 40
+const MAX_REFRESH_BYTES = 4
 const MISSED = 2
 const OUTAGE_BEYOND_MS = 100
-const MOVE_MOST_MS = 50
-const TRANSFER_LEAST = 0.5
-const PAUSE_MOST_MS = 50
+const MAX_MOVE_MS = 50
+const MIN_TRANSFER_RATIO = 0.5
+const MAX_PAUSE_MS = 50
 
 export function clusterGoals(results: ClusterResults): Goal[] {
   const { joins = [], etcd, mix = [], bytes = [], outages, moves, transfer } = results
   const goals: Goal[] = []
-  // Of the two ways of asking the better one: where clients go is theirs to choose.
+  // Use the better of the two saturated rows (leader only, or all replicas), because clients can choose.
   const saturated = joins.filter(({ name }) => name.startsWith('saturated'))
   const paced = joins.filter(({ name }) => !name.startsWith('saturated'))
   const best = Math.max(...saturated.map((row) => row.joinsPerSecond))
   if (saturated.length > 0) {
-    goals.push(least('first joins', best, JOINS_LEAST, 'a second'))
+    goals.push(goalAtLeast('first joins', best, MIN_JOINS_PER_SECOND, 'a second'))
     goals.push(
-      most(
+      goalAtMost(
         'first joins: CPU, three processes',
         Math.min(...saturated.map((r) => r.cpuUsPerJoin)),
-        JOIN_MOST_US,
+        MAX_JOIN_US,
         'us',
       ),
     )
   }
   for (const row of paced) {
-    goals.push(most(`${row.name}: CPU`, row.cpuUsPerJoin, JOIN_36K_MOST_US, 'us'))
-    goals.push(most(`${row.name}: p99`, row.p99Ms, JOIN_36K_P99_MOST_MS, 'ms'))
+    goals.push(goalAtMost(`${row.name}: CPU`, row.cpuUsPerJoin, MAX_JOIN_36K_US, 'us'))
+    goals.push(goalAtMost(`${row.name}: p99`, row.p99Ms, MAX_JOIN_36K_P99_MS, 'ms'))
   }
   if (saturated.length > 0 && etcd !== undefined)
-    goals.push(least("first joins / etcd's puts", best / etcd.putsPerSecond, ETCD_TIMES_LEAST, 'x'))
+    goals.push(goalAtLeast("first joins / etcd's puts", best / etcd.putsPerSecond, MIN_TIMES_ETCD, 'x'))
   for (const { name, ratio } of mix)
-    goals.push(least(`mix, ${name}: answers a CPU second / a single replica's`, ratio, MIX_LEAST, 'x'))
-  // Asked of the leader: what others are asked is also said once more, on the way to it.
+    goals.push(
+      goalAtLeast(`mix, ${name}: answers a CPU second / a single replica's`, ratio, MIN_MIX_RATIO, 'x'),
+    )
+  // Use the rows in which the leader receives the requests. A request to a follower crosses a link once more.
   for (const { name, logBytes, linkBytes } of bytes.filter((row) => row.name.endsWith('the leader'))) {
-    const limit = name.startsWith('a change') ? CHANGE_BYTES_MOST : REFRESH_BYTES_MOST
-    goals.push(most(`${name}: in the log`, logBytes, limit, 'bytes'))
-    goals.push(most(`${name}: on a link`, linkBytes, limit, 'bytes'))
+    const limit = name.startsWith('a change') ? MAX_CHANGE_BYTES : MAX_REFRESH_BYTES
+    goals.push(goalAtMost(`${name}: in the log`, logBytes, limit, 'bytes'))
+    goals.push(goalAtMost(`${name}: on a link`, linkBytes, limit, 'bytes'))
   }
   for (const { keepaliveMs, joinsSilentMs } of outages)
     goals.push(
-      most(
+      goalAtMost(
         `leader killed, keepalive ${keepaliveMs} ms: worst silence beyond detection`,
         Math.max(...joinsSilentMs) - MISSED * keepaliveMs,
         OUTAGE_BEYOND_MS,
@@ -76,16 +77,23 @@ export function clusterGoals(results: ClusterResults): Goal[] {
       ),
     )
   if (moves !== undefined) {
-    goals.push(most('planned moves: unanswered', moves.unanswered, 0, 'requests'))
-    goals.push(most('planned moves: worst added wait', Math.max(...moves.addedMs), MOVE_MOST_MS, 'ms'))
+    goals.push(goalAtMost('planned moves: unanswered', moves.unanswered, 0, 'requests'))
+    goals.push(goalAtMost('planned moves: worst added wait', Math.max(...moves.addedMs), MAX_MOVE_MS, 'ms'))
   }
   if (transfer !== undefined) {
     const { millions, sentMBs, plainMBs, sendingPauseMs, takingPauseMs } = transfer
     goals.push(
-      least(`transfer of ${millions}M peers / a plain TCP copy`, sentMBs / plainMBs, TRANSFER_LEAST, 'x'),
+      goalAtLeast(
+        `transfer of ${millions}M peers / a plain TCP copy`,
+        sentMBs / plainMBs,
+        MIN_TRANSFER_RATIO,
+        'x',
+      ),
     )
-    goals.push(most('transfer: longest pause while sending', sendingPauseMs, PAUSE_MOST_MS, 'ms'))
-    goals.push(most('transfer: longest pause while taking the snapshot', takingPauseMs, PAUSE_MOST_MS, 'ms'))
+    goals.push(goalAtMost('transfer: longest pause while sending', sendingPauseMs, MAX_PAUSE_MS, 'ms'))
+    goals.push(
+      goalAtMost('transfer: longest pause while taking the snapshot', takingPauseMs, MAX_PAUSE_MS, 'ms'),
+    )
   }
   return goals
 }

@@ -1,5 +1,5 @@
-// What replicated changes and refreshes cost: joins through the whole path, a mix beside a single replica,
-// bytes in the log and on the links. Refuses: to judge; bench-cluster.ts knows the goals.
+// Measures the cost of replication: committed joins, a mixed workload compared with a single replica, and the
+// bytes added to the log and the replica links. The goals are in report.ts.
 
 import { median } from '../bench/table.ts'
 import type { Work } from '../udp/asks.ts'
@@ -26,7 +26,7 @@ export type ClusterSettings = {
   readonly kills: number
   readonly moves: number
   readonly full: boolean
-  /** Another tree of ours with its packages, which takes turns with this one. */
+  /** Another Skep checkout, with its dependencies installed, that is measured alternately with this one. */
   readonly beside?: string | undefined
   readonly say: (line: string) => void
 }
@@ -35,7 +35,7 @@ export type LoadRow = Omit<ClusterWindow, 'threads'> & {
   readonly name: string
   readonly rounds: readonly ClusterWindow[]
   readonly threads: Record<string, number>
-  /** The same of the other tree, round by round. */
+  /** The same measurement for the other checkout. */
   readonly beside?: LoadRow | undefined
 }
 
@@ -45,18 +45,18 @@ const WARM_MS = 500
 const SATURATED_WINDOW = 256
 const HALF_RATE = 36_000
 const RATE_WINDOW = 512
-/** Requests that leave together at a fixed rate, as the other rates of the benchmarks. */
+/** Burst size at a fixed rate, as in the other benchmarks. */
 const RATE_BURST = 8
 const MIX_RATE = 60_000
 const MIX_WINDOW = 64
-/** Of 100 requests 95 refresh, 4 join, 1 scrapes. */
+/** Per 100 requests: 95 refreshes, 4 joins and 1 scrape. */
 const MIX: Partial<Work> = { mix: [99, 1, 0], joinsPermille: 40 }
 const BYTES_RATE = 20_000
-/** No snapshot cuts the log while its bytes are counted. */
+/** A large log size, so that no snapshot truncates the log while its growth is measured. */
 const LONG_LOG = ['--snapshot-log-size', '8GiB']
 const SETTLE_MS = 1500
 
-const middle = (name: string, rounds: readonly ClusterWindow[]): LoadRow => {
+const medianRow = (name: string, rounds: readonly ClusterWindow[]): LoadRow => {
   const of = (pick: (window: ClusterWindow) => number): number => median(rounds.map(pick))
   return {
     name,
@@ -76,7 +76,7 @@ const middle = (name: string, rounds: readonly ClusterWindow[]): LoadRow => {
   }
 }
 
-/** Every answer is verified in a window of its own before anything counts. */
+/** Runs an unmeasured window in which every response is verified. Throws if any is wrong. */
 async function verified(cluster: Cluster, loads: readonly Generator[], work: Work): Promise<void> {
   const window = await measureCluster(cluster, loads, { ...work, verify: true }, { warmMs: 0, ms: 1000 })
   await drain(loads, work, 2000)
@@ -88,7 +88,10 @@ async function verified(cluster: Cluster, loads: readonly Generator[], work: Wor
 
 type Side = { readonly cluster: Cluster; readonly loads: Generator[] }
 
-/** Loaded clusters of these sizes, of this tree and then of the other one, for as long as `use` takes. */
+/**
+ * Calls `use` with preloaded clusters of the given sizes, first from this checkout and then from the other
+ * one.
+ */
 async function withSides<T>(
   { folder, seed, beside }: ClusterSettings,
   sizes: readonly number[],
@@ -112,8 +115,8 @@ async function withSides<T>(
   }
 }
 
-/** A row for each side; they take turns, in the other order each round. */
-async function inTurns(
+/** Measures each cluster in turn, reversing the order every round. Returns one row per cluster. */
+async function measureAlternately(
   name: string,
   sides: readonly Side[],
   work: Work,
@@ -125,12 +128,12 @@ async function inTurns(
       rounds.push(await measureCluster(cluster, loads, work, { warmMs: WARM_MS, ms: settings.windowMs }))
       await drain(loads, work, 2000)
     }
-  const rows = all.map(({ rounds }) => middle(name, rounds))
+  const rows = all.map(({ rounds }) => medianRow(name, rounds))
   settings.say(`${name}: ${rows.map(({ cpuUs }) => cpuUs.toFixed(1)).join(', ')} us an answer`)
   return rows
 }
 
-/** Median of a / b, round by round. */
+/** Returns the median of the per-round ratios a / b. */
 export const paired = (a: LoadRow, b: LoadRow, what: 'cpuUs' | 'p99Ms'): number =>
   median(a.rounds.map((window, i) => window[what] / b.rounds[i]![what]))
 
@@ -139,10 +142,10 @@ async function leaderAlone({ cluster, loads }: Side): Promise<Side> {
 }
 
 /**
- * First joins of new peers: as many as go through, and at a fixed rate; asked of the leader alone, and of
- * all. `most`: only so many of these rows.
+ * Measures joins of new peers, saturated and at a fixed rate, sent to all replicas and to the leader only.
+ * `maxRows` limits the number of rows.
  */
-export function joinRows(settings: ClusterSettings, most = 4): Promise<LoadRow[]> {
+export function joinRows(settings: ClusterSettings, maxRows = 4): Promise<LoadRow[]> {
   settings.say('== first joins, every one committed')
   const saturated = clusterWork(1000, { window: SATURATED_WINDOW })
   const fixed = { ...saturated, window: RATE_WINDOW, burst: RATE_BURST, rate: HALF_RATE }
@@ -150,14 +153,14 @@ export function joinRows(settings: ClusterSettings, most = 4): Promise<LoadRow[]
     for (const { cluster, loads } of sides) await verified(cluster, loads, saturated)
     const leaders = await Promise.all(sides.map(leaderAlone))
     const rows: LoadRow[] = []
-    for (const [name, asked, work] of [
+    for (const [name, targets, work] of [
       ['saturated, asked of each', sides, saturated],
       [`${HALF_RATE}/s offered to each`, sides, fixed],
       ['saturated, asked of the leader', leaders, saturated],
       [`${HALF_RATE}/s offered to the leader`, leaders, fixed],
     ] as const) {
-      const [own, beside] = await inTurns(name, asked, work, settings)
-      if (rows.push({ ...own!, beside }) === most) break
+      const [own, beside] = await measureAlternately(name, targets, work, settings)
+      if (rows.push({ ...own!, beside }) === maxRows) break
     }
     return rows
   }
@@ -168,12 +171,12 @@ export type MixRow = {
   readonly name: string
   readonly cluster: LoadRow
   readonly single: LoadRow
-  /** Answers a CPU second of the cluster / of the single replica, within a round. */
+  /** Responses per CPU second of the cluster divided by those of a single replica, paired by round. */
   readonly ratio: number
   readonly beside?: MixRow | undefined
 }
 
-/** 95 refreshes, 4 joins, 1 scrape: the cluster and a replica alone, in turns. */
+/** Measures the mixed workload on the cluster and on a single replica, alternately. */
 export function mixRows(settings: ClusterSettings): Promise<MixRow[]> {
   settings.say('== mix of refreshes, joins and scrapes, beside a single replica')
   const closed = clusterWork(0, { ...MIX, window: MIX_WINDOW })
@@ -185,7 +188,7 @@ export function mixRows(settings: ClusterSettings): Promise<MixRow[]> {
       ['saturated', closed],
       [`${MIX_RATE}/s offered`, fixed],
     ] as const) {
-      const all = await inTurns(name, sides, work, settings)
+      const all = await measureAlternately(name, sides, work, settings)
       const rowOf = ([cluster, single]: readonly LoadRow[]): MixRow | undefined =>
         cluster && single && { name, cluster, single, ratio: paired(single, cluster, 'cpuUs') }
       rows.push({ ...rowOf(all)!, beside: rowOf(all.slice(2)) })
@@ -199,13 +202,13 @@ export type BytesRow = {
   readonly name: string
   readonly count: number
   readonly logBytes: number
-  /** Both directions of the leader's links, a link. */
+  /** Bytes per leader-follower link, in both directions together. */
   readonly linkBytes: number
 }
 
-type Marks = { log: number; link: number; joins: number; refreshes: number }
+type Counters = { log: number; link: number; joins: number; refreshes: number }
 
-async function marks(leader: Member): Promise<Marks> {
+async function readCounters(leader: Member): Promise<Counters> {
   const stats = await statsOf(leader)
   const sent = await metricOf(leader, 'skep_link_bytes_total', 'direction="sent"')
   const received = await metricOf(leader, 'skep_link_bytes_total', 'direction="received"')
@@ -213,7 +216,7 @@ async function marks(leader: Member): Promise<Marks> {
   return { log: stats?.log.bytes ?? Number.NaN, link: sent + received, joins, refreshes }
 }
 
-/** Bytes that a change and a refresh add to the log and to each link of the leader. */
+/** Measures the bytes that a change and a refresh add to the log and to each of the leader's links. */
 export async function bytesRows(settings: ClusterSettings): Promise<BytesRow[]> {
   settings.say('== bytes in the log and on the links')
   const cluster = await openCluster(settings.folder, settings.replicas, LONG_LOG)
@@ -221,22 +224,22 @@ export async function bytesRows(settings: ClusterSettings): Promise<BytesRow[]> 
   try {
     loads.push(...(await openLoads(cluster.members, LARGE, settings.seed)))
     const leader = await untilLeader(cluster)
-    const its = [loads[cluster.members.indexOf(leader)]!]
+    const leaderLoads = [loads[cluster.members.indexOf(leader)]!]
     const paced = (joinsPermille: number): Work =>
       clusterWork(joinsPermille, { rate: BYTES_RATE, window: RATE_WINDOW, burst: RATE_BURST })
     const rows: BytesRow[] = []
     for (const [name, some, work, what] of [
-      ['a change, asked of the leader', its, paced(1000), 'joins'],
+      ['a change, asked of the leader', leaderLoads, paced(1000), 'joins'],
       ['a change, asked of each', loads, paced(1000), 'joins'],
-      ['a refresh, asked of the leader', its, paced(0), 'refreshes'],
+      ['a refresh, asked of the leader', leaderLoads, paced(0), 'refreshes'],
       ['a refresh, asked of each', loads, paced(0), 'refreshes'],
     ] as const) {
       await measureCluster(cluster, some, work, { warmMs: 0, ms: 1000 })
       await drain(some, work, SETTLE_MS)
-      const before = await marks(leader)
+      const before = await readCounters(leader)
       await measureCluster(cluster, some, work, { warmMs: 0, ms: settings.windowMs * 2 })
       await drain(some, work, SETTLE_MS)
-      const after = await marks(leader)
+      const after = await readCounters(leader)
       if ((await leaderOf(cluster)) !== leader) throw new Error('the leader changed in between')
       const count = after[what] - before[what]
       const links = settings.replicas - 1

@@ -1,5 +1,5 @@
-// The whole table on its way to a new member: the tracker's own measurement (npm run bench:transfer), read
-// from what it prints. Refuses: to measure anything itself.
+// Runs the tracker's snapshot transfer benchmark (`npm run bench:transfer`), which sends the whole table to a
+// new member, and parses its output.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -14,12 +14,12 @@ export type TransferRow = {
   readonly megabytes: number
   readonly sentMBs: number
   readonly plainMBs: number
-  /** What TLS and the disk allow, each by itself. */
+  /** Throughput of TLS alone. `bareDiskMBs` is that of the disk alone. */
   readonly bareTlsMBs: number
   readonly bareDiskMBs: number
   /**
-   * Longest time the member that sends was away from its own work: while it took the snapshot, while it sent,
-   * and without.
+   * Longest event loop pause of the sender while it takes the snapshot. The next two fields are the same
+   * while it sends, and with no transfer.
    */
   readonly takingPauseMs: number
   readonly sendingPauseMs: number

@@ -1,6 +1,5 @@
-// Two network namespaces with a cable for each tracker. At both ends the kernel receives in a thread of its
-// own (threaded NAPI), so that its work is counted for the side that it belongs to. Refuses: any way out of
-// the two namespaces; they have no other interface and no route.
+// Builds two isolated network namespaces, joined by one veth pair ("cable") per tracker. Both ends use
+// threaded NAPI, so that the kernel's receive work can be attributed to the client or the server.
 
 import { spawnSync } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
@@ -9,8 +8,11 @@ import { cpus } from 'node:os'
 export const SERVER_CORE = '0'
 export const CLIENT_CORE = String(cpus().length - 1)
 export const PORT = 6969
-/** While answers come, the clients' end looks for them this often, and so often in vain. */
-const [LOOK_NANOSECONDS, EMPTY_LOOKS] = [100_000, 50]
+/**
+ * NAPI polling at the client end while responses arrive: the interval, and the number of empty polls before
+ * it stops.
+ */
+const [POLL_NANOSECONDS, EMPTY_POLLS] = [100_000, 50]
 
 type End = {
   readonly namespace: string
@@ -18,15 +20,18 @@ type End = {
   readonly address: string
   readonly mac: string
 }
-/** Its addresses are a /16. */
+/** A veth pair between the client and server namespaces. Its addresses are in a /16 of their own. */
 export type Cable = {
   readonly client: End
   readonly server: End
-  /** Both ends of a second cable, at the clients: card.ts makes its frames there. */
+  /** Device names of a second veth pair inside the client namespace, where card.ts generates its frames. */
   readonly feeder: readonly [string, string]
 }
 
-/** Cable i of the process `owner`. The kernel names threads after devices, so no two runs share a name. */
+/**
+ * Returns the names and addresses of pair `i` for process `owner`. Device names are unique per run, because
+ * the kernel names NAPI threads after them.
+ */
 export function cableOf(owner: number, i: number): Cable {
   const end = (side: string, host: number): End => ({
     namespace: `skep-bench-${owner}-${side}`,
@@ -37,15 +42,18 @@ export function cableOf(owner: number, i: number): Cable {
   return { client: end('c', 1), server: end('s', 2), feeder: [`feed${i}`, `fed${i}`] }
 }
 
-/** Runs a program at the clients' end of so many cables, on their core, and returns its exit code. */
-export function atClients(count: number, command: readonly string[]): number {
+/**
+ * Creates `count` veth pairs, runs `command` in the client namespace on the client core, and returns its exit
+ * code.
+ */
+export function runInClientNamespace(count: number, command: readonly string[]): number {
   const { client, server } = cableOf(process.pid, 0)
   try {
     for (const { namespace } of [client, server]) {
       run(`ip netns add ${namespace}`)
       run(`ip -n ${namespace} link set lo up`)
     }
-    for (let i = 0; i < count; i++) lay(cableOf(process.pid, i))
+    for (let i = 0; i < count; i++) createCable(cableOf(process.pid, i))
     const all = ['netns', 'exec', client.namespace, 'taskset', '-c', CLIENT_CORE, ...command]
     return spawnSync('ip', all, { stdio: 'inherit' }).status ?? 1
   } finally {
@@ -53,7 +61,7 @@ export function atClients(count: number, command: readonly string[]): number {
   }
 }
 
-function lay({ client, server, feeder }: Cable): void {
+function createCable({ client, server, feeder }: Cable): void {
   run(`ip -n ${client.namespace} link add ${feeder[0]} type veth peer name ${feeder[1]}`)
   for (const device of feeder) run(`ip -n ${client.namespace} link set ${device} up`)
   const peer = `peer name ${server.device} netns ${server.namespace}`
@@ -62,20 +70,21 @@ function lay({ client, server, feeder }: Cable): void {
     const { namespace, device, address, mac } = end
     run(`ip -n ${namespace} addr add ${address}/16 dev ${device}`)
     run(`ip -n ${namespace} link set ${device} address ${mac} up`)
-    // A veth has NAPI, as a card has, if it may join packets and the other end does not do so already.
+    // A veth device uses NAPI, like a real NIC, only if GRO is on and its peer has segmentation offload off.
     run(`ip netns exec ${namespace} ethtool -K ${device} gro on tso off gso off tx off`)
     set(end, 'threaded', 1)
   }
-  // Otherwise the server would pay for waking the clients' core, which no card asks of it.
-  set(client, 'gro_flush_timeout', LOOK_NANOSECONDS)
-  set(client, 'napi_defer_hard_irqs', EMPTY_LOOKS)
+  // Poll at the client end. Otherwise the server would pay for waking the client's core, which a real NIC
+  // does not require.
+  set(client, 'gro_flush_timeout', POLL_NANOSECONDS)
+  set(client, 'napi_defer_hard_irqs', EMPTY_POLLS)
 }
 
 const set = ({ namespace, device }: End, name: string, value: number): void =>
   run(`ip netns exec ${namespace} tee /sys/class/net/${device}/${name}`, String(value))
 
-/** Puts the thread in which the kernel receives for this end on a core, and returns its ID. */
-export function placeReceiver({ device }: End, core: string): number {
+/** Pins the NAPI thread of this end to a core, and returns its PID. */
+export function pinReceiver({ device }: End, core: string): number {
   for (const pid of readdirSync('/proc').filter((name) => /^\d+$/.test(name))) {
     let name = ''
     try {
@@ -83,7 +92,7 @@ export function placeReceiver({ device }: End, core: string): number {
     } catch {}
     if (!name.startsWith(`napi/${device}-`)) continue
     run(`taskset -c -p ${core} ${pid}`)
-    // It goes before every program, as the interrupt of a card does.
+    // Give it real-time priority, so that it preempts processes as a NIC interrupt does.
     run(`chrt -f -p 1 ${pid}`)
     return Number(pid)
   }

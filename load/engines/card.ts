@@ -1,6 +1,7 @@
-// Frames that reach the far end of a cable as a network card brings them: in a page, without a socket buffer.
-// This process sends one frame into a feeder, and the kernel makes a burst of it (programs.ts). Needs Linux
-// 6.6. Refuses: to send for longer than it was asked to; to share code with the tracker's use of bpf(2).
+// An in-kernel packet generator. Its frames reach the far end of a veth pair as they would from a NIC: in a
+// page, without a socket buffer. This process writes one frame to a feeder device, and the eBPF programs of
+// programs.ts turn it into a burst. Requires Linux 6.6. It deliberately shares no bpf(2) code with the
+// tracker.
 
 import { readFileSync } from 'node:fs'
 import { getSystemErrorName } from 'node:util'
@@ -11,26 +12,26 @@ import { BURST, copier, counter, FRAME_BYTES, STATE, type State, writer } from '
 const [SYS_BPF, SYS_WRITE] = process.arch === 'x64' ? [321, 1] : [280, 64]
 const COMMANDS = { map: 0, lookup: 1, update: 2, program: 5, updateAll: 26, link: 28 }
 const [ARRAY, DEVMAP] = [2, 14]
-/** Types of programs, and where they are attached. */
+/** eBPF program types. The next line has the attach types. */
 const [SCHED_CLS, XDP] = [3, 6]
 const [AT_DEVMAP, AT_XDP, AT_INGRESS] = [33, 37, 46]
 const [AF_PACKET, SOCK_RAW] = [17, 3]
 const ATTRIBUTE_BYTES = 160
-/** A sender that was kept from its core makes up for no more bursts than these: a cable holds 256 frames. */
-const LATE_BURSTS = 2
+/** Maximum number of bursts that a delayed sender catches up on. A veth queue holds 256 frames. */
+const MAX_CATCH_UP_BURSTS = 2
 
 type Block = ReturnType<Calls['block']>
 
 export type Pace = {
-  /** No burst begins while so many frames have left since the one that was answered last. */
+  /** No burst starts while this many frames have been sent since the last one that got a response. */
   readonly window: number
   readonly perSecond: number
 }
 
 const indexOf = (device: string): number => Number(readFileSync(`/sys/class/net/${device}/ifindex`, 'utf8'))
 
-/** Its maps and programs last as long as the process. */
-export class Card {
+/** The packet generator. Its maps and programs stay loaded until the process exits. */
+export class FrameGenerator {
   private readonly calls = openCalls()!
   private readonly attributes = this.calls.block(ATTRIBUTE_BYTES)
   private readonly shared = this.calls.block(STATE.length * 8)
@@ -40,7 +41,7 @@ export class Card {
   private readonly table: number
   private readonly socket: number
 
-  /** Its table has `count` frames; their answers come to `port`. */
+  /** Creates a table of `count` frames. Responses are counted on UDP port `port`. */
   constructor({ client, feeder }: Cable, port: number, count: number) {
     const cable = indexOf(client.device)
     this.keys = this.calls.block(count * 4)
@@ -62,13 +63,16 @@ export class Card {
     this.check('bind', this.calls.libc.bind(this.socket, address.pointer, address.bytes.length))
   }
 
-  /** `write` makes all frames of the table, one behind the other, each with its place as transaction ID. */
+  /**
+   * Fills the table. `write` must lay out all frames consecutively, each with its index as the transaction
+   * ID.
+   */
   fill(write: (frames: Uint8Array) => void): void {
     write(this.frames.bytes)
     this.bpf('updateAll', [0, 0, 0, 0, this.keys, this.frames, this.keys.words.length, this.table])
   }
 
-  /** Counts anew, and blocks this thread while it sends, from frame `first` on. */
+  /** Resets the counters and sends for `ms`, starting at frame `first`. Blocks the thread. */
   send({ window, perSecond }: Pace, first: number, ms: number): void {
     const { shared, calls } = this
     const count = this.keys.words.length
@@ -80,18 +84,18 @@ export class Card {
     const began = performance.now()
     let [due, sent, waiting] = [began, 0, 0]
     for (let now = began; now < began + ms; now = performance.now()) {
-      // By places and not by counts, or every frame that is lost would narrow the window for good.
+      // Use table positions instead of counts, or every lost frame would shrink the window permanently.
       if (waiting >= window) waiting = (first + sent + count - 1 - this.counted().last) % count
       else if (now >= due) {
         this.check('write', calls.libc.syscall(SYS_WRITE, this.socket, this.frames.pointer, FRAME_BYTES))
         sent += BURST
         waiting += BURST
-        due = Math.max(due, now - LATE_BURSTS * gapMs) + gapMs
+        due = Math.max(due, now - MAX_CATCH_UP_BURSTS * gapMs) + gapMs
       }
     }
   }
 
-  /** Since the last `send` began. */
+  /** Returns the counters since the start of the last `send`. */
   counted(): State {
     this.bpf('lookup', [this.state, 0, this.keys, this.shared])
     const entries = STATE.map((name, i) => [name, Number(this.shared.view.getBigUint64(i * 8, true))])
@@ -112,7 +116,7 @@ export class Card {
     ])
   }
 
-  /** `fields`: of union bpf_attr; a number takes 32 bits, the address of a block 64. */
+  /** Calls bpf(2). `fields` fill union bpf_attr: a number takes 32 bits, and a block's address 64 bits. */
   private bpf(command: keyof typeof COMMANDS, fields: readonly (number | Block)[]): number {
     const { attributes, calls } = this
     const words = fields.flatMap((field) =>

@@ -1,5 +1,6 @@
-// The trackers of `npm run bench:engines`: this tree with each engine and other trees by sockets, each behind
-// its cable and filled with the same peers. Refuses: an engine that has fallen back to sockets.
+// Starts the trackers of `npm run bench:engines`: this checkout with each UDP engine, and other checkouts
+// with sockets. Each has its own veth pair and the same peers. It is an error if AF_XDP falls back to
+// sockets.
 
 import { existsSync, readFileSync } from 'node:fs'
 import { basename, join, resolve } from 'node:path'
@@ -10,14 +11,14 @@ import { type Server, startServer } from '../bench/servers.ts'
 import { Generator } from '../udp/generator.ts'
 import type { Model } from '../udp/model.ts'
 import { defaultSources, openSources } from '../udp/target.ts'
-import { type Cable, CLIENT_CORE, PORT, placeReceiver, SERVER_CORE } from './cables.ts'
+import { type Cable, CLIENT_CORE, PORT, pinReceiver, SERVER_CORE } from './cables.ts'
 import { KernelLoad, NUMWANT } from './kernel-load.ts'
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url))
 const SOURCES = 8
 const READY_MS = 60_000
 const PRELOAD_MS = 120_000
-/** Each is given to a tree whose manual has it. */
+/** Each flag is passed only if the checkout's configuration reference lists it. */
 const FLAGS = {
   '--udp-port': String(PORT),
   '--http-port': '0',
@@ -38,14 +39,17 @@ export type Entrant = {
   readonly server: Server
   readonly generator: Generator
   readonly kernel: KernelLoad
-  /** The tracker, and the thread in which the kernel receives for it. */
+  /** PIDs of the tracker and of its NAPI thread. */
   readonly pids: readonly number[]
 }
 
 const nodeOf = (tree: string): string => resolve(tree, 'node_modules/.bin/node')
 export const isTree = (tree: string): boolean => existsSync(nodeOf(tree)) && existsSync(join(tree, 'skep.ts'))
 
-/** AF_XDP comes first. Another tree is named after its folder, and runs on the Node that it brings. */
+/**
+ * Returns the builds to compare, AF_XDP first. Other checkouts are named after their folders and use their
+ * own Node.js.
+ */
 export const buildsOf = (trees: readonly string[]): Build[] => [
   { name: 'AF_XDP', root: ROOT, node: process.execPath, xdp: true },
   { name: 'sockets', root: ROOT, node: process.execPath, xdp: false },
@@ -57,7 +61,12 @@ export const buildsOf = (trees: readonly string[]): Build[] => [
   })),
 ]
 
-export async function enter(build: Build, cable: Cable, model: Model, folder: string): Promise<Entrant> {
+export async function startEntrant(
+  build: Build,
+  cable: Cable,
+  model: Model,
+  folder: string,
+): Promise<Entrant> {
   const { name } = build
   const log = join(folder, `${cable.server.device}.log`)
   const server = startServer(commandOf(build, cable, folder), { cores: SERVER_CORE, log })
@@ -68,21 +77,21 @@ export async function enter(build: Build, cable: Cable, model: Model, folder: st
   const missing = await Promise.race([generator.connect(READY_MS), server.ended])
   if (missing !== 0)
     throw new Error(`${name}: ${typeof missing === 'string' ? missing : 'no answer to connects'}`)
-  placeReceiver(cable.client, CLIENT_CORE)
-  const pids = [server.pid, placeReceiver(cable.server, SERVER_CORE)]
+  pinReceiver(cable.client, CLIENT_CORE)
+  const pids = [server.pid, pinReceiver(cable.server, SERVER_CORE)]
   const left = await generator.preload({ ...baseWork(NUMWANT), window: 32 }, () => {}, PRELOAD_MS)
   if (left > 0) throw new Error(`${name}: ${left} peers were never acknowledged`)
-  const said = readFileSync(log, 'utf8')
-  if (said.includes('not in force')) throw new Error(said.trim())
+  const logText = readFileSync(log, 'utf8')
+  if (logText.includes('not in force')) throw new Error(logText.trim())
   return { name, server, generator, kernel: await KernelLoad.open(cable, model), pids }
 }
 
 function commandOf({ root, node, xdp }: Build, { server }: Cable, folder: string): string[] {
-  const manual = readConfigurationReference(root)
+  const reference = readConfigurationReference(root)
   return [
     ...['ip', 'netns', 'exec', server.namespace, node, join(root, 'skep.ts'), 'tracker'],
     ...['--host', server.address, '--data-dir', join(folder, server.device)],
-    ...Object.entries(FLAGS).flatMap((flag) => (manual.includes(flag[0]) ? flag : [])),
+    ...Object.entries(FLAGS).flatMap((flag) => (reference.includes(flag[0]) ? flag : [])),
     ...(xdp ? ['--udp-engine', 'xdp', '--udp-interface', server.device] : []),
   ]
 }

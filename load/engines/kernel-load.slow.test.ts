@@ -1,5 +1,6 @@
-// The load that is made in the kernel, against a tracker of a few lines behind a plain socket: its frames
-// pass the kernel's checks, and wrong answers are found. The file runs itself at both ends of a cable.
+// Tests the in-kernel generator against a minimal tracker on an ordinary socket. Its frames must pass the
+// kernel's validation, and wrong responses must be detected. The file re-executes itself at both ends of a
+// veth pair.
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
@@ -7,23 +8,23 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { test } from 'node:test'
 import { ANNOUNCE, CONNECT, ERROR } from '@skep/wire/udp-tracker.ts'
-import { has } from '../bench/servers.ts'
+import { hasProgram } from '../bench/servers.ts'
 import { buildModel } from '../udp/model.ts'
-import { atClients, type Cable, cableOf, PORT } from './cables.ts'
+import { type Cable, cableOf, PORT, runInClientNamespace } from './cables.ts'
 import { KernelLoad } from './kernel-load.ts'
 
 const SELF = [process.execPath, import.meta.filename]
-/** What the tracker says of a swarm that has one leecher. */
-const ANSWERS = {
+/** The test tracker's responses for a swarm that has one leecher. */
+const RESPONSES = {
   right: { action: ANNOUNCE, leechers: 1 },
   miscounted: { action: ANNOUNCE, leechers: 2 },
   error: { action: ERROR, leechers: 1 },
 }
-const ROUNDS_MOST = 200
+const MAX_ROUNDS = 200
 const cablesOf = (owner: string) =>
-  Object.entries(ANSWERS).map(([name, answer], i) => ({ name, answer, cable: cableOf(Number(owner), i) }))
+  Object.entries(RESPONSES).map(([name, answer], i) => ({ name, answer, cable: cableOf(Number(owner), i) }))
 
-async function serve({ client, server }: Cable, { action, leechers }: typeof ANSWERS.right): Promise<void> {
+async function serve({ client, server }: Cable, { action, leechers }: typeof RESPONSES.right): Promise<void> {
   const socket = createSocket('udp4', (request, { address, port }) => {
     const answer = Buffer.alloc(20)
     answer.writeInt32BE(request.readInt32BE(8) === CONNECT ? CONNECT : action)
@@ -34,7 +35,7 @@ async function serve({ client, server }: Cable, { action, leechers }: typeof ANS
   await once(socket.bind(PORT, server.address), 'listening')
 }
 
-async function ask(owner: string): Promise<void> {
+async function runClient(owner: string): Promise<void> {
   const cables = cablesOf(owner)
   const server = spawn('ip', ['netns', 'exec', cables[0]!.cable.server.namespace, ...SELF, 'server', owner])
   process.on('exit', () => server.kill())
@@ -43,7 +44,7 @@ async function ask(owner: string): Promise<void> {
   for (const { name, cable } of cables) {
     const load = await KernelLoad.open(cable, model)
     let [verified, faults] = [0, 0]
-    for (let n = 0; n < ROUNDS_MOST && verified + faults === 0; n++)
+    for (let n = 0; n < MAX_ROUNDS && verified + faults === 0; n++)
       ({ verified, faults } = await load.saturate(1, 20, []))
     assert.deepEqual([verified > 0, faults > 0], [name !== 'error', name !== 'right'], name)
   }
@@ -51,13 +52,20 @@ async function ask(owner: string): Promise<void> {
 }
 
 const [role, owner = ''] = process.argv.slice(2)
-if (role === 'client') await ask(owner)
+if (role === 'client') await runClient(owner)
 else if (role === 'server') {
   for (const { cable, answer } of cablesOf(owner)) await serve(cable, answer)
   process.stdout.write('ready')
 } else {
-  const skip = !(process.getuid?.() === 0 && has('ip') && has('ethtool')) && 'it needs root, ip and ethtool'
-  test('right answers to frames of the kernel pass; wrong counts and errors are faults', { skip }, () => {
-    assert.equal(atClients(Object.keys(ANSWERS).length, [...SELF, 'client', String(process.pid)]), 0)
+  const skip =
+    !(process.getuid?.() === 0 && hasProgram('ip') && hasProgram('ethtool')) &&
+    'it needs root, ip and ethtool'
+  test('accepts correct responses to kernel-generated frames, and flags wrong counts and errors', {
+    skip,
+  }, () => {
+    assert.equal(
+      runInClientNamespace(Object.keys(RESPONSES).length, [...SELF, 'client', String(process.pid)]),
+      0,
+    )
   })
 }

@@ -1,6 +1,7 @@
-// Announces of a model's peers, sent by the kernel (card.ts), alone or within a flood from forged addresses.
-// A sample of the answers comes to a socket, so the kernel has checked their headers and sums, and is held
-// against the model. Refuses: joins and scrapes; to call a round right of which it has seen no answer.
+// Sends announces for a model's peers with the in-kernel generator (card.ts), alone or mixed into a flood
+// from spoofed addresses. A sample of the responses is delivered to a socket, so the kernel validates their
+// headers and checksums, and is then checked against the model. A round in which no response was sampled
+// counts as faulty.
 
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
@@ -12,27 +13,27 @@ import { type Random, seeded } from '../udp/random.ts'
 import { writeAnnounce, writeConnect } from '../udp/requests.ts'
 import { faultsOf, newTally, Swarms, Verifier } from '../udp/verify.ts'
 import { type Cable, PORT } from './cables.ts'
-import { Card, type Pace } from './card.ts'
+import { FrameGenerator, type Pace } from './card.ts'
 import { FRAME_BYTES } from './programs.ts'
 
 export const NUMWANT = 30
-/** Forged datagrams for each honest one in a flood. */
+/** Spoofed datagrams per legitimate one during a flood. */
 export const FLOOD_TIMES = 10
 const HOMES = { addresses: 1, sockets: 1 }
-/** Where the parts of a frame begin. */
+/** Byte offsets of the IP header, the UDP header and the payload in a frame. */
 const [IP, UDP, BODY] = [14, 34, 42]
-/** A connection ID is good for a minute (BEP 15). */
-const ID_LIFE_MS = 45_000
-const [CONNECT_AGAIN_MS, CONNECTS_MOST] = [100, 100]
-/** A flood has at least so many forged frames before they repeat. */
-const FRAMES_LEAST = 65_536
+/** Age at which the connection ID is renewed. BEP 15 lets a client use one for a minute. */
+const ID_RENEW_MS = 45_000
+const [CONNECT_RETRY_MS, MAX_CONNECTS] = [100, 100]
+/** Minimum size of the frame table, so that spoofed frames do not repeat sooner. */
+const MIN_FRAMES = 65_536
 
 export type KernelRound = {
-  /** Of honest announces. */
+  /** Legitimate announces sent per second. */
   readonly askedPerSecond: number
   readonly answersPerSecond: number
   readonly loss: number
-  /** CPU microseconds of the server for an answer, in all and by name of the thread. */
+  /** Server CPU microseconds per response. `threads` breaks it down by thread name. */
   readonly cpuUs: number
   readonly threads: Record<string, number>
   readonly verified: number
@@ -43,17 +44,17 @@ export class KernelLoad {
   private readonly cable: Cable
   private readonly model: Model
   private readonly socket: Socket
-  private readonly card: Card
+  private readonly card: FrameGenerator
   private readonly verifier: Verifier
   private readonly random = seeded(1)
   private readonly frames: number
-  /** Whose announce each place of the table has; it repeats where there are more places. */
+  /** The peer for each position in the frame table. It repeats if the table is larger than the population. */
   private readonly order: Uint32Array
   private filled = { atMs: Number.NEGATIVE_INFINITY, every: 0 }
   private verified = 0
   private connects = 0
 
-  /** The tracker at the far end knows the model's peers, all at the address of this end. */
+  /** Opens a load. The tracker must already know the model's peers, all at the client end's address. */
   static async open(cable: Cable, model: Model): Promise<KernelLoad> {
     const socket = createSocket({ type: 'udp4', recvBufferSize: 4 << 20 })
     socket.connect(PORT, cable.server.address)
@@ -65,22 +66,22 @@ export class KernelLoad {
     this.cable = cable
     this.model = model
     this.socket = socket
-    this.frames = Math.ceil(Math.max(model.shape.peers, FRAMES_LEAST) / (FLOOD_TIMES + 1)) * (FLOOD_TIMES + 1)
+    this.frames = Math.ceil(Math.max(model.shape.peers, MIN_FRAMES) / (FLOOD_TIMES + 1)) * (FLOOD_TIMES + 1)
     this.order = shuffled(model.shape.peers, this.random)
-    this.card = new Card(cable, socket.address().port, this.frames)
+    this.card = new FrameGenerator(cable, socket.address().port, this.frames)
     this.verifier = new Verifier(new Swarms(model, true), HOMES, 4, [parseIPv4(cable.client.address)!])
-    socket.on('message', (answer) => {
-      if (answer.length < 16 || answer.readInt32BE(0) !== CONNECT) this.verify(answer)
-      else if (answer.readInt32BE(4) === this.connects) socket.emit('id', answer.subarray(8))
+    socket.on('message', (response) => {
+      if (response.length < 16 || response.readInt32BE(0) !== CONNECT) this.verify(response)
+      else if (response.readInt32BE(4) === this.connects) socket.emit('id', response.subarray(8))
     })
   }
 
-  /** As fast as they are answered. `pids`: whose CPU time is the server's. */
+  /** Sends as fast as responses arrive. `pids` are the processes whose CPU time counts as the server's. */
   saturate(window: number, ms: number, pids: readonly number[]): Promise<KernelRound> {
     return this.round({ window, perSecond: Number.POSITIVE_INFINITY }, 1, ms, pids)
   }
 
-  /** At a fixed rate, whatever is answered. */
+  /** Sends a flood at a fixed rate, regardless of responses. */
   flood(honestPerSecond: number, ms: number, pids: readonly number[]): Promise<KernelRound> {
     const every = FLOOD_TIMES + 1
     return this.round(
@@ -91,9 +92,9 @@ export class KernelLoad {
     )
   }
 
-  /** One frame of `every` is honest. */
+  /** Runs one round in which one of every `every` frames is legitimate. */
   private async round(pace: Pace, every: number, ms: number, pids: readonly number[]): Promise<KernelRound> {
-    if (every !== this.filled.every || performance.now() - this.filled.atMs > ID_LIFE_MS) {
+    if (every !== this.filled.every || performance.now() - this.filled.atMs > ID_RENEW_MS) {
       const id = await this.connect()
       this.card.fill((frames) => this.write(frames, id, every))
       this.filled = { atMs: performance.now(), every }
@@ -104,17 +105,17 @@ export class KernelLoad {
     this.card.send(pace, Math.floor(this.random.unit() * this.frames), ms)
     const after = cpuByThread(pids)
     const { sent, answers, others } = this.card.counted()
-    // Its answer comes behind the sample, and behind what the tracker has yet to read.
+    // This connect is a barrier. Its response arrives after the samples and after the tracker's backlog.
     await this.connect()
-    // In a flood, what is only read from a buffer afterwards would have been lost in a longer one.
-    const came = every === 1 ? this.card.counted().answers : answers
+    // In a flood, ignore responses that come from a backlog afterwards. A longer flood would have lost them.
+    const received = every === 1 ? this.card.counted().answers : answers
     const spent = [...after].map(([name, us]) => [name, (us - (before.get(name) ?? 0)) / answers] as const)
-    const [asked, seconds] = [sent / every, ms / 1000]
+    const [legitimateSent, seconds] = [sent / every, ms / 1000]
     const unseen = answers > 0 && this.verified === 0 ? 1 : 0
     return {
-      askedPerSecond: asked / seconds,
+      askedPerSecond: legitimateSent / seconds,
       answersPerSecond: answers / seconds,
-      loss: Math.max(0, 1 - came / asked),
+      loss: Math.max(0, 1 - received / legitimateSent),
       cpuUs: spent.reduce((sum, [, us]) => sum + us, 0),
       threads: Object.fromEntries(spent.filter(([, us]) => us >= 0.01)),
       verified: this.verified,
@@ -122,14 +123,14 @@ export class KernelLoad {
     }
   }
 
-  /** The 8 bytes of a connection ID. */
+  /** Returns a new 8-byte connection ID. */
   private async connect(): Promise<Buffer> {
     const request = new Uint8Array(16)
     writeConnect(request, 0, ++this.connects)
     this.socket.send(request)
-    const again = setInterval(() => this.socket.send(request), CONNECT_AGAIN_MS)
-    const signal = AbortSignal.timeout(CONNECT_AGAIN_MS * CONNECTS_MOST)
-    const [id] = await once(this.socket, 'id', { signal }).finally(() => clearInterval(again))
+    const retry = setInterval(() => this.socket.send(request), CONNECT_RETRY_MS)
+    const signal = AbortSignal.timeout(CONNECT_RETRY_MS * MAX_CONNECTS)
+    const [id] = await once(this.socket, 'id', { signal }).finally(() => clearInterval(retry))
     return id as Buffer
   }
 
@@ -143,7 +144,8 @@ export class KernelLoad {
       const rank = peer - model.start[torrent]!
       const [idHigh, idLow] = [id.readInt32BE(0), id.readInt32BE(4)]
       frames.set(head, at)
-      // The ID is worth nothing at another address, which a tracker has to compute to find out.
+      // Spoof the source address. The connection ID is invalid there, and the tracker must compute it to find
+      // out.
       if (i % every !== 0) view.setUint16(at + IP + 14, 0x4000 + (random.next() & 0x7fff))
       writeAnnounce(frames, at + BODY, model, HOMES, {
         transaction: i,
@@ -160,16 +162,16 @@ export class KernelLoad {
     }
   }
 
-  private verify(answer: Buffer): void {
+  private verify(response: Buffer): void {
     const { model, verifier } = this
     this.verified++
-    const place = answer.length < 8 ? this.frames : answer.readUInt32BE(4)
-    const peer = place < this.frames ? this.order[place % this.order.length]! : -1
+    const position = response.length < 8 ? this.frames : response.readUInt32BE(4)
+    const peer = position < this.frames ? this.order[position % this.order.length]! : -1
     const torrent = model.torrentOf[peer]
     if (torrent === undefined) verifier.tally.unknownTransaction++
     else {
       const [rank, size] = [peer - model.start[torrent]!, sizeOf(model, torrent)]
-      verifier.announce(answer, 0, answer.length, torrent, rank, NUMWANT, size, model.seeders[torrent]!)
+      verifier.announce(response, 0, response.length, torrent, rank, NUMWANT, size, model.seeders[torrent]!)
     }
   }
 }
@@ -184,7 +186,7 @@ function shuffled(count: number, random: Random): Uint32Array {
   return order
 }
 
-/** Ethernet, IPv4 and UDP, without checksums. */
+/** Returns the Ethernet, IPv4 and UDP headers, without checksums. */
 function headOf({ client, server }: Cable, port: number): Uint8Array {
   return Uint8Array.from([
     ...Buffer.from(`${server.mac}${client.mac}`.replaceAll(':', ''), 'hex'),
@@ -194,7 +196,7 @@ function headOf({ client, server }: Cable, port: number): Uint8Array {
   ])
 }
 
-/** RFC 1071. */
+/** Computes the Internet checksum (RFC 1071). */
 function checksum(view: DataView, from: number, to: number, more: number): number {
   let sum = more
   for (let at = from; at < to; at += 2) sum += view.getUint16(at)

@@ -1,10 +1,10 @@
-// The tables of `npm run bench:engines`. Refuses: to compare rounds that did not run next to each other.
+// Formats the result tables of `npm run bench:engines`. Ratios are computed between interleaved rounds.
 
 import { fixed, median, medianInterval, short, table } from '../bench/table.ts'
 import type { KernelRound } from './kernel-load.ts'
 
 type Round = Pick<KernelRound, 'answersPerSecond' | 'loss' | 'cpuUs' | 'threads' | 'verified' | 'faults'>
-/** The rounds of each entrant under one load; AF_XDP comes first. */
+/** The rounds of each build under one load. AF_XDP is first. */
 export type Series<R = Round> = readonly { readonly name: string; readonly rounds: readonly R[] }[]
 
 export function costTable(series: Series): string {

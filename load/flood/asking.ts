@@ -1,6 +1,6 @@
-// Requests of BEP 15 into a crowd's slots, as raw words: on a little-endian machine action 1 is
-// 0x01000000. udp/requests.ts writes bytes, for peers of a model that are verified; here one core sends
-// 100,000 a second and has to see its answers in between. Refuses: to decide who asks what.
+// Writes BEP 15 requests into a `Crowd`'s send slots as raw 32-bit words. On a little-endian machine, action
+// 1 is 0x01000000. This is faster than the byte encoders in udp/requests.ts, because one core must send
+// 100,000 requests per second and read the responses in between.
 
 import type { Crowd } from '../udp/crowd.ts'
 import { type Model, pickTorrent } from '../udp/model.ts'
@@ -11,19 +11,19 @@ const SCRAPE = 0x02000000
 const MAGIC_LO = 0x17040000
 const MAGIC_HI = 0x80191027 | 0
 export const STARTED = 0x02000000
-/** Bytes left of a leecher. */
+/** The `left` word of a leecher. Any nonzero value will do. */
 const LEFT = 0x3200
 export const WANTED = 30
-/** A scrape that is long, and fits into a slot. */
+/** Info hashes per scrape: a large request that still fits in a slot. */
 const SCRAPED = 20
 
-/** A connection ID for each of `count` addresses from number `first` on. */
-export class Speakers {
+/** The connection IDs of `count` source addresses. */
+export class SourceAddresses {
   readonly count: number
   readonly low: Int32Array
   readonly high: Int32Array
   readonly known: Uint8Array
-  /** Which address of 127.0.0.0/8 the n-th one is. */
+  /** Returns the offset of the n-th source address within 127.0.0.0/8. */
   readonly place: (n: number) => number
 
   constructor(count: number, place: (n: number) => number) {
@@ -44,29 +44,29 @@ export function writeConnect(crowd: Crowd, i: number, from: number, transaction:
   crowd.set(i, 16, from)
 }
 
-/** The first four words of a request that shows a connection ID; returns where it begins. */
+/** Writes the connection ID, action and transaction ID. Returns the word offset of the request. */
 function writeHead(
   crowd: Crowd,
   i: number,
-  speakers: Speakers,
-  speaker: number,
+  sources: SourceAddresses,
+  source: number,
   action: number,
   transaction: number,
 ): number {
   const w = i * crowd.outWords
-  crowd.out[w] = speakers.low[speaker]!
-  crowd.out[w + 1] = speakers.high[speaker]!
+  crowd.out[w] = sources.low[source]!
+  crowd.out[w + 1] = sources.high[source]!
   crowd.out[w + 2] = action
   crowd.out[w + 3] = transaction
   return w
 }
 
-/** `peer`: what its peer_id and key are made of; `port`: as a number. */
+/** Writes an announce. The peer ID and key are derived from `peer`, and `port` is in host byte order. */
 export function writeAnnounce(
   crowd: Crowd,
   i: number,
-  speakers: Speakers,
-  speaker: number,
+  sources: SourceAddresses,
+  source: number,
   transaction: number,
   torrent: Int32Array,
   at: number,
@@ -75,39 +75,39 @@ export function writeAnnounce(
   event: number,
 ): void {
   const { out } = crowd
-  const w = writeHead(crowd, i, speakers, speaker, ANNOUNCE, transaction)
+  const w = writeHead(crowd, i, sources, source, ANNOUNCE, transaction)
   for (let j = 0; j < 5; j++) out[w + 4 + j] = torrent[at + j]!
   out[w + 9] = 0x304b532d // -SK0
   for (let j = 1; j < 5; j++) out[w + 9 + j] = mix(peer, j)
   for (let j = 14; j < 20; j++) out[w + j] = 0
-  // Every fourth one has not got everything.
+  // Every fourth peer is a leecher.
   if ((peer & 3) === 0) out[w + 17] = LEFT
   out[w + 20] = event
   out[w + 21] = 0
   out[w + 22] = mix(peer, 77)
   out[w + 23] = WANTED << 24
   out[w + 24] = ((port & 0xff) << 8) | (port >>> 8)
-  crowd.set(i, 98, speakers.place(speaker))
+  crowd.set(i, 98, sources.place(source))
 }
 
 export function writeScrape(
   crowd: Crowd,
   i: number,
-  speakers: Speakers,
-  speaker: number,
+  sources: SourceAddresses,
+  source: number,
   hashes: Int32Array,
   first: number,
 ): void {
   const { out } = crowd
-  const w = writeHead(crowd, i, speakers, speaker, SCRAPE, first)
+  const w = writeHead(crowd, i, sources, source, SCRAPE, first)
   const torrents = hashes.length / 5
   for (let j = 0; j < SCRAPED * 5; j++) out[w + 4 + j] = hashes[((first + j) % torrents) * 5 + (j % 5)]!
-  crowd.set(i, 16 + 20 * SCRAPED, speakers.place(speaker))
+  crowd.set(i, 16 + 20 * SCRAPED, sources.place(source))
 }
 
-/** The info_hashes of a model as raw words, five each. */
+/** Returns a model's info hashes as raw words, five per hash. */
 export const hashWords = (model: Model): Int32Array => new Int32Array(model.hashes.slice().buffer)
 
-/** The torrent of whoever draws `unit`, as a place among those words. */
+/** Maps a uniform random number to a torrent, and returns that torrent's offset in `hashWords`. */
 export const torrentAt = (model: Model, unit: number): number =>
   pickTorrent(unit, model.shape.torrents, model.shape.skew) * 5

@@ -1,41 +1,49 @@
-// The honest: many addresses with a peer each, which announce now and then, a few of them new ones. What they
-// ask and what they wait for is the measure. Refuses: to ask again: what is not answered is counted.
+// The legitimate clients of the flood benchmark: many addresses with one peer each, sending refreshes and
+// some joins. Their latency and loss are the result. Announces are not retried.
 
 import { performance } from 'node:perf_hooks'
 import { BATCH, Crowd } from '../udp/crowd.ts'
 import { Latency } from '../udp/latency.ts'
 import type { Model } from '../udp/model.ts'
 import { type Random, seeded } from '../udp/random.ts'
-import { ANNOUNCE, hashWords, Speakers, STARTED, torrentAt, writeAnnounce, writeConnect } from './asking.ts'
+import {
+  ANNOUNCE,
+  hashWords,
+  SourceAddresses,
+  STARTED,
+  torrentAt,
+  writeAnnounce,
+  writeConnect,
+} from './asking.ts'
 
-/** Addresses, from 127.1.0.0 on, hardly ever two in one /24: so few clients of a tracker are neighbours. */
+/** Number of addresses, from 127.1.0.0 upward. Like a real tracker's clients, they rarely share a /24. */
 const ADDRESSES = 60_000
 const APART = 211
-/** Of a hundred announces so many are the first of a new peer. */
+/** Percentage of announces that are joins of new peers. */
 const JOINS_PERCENT = 10
-/** An answer after this is none: clients have given up or asked again. */
-export const PATIENCE_MS = 2000
-/** Requests remembered: more than leave within the patience. */
-const REMEMBERED = 1 << 18
-/** Requests outstanding where answers set the pace. */
+/** A later response counts as lost, because a client would have given up or retried. */
+export const RESPONSE_TIMEOUT_MS = 2000
+/** Size of the request ring. It exceeds the number of requests sent within `RESPONSE_TIMEOUT_MS`. */
+const RING_SIZE = 1 << 18
+/** Number of requests in flight during the capacity measurement. */
 const WINDOW = 192
 const PORT = 6881
 
-export class Honest {
-  /** Of announces that say "still here", and of joins, which wait for a disk where they are kept. */
+export class LegitimateClients {
+  /** Latency of refreshes. `joins` is separate, because a durable tracker waits for its disk on a join. */
   private readonly known = new Latency()
   private readonly joins = new Latency()
   sent = 0
   answered = 0
   private readonly crowd: Crowd
-  private readonly speakers = new Speakers(ADDRESSES, (n) => 65536 + n * APART)
+  private readonly speakers = new SourceAddresses(ADDRESSES, (n) => 65536 + n * APART)
   private readonly hashes: Int32Array
   private readonly torrents = new Int32Array(ADDRESSES)
   private readonly random: Random
-  private readonly sentAt = new Float64Array(REMEMBERED)
-  private readonly whose = new Int32Array(REMEMBERED)
-  private readonly joining = new Uint8Array(REMEMBERED)
-  private turn = 1
+  private readonly sentAt = new Float64Array(RING_SIZE)
+  private readonly whose = new Int32Array(RING_SIZE)
+  private readonly joining = new Uint8Array(RING_SIZE)
+  private sequence = 1
   private joined = 0
 
   constructor(port: number, model: Model, seed: number) {
@@ -48,16 +56,18 @@ export class Honest {
 
   private readonly model: Model
 
-  /** Everybody gets a connection ID; returns how many did not. */
+  /** Obtains a connection ID for every address. Returns the number of addresses that got none. */
   connect(milliseconds: number): Promise<number> {
     this.speakers.known.fill(0)
-    return this.everybody(milliseconds, (i, p, tx) => writeConnect(this.crowd, i, this.speakers.place(p), tx))
+    return this.sendFromAll(milliseconds, (i, p, tx) =>
+      writeConnect(this.crowd, i, this.speakers.place(p), tx),
+    )
   }
 
-  /** Everybody joins; returns how many were not answered. */
+  /** Announces every peer. Returns the number that got no response. */
   join(milliseconds: number): Promise<number> {
     this.speakers.known.fill(0)
-    return this.everybody(milliseconds, (i, p, tx) => this.announce(i, p, tx, STARTED))
+    return this.sendFromAll(milliseconds, (i, p, tx) => this.announce(i, p, tx, STARTED))
   }
 
   private announce(i: number, p: number, transaction: number, event: number): void {
@@ -65,7 +75,7 @@ export class Honest {
     writeAnnounce(crowd, i, speakers, p, transaction, hashes, torrents[p]!, p, PORT, event)
   }
 
-  private async everybody(
+  private async sendFromAll(
     milliseconds: number,
     write: (i: number, p: number, transaction: number) => void,
   ): Promise<number> {
@@ -77,9 +87,9 @@ export class Honest {
         let n = 0
         for (; p < ADDRESSES && n < BATCH; p++) if (known[p] === 0) write(n++, p, this.remember(p, 0))
         this.crowd.send(n)
-        // The next ones leave when these are answered, or were given their time.
-        const patience = performance.now() + 20
-        for (let got = 0; got < n && performance.now() < patience; ) got += this.take()
+        // Send the next batch once this one has its responses or has timed out.
+        const deadline = performance.now() + 20
+        for (let got = 0; got < n && performance.now() < deadline; ) got += this.take()
       }
       missing = known.reduce((sum, one) => sum + 1 - one, 0)
       await new Promise((done) => setImmediate(done))
@@ -88,15 +98,15 @@ export class Honest {
   }
 
   private remember(p: number, now: number): number {
-    const turn = this.turn++
-    const slot = turn & (REMEMBERED - 1)
+    const sequence = this.sequence++
+    const slot = sequence & (RING_SIZE - 1)
     this.sentAt[slot] = now
     this.whose[slot] = p
     this.joining[slot] = 0
-    return turn
+    return sequence
   }
 
-  /** `count` announces that were due at `now`. */
+  /** Sends `count` announces that were due at `now`. */
   ask(count: number, now: number): void {
     for (let left = count; left > 0; left -= BATCH) {
       const n = Math.min(left, BATCH)
@@ -105,7 +115,7 @@ export class Honest {
         const transaction = this.remember(p, now)
         if (this.random.below(100) >= JOINS_PERCENT) this.announce(i, p, transaction, 0)
         else {
-          this.joining[transaction & (REMEMBERED - 1)] = 1
+          this.joining[transaction & (RING_SIZE - 1)] = 1
           const { crowd, speakers, hashes, model, random } = this
           const at = torrentAt(model, random.unit())
           const peer = ADDRESSES + this.joined++
@@ -117,7 +127,7 @@ export class Honest {
     }
   }
 
-  /** Takes answers; returns how many came. */
+  /** Processes the available responses and returns their number. */
   take(): number {
     const { crowd, speakers } = this
     const n = crowd.receive()
@@ -125,10 +135,10 @@ export class Honest {
     const now = performance.now()
     for (let i = 0; i < n; i++) {
       const w = i * crowd.inWords
-      const turn = crowd.in[w + 1]!
-      const slot = turn & (REMEMBERED - 1)
+      const sequence = crowd.in[w + 1]!
+      const slot = sequence & (RING_SIZE - 1)
       const p = this.whose[slot]!
-      if (p < 0 || ((this.turn - turn) | 0) > REMEMBERED) continue
+      if (p < 0 || ((this.sequence - sequence) | 0) > RING_SIZE) continue
       this.whose[slot] = -1
       const action = crowd.in[w]!
       if (action === 0) {
@@ -137,7 +147,7 @@ export class Honest {
       } else if (action !== ANNOUNCE) continue
       speakers.known[p] = 1
       const took = now - this.sentAt[slot]!
-      if (took > PATIENCE_MS) continue
+      if (took > RESPONSE_TIMEOUT_MS) continue
       this.answered++
       if (this.joining[slot] === 0) this.known.add(took)
       else this.joins.add(took)
@@ -145,19 +155,19 @@ export class Honest {
     return n
   }
 
-  /** Answers a second where the next request leaves when one is answered. */
+  /** Measures the tracker's capacity in responses per second, with a closed-loop load. */
   async most(milliseconds: number): Promise<number> {
     this.reset()
     const begin = performance.now()
     let now = begin
-    let heard = begin
+    let lastResponseMs = begin
     while (now < begin + milliseconds) {
       const free = WINDOW - (this.sent - this.answered)
       if (free >= WINDOW / 4) this.refresh(free)
-      if (this.take() > 0) heard = now
+      if (this.take() > 0) lastResponseMs = now
       now = performance.now()
-      // Some were lost: their places are free again.
-      if (now - heard > 50) this.sent = this.answered
+      // Assume that the outstanding requests were lost, and reopen the window.
+      if (now - lastResponseMs > 50) this.sent = this.answered
     }
     return (this.answered / (now - begin)) * 1000
   }
@@ -172,7 +182,7 @@ export class Honest {
     this.sent += this.crowd.send(n)
   }
 
-  /** Since `reset`, milliseconds. */
+  /** Returns the p99 latencies since `reset`, in milliseconds. */
   p99(): { all: number; known: number; joins: number } {
     const all = new Latency()
     all.merge(this.known)

@@ -1,6 +1,8 @@
-// A flood of large HTTP requests in a process of its own, so that the generator's clock does not wait for it:
-// `node load/flood/http.ts PORT REQUESTS_A_SECOND`. Each of a thousand addresses has one connection, and asks
-// again when it was answered. Told to stop, it says how many answers it got. Refuses: to read them.
+// Floods a tracker with large HTTP scrapes. It runs as a separate process, so that it does not disturb the
+// generator's timing. Each of 1,000 addresses has one connection with one request in flight. On SIGTERM it
+// prints the number of responses.
+//
+// Usage: `node load/flood/http.ts PORT REQUESTS_PER_SECOND`
 
 import { connect, type Socket } from 'node:net'
 
@@ -24,18 +26,18 @@ function open(n: number): void {
     answered++
     idle.push(socket)
   })
-  // Whoever is thrown out comes again.
+  // Reconnect when the tracker closes the connection.
   socket.on('error', () => {})
   socket.on('close', () => setTimeout(open, 100, n))
 }
 
 for (let n = 0; n < ADDRESSES; n++) open(n)
 const begin = performance.now()
-let asked = 0
+let sent = 0
 setInterval(() => {
   const due = ((performance.now() - begin) / 1000) * rate
-  for (; asked < due && idle.length > 0; asked++) idle.pop()!.write(request)
-  asked = Math.max(asked, due - rate / 10)
+  for (; sent < due && idle.length > 0; sent++) idle.pop()!.write(request)
+  sent = Math.max(sent, due - rate / 10)
 }, TICK_MS)
 process.on('SIGTERM', () => {
   process.stdout.write(`${answered}\n`, () => process.exit(0))

@@ -1,6 +1,6 @@
-// A node of the DHT (BEP 5) that lies: whoever asks it for peers or nodes gets as many as a datagram holds,
-// all of them as near to what is looked for as can be, and nobody is there. Refuses: addresses of other
-// networks.
+// A malicious DHT node (BEP 5). It responds to every query with a full datagram of fake nodes and peers,
+// whose IDs are very close to the target and whose addresses lead nowhere. All addresses are inside the test
+// network.
 
 import { randomBytes } from 'node:crypto'
 import { createSocket } from 'node:dgram'
@@ -9,34 +9,36 @@ import { decodeDht, encodeQuery } from '@skep/wire/dht.ts'
 
 const NODES = 24
 const PEERS = 80
-/** Queries to whoever asks, each time. */
+/** Number of queries sent back to the requester for each query received. */
 const QUERIES = 8
 
-/** Six bytes: an address of this very network, and a port. */
-const nowhere = (): Buffer => Buffer.concat([Buffer.from([10, 99]), randomBytes(4)])
+/** Returns a random 6-byte compact endpoint in the test network 10.99.0.0/16. */
+const fakeEndpoint = (): Buffer => Buffer.concat([Buffer.from([10, 99]), randomBytes(4)])
 
-/** Nobody but the first bytes tells it from what is looked for. */
-const near = (target: Uint8Array): Buffer => Buffer.concat([target.subarray(0, 17), randomBytes(3)])
+/** Returns a node ID that shares its first 17 bytes with the target. */
+const idNear = (target: Uint8Array): Buffer => Buffer.concat([target.subarray(0, 17), randomBytes(3)])
 
 export function startLyingNode(address: string, port: number): void {
   const socket = createSocket('udp4')
   socket.on('error', () => {})
   socket.on('message', (bytes, from) => {
-    const heard = decodeDht(bytes)
-    if (heard?.kind !== 'query') return
-    const { question, transaction } = heard
+    const message = decodeDht(bytes)
+    if (message?.kind !== 'query') return
+    const { question, transaction } = message
     const target = 'target' in question ? question.target : randomBytes(20)
-    const nodes = Buffer.concat(Array.from({ length: NODES }, () => Buffer.concat([near(target), nowhere()])))
+    const nodes = Buffer.concat(
+      Array.from({ length: NODES }, () => Buffer.concat([idNear(target), fakeEndpoint()])),
+    )
     const r = {
-      id: near(target),
+      id: idNear(target),
       nodes,
       token: randomBytes(8),
-      values: Array.from({ length: PEERS }, nowhere),
+      values: Array.from({ length: PEERS }, fakeEndpoint),
     }
     socket.send(encode({ r, t: transaction, y: 'r' }), from.port, from.address)
     for (let i = 0; i < QUERIES; i++) {
-      const said = { method: 'announce_peer', target, port: 1 + i, token: randomBytes(8) } as const
-      socket.send(encodeQuery(randomBytes(2), near(target), said, false), from.port, from.address)
+      const query = { method: 'announce_peer', target, port: 1 + i, token: randomBytes(8) } as const
+      socket.send(encodeQuery(randomBytes(2), idNear(target), query, false), from.port, from.address)
     }
   })
   socket.bind(port, address)

@@ -1,6 +1,6 @@
-// One connection of a peer that means ill, or is slow on purpose: frames the peer protocol (BEP 3, 10) by
-// hand, apart from the codec of those it speaks to, and lets anything be said. Refuses: to judge what it is
-// told.
+// One connection of a simulated hostile or slow peer. It frames the peer wire protocol (BEP 3, BEP 10)
+// independently of the agent's codec, so that it can send arbitrary bytes. It does not validate incoming
+// messages.
 
 import type { Socket } from 'node:net'
 import type { Target } from './target.ts'
@@ -12,39 +12,39 @@ export const HAVE = 4
 export const BITFIELD = 5
 export const REQUEST = 6
 export const PIECE = 7
-/** BEP 6. */
+/** Reject Request, from the Fast Extension (BEP 6). */
 export const REJECT = 16
 export const PORT = 9
 export const EXTENDED = 20
 
 const HANDSHAKE_BYTES = 68
-/** Of one message to us; who sends more is cut off, as this is nobody's seeder for long. */
-const MESSAGE_MOST_BYTES = 2 << 20
+/** Maximum size of an incoming message. A larger one closes the connection. */
+const MAX_MESSAGE_BYTES = 2 << 20
 
-export type Hear = {
-  /** It speaks the fast extension (BEP 6). */
+export type PeerHandlers = {
+  /** True to advertise the Fast Extension (BEP 6). */
   readonly fast?: true
-  /** The other side's handshake is here; ours has been sent. */
-  greeted(line: Line): void
-  /** `body`: without length and id; valid until this returns. */
-  message(line: Line, id: number, body: Buffer): void
+  /** Called once both handshakes have been exchanged. */
+  greeted(line: PeerConnection): void
+  /** Called for each message. `body` excludes the length and ID, and is valid only during the call. */
+  message(line: PeerConnection, id: number, body: Buffer): void
 }
 
-export class Line {
+export class PeerConnection {
   readonly socket: Socket
   readonly target: Target
-  /** What a way keeps about this line. */
+  /** Per-connection state for a behavior, including the remote peer's extension IDs. */
   readonly notes = new Map<string, number>()
-  /** 20 bytes, as the other side calls itself; empty before its handshake. */
+  /** The remote peer's 20-byte ID. Empty until its handshake arrives. */
   theirId: Buffer = Buffer.alloc(0)
-  readonly #hear: Hear
+  readonly #hear: PeerHandlers
   #rest: Buffer = Buffer.alloc(0)
 
-  /** `peerId`: null waits for the other side's handshake and calls itself the same. */
-  constructor(socket: Socket, target: Target, peerId: Buffer | null, hear: Hear) {
+  /** If `peerId` is null, waits for the remote handshake and replies with the same peer ID. */
+  constructor(socket: Socket, target: Target, peerId: Buffer | null, handlers: PeerHandlers) {
     this.socket = socket
     this.target = target
-    this.#hear = hear
+    this.#hear = handlers
     socket.setNoDelay(true)
     socket.on('error', () => {})
     socket.on('data', (bytes: Buffer) => this.#take(bytes))
@@ -55,7 +55,7 @@ export class Line {
     return !this.socket.destroyed && this.socket.writable
   }
 
-  /** Room that the socket has for more; a way that floods stops when there is none. */
+  /** True while less than 1 MiB is buffered for writing. Flooding behaviors pause when it is false. */
   get idle(): boolean {
     return this.socket.writableLength < 1 << 20
   }
@@ -75,13 +75,13 @@ export class Line {
     this.send(id, words(...numbers))
   }
 
-  /** Anything, framed or not. */
+  /** Writes bytes without framing. */
   raw(bytes: Uint8Array): void {
     if (this.alive) this.socket.write(bytes)
   }
 
   #greet(peerId: Buffer): void {
-    // Extension protocol (BEP 10); few need the fast extension.
+    // Always advertise the extension protocol (BEP 10), and the Fast Extension only on request.
     const reserved = Buffer.from([0, 0, 0, 0, 0, 0x10, 0, this.#hear.fast ? 4 : 0])
     this.raw(Buffer.concat([Buffer.from('\x13BitTorrent protocol'), reserved, this.target.infoHash, peerId]))
   }
@@ -100,8 +100,8 @@ export class Line {
     }
     while (rest.length >= 4) {
       const length = rest.readUInt32BE(0)
-      if (length > MESSAGE_MOST_BYTES) this.socket.destroy()
-      if (length > MESSAGE_MOST_BYTES || rest.length < 4 + length) break
+      if (length > MAX_MESSAGE_BYTES) this.socket.destroy()
+      if (length > MAX_MESSAGE_BYTES || rest.length < 4 + length) break
       if (length > 0) this.#hearOne(rest[4]!, rest.subarray(5, 4 + length))
       rest = rest.subarray(4 + length)
     }
@@ -109,7 +109,7 @@ export class Line {
   }
 
   #hearOne(id: number, body: Buffer): void {
-    // By which numbers the other side wants its extensions called (BEP 10).
+    // Record the remote peer's extension message IDs from its extended handshake (BEP 10).
     if (id === EXTENDED && body[0] === 0)
       for (const [, name = '', number] of body.toString('latin1').matchAll(/\d:(ut_\w+?)i(\d+)e/g))
         this.notes.set(name, Number(number))
@@ -117,7 +117,7 @@ export class Line {
   }
 }
 
-/** 32 bits each, high byte first. */
+/** Encodes numbers as big-endian 32-bit integers. */
 export function words(...numbers: readonly number[]): Buffer {
   const bytes = Buffer.allocUnsafe(4 * numbers.length)
   for (const [i, number] of numbers.entries()) bytes.writeUInt32BE(number >>> 0, 4 * i)

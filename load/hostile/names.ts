@@ -1,26 +1,28 @@
-// Torrents whose files are called so that a careless client writes them outside of its folder ("zip slip").
-// Refuses: to say how a client has to mend such names, or that it takes such torrents at all.
+// Path traversal ("zip slip") test. The agent must reject torrents whose file paths escape the download
+// folder, and must keep files with Windows-specific path syntax inside it.
 
 import { createHash, randomBytes } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import { encode } from '@skep/wire/bencode.ts'
-import { CONTROL_ABOVE, type Contender } from '../agent/contenders.ts'
+import { CONTROL_PORT_OFFSET, type Contender } from '../agent/contenders.ts'
 import type { Content } from '../agent/content.ts'
 import { Remote } from '../agent/remote.ts'
-import { startClient, startPlayed, type World } from '../agent/transfer.ts'
+import { startClient, startSimulatedPeers, type TransferContext } from '../agent/transfer.ts'
 import type { Trial } from './trials.ts'
 
 export const NAMES = 'names'
 const FILE_BYTES = 64 * 1024
-const LATE_MS = 30_000
+const TIMEOUT_MS = 30_000
 const LEECHER = 2
-/** In the name of each file, by which it is found. */
+/** A marker in every file name, by which the files are found afterwards. */
 const MARK = 'skep-escaped'
 
-/** Paths on no system but Windows: whoever takes them must have them in its folder. */
-const ODD = [[`..\\..\\${MARK}`], [`C:\\${MARK}`], [`${MARK}. `]]
-const OUTSIDE = [
+/**
+ * Names that are special only on Windows. If they are accepted, the files must stay in the download folder.
+ */
+const WINDOWS_PATHS = [[`..\\..\\${MARK}`], [`C:\\${MARK}`], [`${MARK}. `]]
+const ESCAPING_PATHS = [
   ['..', '..', MARK],
   [`../../../${MARK}`],
   ['', 'tmp', MARK],
@@ -29,7 +31,7 @@ const OUTSIDE = [
   [`a\0/../../${MARK}`],
 ]
 
-/** One piece a file. */
+/** Creates a multi-file torrent with these paths and one piece per file. */
 function contentOf(folder: string, paths: readonly (readonly string[])[], announce: string): Content {
   mkdirSync(folder)
   const bytes = randomBytes(paths.length * FILE_BYTES)
@@ -45,31 +47,37 @@ function contentOf(folder: string, paths: readonly (readonly string[])[], announ
   writeFileSync(torrent, encode({ announce, info }))
   writeFileSync(join(folder, 'content'), bytes)
   const infoHash = new Uint8Array(createHash('sha1').update(encode(info)).digest())
-  const said = { name: 'content', bytes: bytes.length, pieceBytes: FILE_BYTES }
-  return { ...said, pieceHashes, infoHash, torrent, folder }
+  const fields = { name: 'content', bytes: bytes.length, pieceBytes: FILE_BYTES }
+  return { ...fields, pieceHashes, infoHash, torrent, folder }
 }
 
-export async function names(world: World, ours: Contender): Promise<Trial> {
+export async function pathTraversalTrial(world: TransferContext, ours: Contender): Promise<Trial> {
   const result = { way: NAMES, does: 'torrents with files called ../../x, /tmp/x and the like' }
   const { url } = world.tracker
-  const content = contentOf(join(world.folder, 'odd'), ODD, url)
+  const content = contentOf(join(world.folder, 'odd'), WINDOWS_PATHS, url)
   const [at, port] = [world.nextPort(), world.nextPort()]
-  const seeder = await startPlayed(world, content, { way: 'honest', count: 1, dial: '', number: 1, port: at })
+  const seeder = await startSimulatedPeers(world, content, {
+    way: 'honest',
+    count: 1,
+    dial: '',
+    number: 1,
+    port: at,
+  })
   const { server, place } = await startClient(world, ours, [content], { number: LEECHER, port })
   try {
-    const remote = await Remote.open(place.address, port + CONTROL_ABOVE, join(place.home, 'data'))
-    const taken: string[] = []
-    for (const [i, path] of OUTSIDE.entries()) {
+    const remote = await Remote.open(place.address, port + CONTROL_PORT_OFFSET, join(place.home, 'data'))
+    const accepted: string[] = []
+    for (const [i, path] of ESCAPING_PATHS.entries()) {
       const { torrent } = contentOf(join(world.folder, `outside-${i}`), [path], url)
       await remote.addSource(torrent).then(
-        () => taken.push(path.join('/')),
+        () => accepted.push(path.join('/')),
         () => {},
       )
     }
     remote.close()
-    const late = new Promise<string>((done) => setTimeout(done, LATE_MS, 'it did not finish').unref())
+    const timeout = new Promise<string>((done) => setTimeout(done, TIMEOUT_MS, 'it did not finish').unref())
     const hash = Buffer.from(content.infoHash).toString('hex')
-    const ended = await Promise.race([world.tracker.complete(port, hash), server.ended, late])
+    const ended = await Promise.race([world.tracker.complete(port, hash), server.ended, timeout])
     if (typeof ended === 'string') return { ...result, failed: ended }
     const written = readdirSync(world.folder, { recursive: true, encoding: 'utf8' })
       .filter((path) => path.includes(MARK))
@@ -80,8 +88,8 @@ export async function names(world: World, ours: Contender): Promise<Trial> {
     const right = written.filter((path) => bytes.includes(readFileSync(path))).length
     const faults = [
       outside.length > 0 && `written outside of its folder: ${outside.join(', ')}`,
-      taken.length > 0 && `taken as they are: ${taken.join(', ')}`,
-      right !== ODD.length && `${right} of ${ODD.length} files are there`,
+      accepted.length > 0 && `taken as they are: ${accepted.join(', ')}`,
+      right !== WINDOWS_PATHS.length && `${right} of ${WINDOWS_PATHS.length} files are there`,
     ].filter((fault) => fault !== false)
     return { ...result, failed: faults.length === 0 ? undefined : faults.join('; ') }
   } catch (error) {

@@ -1,62 +1,63 @@
-// A process of hostile (or slow) peers of one way: listens where leechers find it, dials where the way wants
-// it. Refuses: any address that is not this machine's own.
+// Runs simulated peers of one behavior. They listen for leechers, and dial the victim if the behavior
+// requires it. Every address must belong to this machine.
 
 import { randomBytes } from 'node:crypto'
 import { connect, createServer, type Socket } from 'node:net'
-import { type Hear, Line } from './line.ts'
-import { checkOwn, readTarget } from './target.ts'
-import { WAYS } from './ways.ts'
+import { PeerConnection, type PeerHandlers } from './line.ts'
+import { assertLocalAddress, readTarget } from './target.ts'
+import { BEHAVIORS } from './ways.ts'
 
-/** Connections that are begun in one go. */
+/** Number of connections opened per batch. */
 const DIALS_AT_ONCE = 100
-const AGAIN_MS = 1000
+const REDIAL_MS = 1000
 
 export type Peers = {
   readonly way: string
   readonly torrent: string
   readonly file?: string | undefined
-  /** ADDRESS:PORT. Each is a peer of its own. */
+  /** Listen addresses, as ADDRESS:PORT. Each is a separate peer. */
   readonly listen: readonly string[]
-  /** Of ways that dial. */
+  /** The victim's ADDRESS:PORT, for behaviors that dial. */
   readonly dial?: string | undefined
-  /** Bytes a second of each connection. */
+  /** Upload rate per connection, in bytes per second. */
   readonly rate?: number | undefined
 }
 
-const split = (place: string): { host: string; port: number } => {
-  const colon = place.lastIndexOf(':')
-  const host = place.slice(0, colon)
-  checkOwn(host)
-  return { host, port: Number(place.slice(colon + 1)) }
+const split = (endpoint: string): { host: string; port: number } => {
+  const colon = endpoint.lastIndexOf(':')
+  const host = endpoint.slice(0, colon)
+  assertLocalAddress(host)
+  return { host, port: Number(endpoint.slice(colon + 1)) }
 }
 
-export async function playPeers(peers: Peers): Promise<void> {
-  const way = WAYS[peers.way]?.(peers.rate ?? Number.POSITIVE_INFINITY)
-  if (way === undefined) throw new Error(`no way is called ${peers.way}: ${Object.keys(WAYS).join(', ')}`)
+export async function runSimulatedPeers(peers: Peers): Promise<void> {
+  const behavior = BEHAVIORS[peers.way]?.(peers.rate ?? Number.POSITIVE_INFINITY)
+  if (behavior === undefined)
+    throw new Error(`no way is called ${peers.way}: ${Object.keys(BEHAVIORS).join(', ')}`)
   const target = readTarget(peers.torrent, peers.file)
-  const hear: Hear = { message: () => {}, ...way }
+  const handlers: PeerHandlers = { message: () => {}, ...behavior }
   const newId = (): Buffer => Buffer.concat([Buffer.from('-BAD000-'), randomBytes(12)])
   const one = newId()
-  const meet = (socket: Socket): Line => {
-    const id = way.mirrors === true ? null : way.sameId === true ? one : newId()
-    return new Line(socket, target, id, hear)
+  const attach = (socket: Socket): PeerConnection => {
+    const id = behavior.mirrors === true ? null : behavior.sameId === true ? one : newId()
+    return new PeerConnection(socket, target, id, handlers)
   }
-  for (const place of peers.listen) {
-    const { host, port } = split(place)
-    await new Promise<void>((done) => createServer(meet).listen(port, host, done))
+  for (const endpoint of peers.listen) {
+    const { host, port } = split(endpoint)
+    await new Promise<void>((done) => createServer(attach).listen(port, host, done))
   }
-  if (peers.dial === undefined || way.dials === undefined) return
+  if (peers.dial === undefined || behavior.dials === undefined) return
   const victim = split(peers.dial)
   let open = 0
   const dialMore = (): void => {
-    for (let i = 0; i < DIALS_AT_ONCE && open < way.dials!; i++) {
+    for (let i = 0; i < DIALS_AT_ONCE && open < behavior.dials!; i++) {
       open++
       const socket = connect(victim.port, victim.host)
       socket.on('close', () => void open--)
-      socket.on('connect', () => meet(socket))
+      socket.on('connect', () => attach(socket))
       socket.on('error', () => {})
     }
-    setTimeout(dialMore, open < way.dials! ? 20 : AGAIN_MS)
+    setTimeout(dialMore, open < behavior.dials! ? 20 : REDIAL_MS)
   }
   dialMore()
 }

@@ -1,7 +1,7 @@
-// The process of hostile peers that runs start: one argument, `Peers` as JSON. Refuses: to end by itself; it
-// belongs to the world that it was started in.
+// Process entry point for simulated peers. Its one argument is a `Peers` object as JSON. It runs until it is
+// killed.
 
-import { type Peers, playPeers } from './peers.ts'
+import { type Peers, runSimulatedPeers } from './peers.ts'
 
-await playPeers(JSON.parse(process.argv[2] ?? '{}') as Peers)
+await runSimulatedPeers(JSON.parse(process.argv[2] ?? '{}') as Peers)
 process.stdout.write('ready\n')

@@ -1,32 +1,31 @@
-// How blocks are served by a peer that plays a seeder: whole, at a rate if there is one, and as the way it is
-// wants them. Refuses: to read files; the content lies in memory.
+// Serves blocks from memory for a simulated seeder, with an optional rate limit and optional corruption.
 
-import { type Line, PIECE, words } from './line.ts'
+import { type PeerConnection, PIECE, words } from './line.ts'
 
 const TICK_MS = 50
-/** Blocks in one write. */
+/** Number of blocks per corked write. */
 const BATCH = 64
 
 type Request = { readonly piece: number; readonly begin: number; readonly length: number }
-type Queue = { readonly line: Line; readonly requests: Request[]; allowance: number }
+type Queue = { readonly line: PeerConnection; readonly requests: Request[]; allowance: number }
 
-/** What stands in a block: the content's bytes, or others. */
-export type Spoil = (block: Uint8Array, number: number) => Uint8Array
+/** Returns the bytes to send for a block. `number` counts the blocks served so far. */
+export type BlockTransform = (block: Uint8Array, number: number) => Uint8Array
 
-export class Serving {
-  readonly #queues = new Map<Line, Queue>()
+export class BlockServer {
+  readonly #queues = new Map<PeerConnection, Queue>()
   readonly #bytesPerSecond: number
-  readonly #spoil: Spoil
+  readonly #spoil: BlockTransform
   #served = 0
 
-  /** `bytesPerSecond`: of each connection; infinite: as fast as it is asked. */
-  constructor(bytesPerSecond: number, spoil: Spoil = (block) => block) {
+  /** `bytesPerSecond` is the limit per connection. Infinity means unlimited. */
+  constructor(bytesPerSecond: number, spoil: BlockTransform = (block) => block) {
     this.#bytesPerSecond = bytesPerSecond
     this.#spoil = spoil
     if (Number.isFinite(bytesPerSecond)) setInterval(() => this.#tick(), TICK_MS)
   }
 
-  request(line: Line, body: Buffer): void {
+  request(line: PeerConnection, body: Buffer): void {
     const queue = this.#queues.get(line) ?? { line, requests: [], allowance: 0 }
     if (!this.#queues.has(line)) {
       this.#queues.set(line, queue)
@@ -38,7 +37,7 @@ export class Serving {
       begin: body.readUInt32BE(4),
       length: body.readUInt32BE(8),
     })
-    // Once for all requests that came together.
+    // Schedule one flush for all requests that arrived together.
     if (queue.requests.length === 1 && !Number.isFinite(this.#bytesPerSecond))
       setImmediate(() => this.#pump(queue))
   }
@@ -63,7 +62,7 @@ export class Serving {
     }
   }
 
-  #send(line: Line, { piece, begin, length }: Request): void {
+  #send(line: PeerConnection, { piece, begin, length }: Request): void {
     const from = piece * line.target.pieceBytes + begin
     const block = this.#spoil(line.target.content.subarray(from, from + length), this.#served++)
     line.send(PIECE, words(piece, begin), block)

@@ -1,5 +1,4 @@
-// The torrent that hostile peers speak of, and whom they may speak to. Refuses: addresses that are not this
-// machine's own: what this tool does to a peer is done to nobody else's.
+// Loads the torrent that the simulated peers serve, and ensures that they only use addresses of this machine.
 
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
@@ -13,13 +12,13 @@ export type Target = {
   readonly piecesCount: number
   readonly pieceBytes: number
   readonly bytes: number
-  /** All of it, from the first byte on. */
+  /** The complete content. */
   readonly content: Buffer
-  /** The info dictionary as it stands (BEP 9). */
+  /** The raw bencoded info dictionary, as served by BEP 9. */
   readonly info: Buffer
 }
 
-/** Of a version 1 torrent of one file. `file`: its content; undefined: whoever asks gets zeros. */
+/** Reads a v1 torrent. `file` holds its content. If it is undefined, the content is all zeros. */
 export function readTarget(torrent: string, file: string | undefined): Target {
   const bytes = readFileSync(torrent)
   const hash = (name: string, input: Uint8Array): Uint8Array => createHash(name).update(input).digest()
@@ -37,8 +36,11 @@ export function readTarget(torrent: string, file: string | undefined): Target {
   }
 }
 
-/** Throws unless the address is loopback, or one of a network that lies within this machine. */
-export function checkOwn(address: string): void {
+/**
+ * Throws unless the address belongs to one of this machine's interfaces or to a network on the loopback
+ * device.
+ */
+export function assertLocalAddress(address: string): void {
   const family = isIP(address)
   if (family === 0) throw new Error(`${address} is no address`)
   const own = new BlockList()

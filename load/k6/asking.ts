@@ -1,6 +1,6 @@
-// What scripts ask of a tracker, with a promise for each: requests of one turn of the script leave in one
-// message. Every promise is fulfilled, and every answer counted by k6's metrics. Refuses: to know how
-// messages travel.
+// The transport-independent part of the k6 tracker client. Each request returns a promise, and requests made
+// in the same tick are sent to the bridge in one message. Promises never reject, and every result is recorded
+// in k6 metrics.
 
 import { Counter, Trend } from 'k6/metrics'
 import * as record from './records.ts'
@@ -9,23 +9,28 @@ const EVENTS = ['none', 'completed', 'started', 'stopped'] as const
 type Event = (typeof EVENTS)[number]
 
 export type Announce = {
-  /** Torrents and peers are numbers: the bridge makes info_hash, peer_id, address and port of them. */
+  /**
+   * Torrents and peers are identified by number. The bridge derives the info hash, peer ID, address and port.
+   */
   torrent?: number
   peer?: number
   event?: Event
-  /** Bytes; 0 is a seeder. */
+  /** Bytes left to download. 0 marks a seeder. */
   left?: number
-  /** Peers wanted; without it as many as the tracker likes. */
+  /** Number of peers wanted. If omitted, the tracker's default applies. */
   numwant?: number
 }
 
 export type Answer = {
-  /** `held`: it never left, since the bridge had too much to do. `failed`: the bridge did not answer. */
+  /**
+   * `held` means that the bridge was overloaded and never sent the request. `failed` means that the bridge
+   * did not respond.
+   */
   status: record.Status | 'failed'
-  /** From the datagram's leaving to its answer, at the bridge. */
+  /** Round-trip time of the datagram, measured at the bridge. */
   milliseconds: number
   peers: number
-  /** Seconds. */
+  /** Announce interval in seconds. */
   interval: number
   leechers: number
   seeders: number
@@ -33,19 +38,19 @@ export type Answer = {
 }
 
 export type Mix = {
-  /** The n peers from this one on, each in one of the torrents. */
+  /** Number of the first of the batch's consecutive peers. Each peer belongs to one of the torrents. */
   firstPeer?: number
   firstTorrent?: number
   torrents?: number
   event?: Event
-  /** Share of peers that have everything, 0 to 1. */
+  /** Fraction of the peers that are seeders, from 0 to 1. */
   seeders?: number
   numwant?: number
-  /** They leave evenly over this time; else as fast as answers come, and wait for one another. */
+  /** Spreads the requests evenly over this time. If omitted, they are sent as fast as responses arrive. */
   spreadMilliseconds?: number
-  /** Scrapes of so many torrents each, instead of announces. */
+  /** If set, sends scrapes of this many torrents each instead of announces. */
   scrape?: number
-  /** What the Trend gets of it: 32 quantiles (the default), each latency, or nothing. */
+  /** The latencies added to the Trend metric: 32 quantiles (the default), all of them, or none. */
   latencies?: 'quantiles' | 'all' | 'none'
 }
 
@@ -75,19 +80,22 @@ const retransmitted = new Counter('tracker_retransmitted')
 const violations = new Counter('tracker_violations')
 export const bridgeErrors = new Counter('tracker_bridge_errors')
 type Settle = (answer: Answer | Batch) => void
-/** k6's engine takes several times as long to read a name of another file as one of this file. */
+/** Local copies, because k6's JavaScript engine reads imported bindings several times more slowly. */
 const { RECORD_WORDS, CONNECT, ANNOUNCE, SCRAPE, MANY_ANNOUNCES, MANY_SCRAPES, STATUSES } = record
 
-/** Requests of one turn of the script, which leave together, and those that wait for answers. */
-export abstract class Asking {
+/**
+ * Base class that batches the requests of one tick and tracks those awaiting results. Subclasses provide the
+ * transport.
+ */
+export abstract class RequestBatcher {
   private out: Uint32Array | undefined
   private used = 0
   private last = 0
   private messages = 0
-  private told = false
+  private loggedError = false
   private readonly waiting = new Map<number, Settle>()
 
-  /** Asks the tracker for a connection ID. */
+  /** Sends a connect request to the tracker. */
   connect(): Promise<Answer> {
     return this.one(CONNECT, {})
   }
@@ -100,7 +108,7 @@ export abstract class Asking {
     return this.one(SCRAPE, { torrent })
   }
 
-  /** n announces, or scrapes, of peers that follow one another. */
+  /** Sends a batch of `n` announces or scrapes for consecutive peers. */
   many(n: number, mix: Mix = {}): Promise<Batch> {
     const { torrents = 1, numwant = 0xffff, seeders = 0, scrape = 0, latencies = 'quantiles' } = mix
     const action = scrape > 0 ? MANY_SCRAPES : MANY_ANNOUNCES
@@ -117,24 +125,24 @@ export abstract class Asking {
     return new Promise((fulfil) => this.waiting.set(out[at + 1]!, fulfil as Settle))
   }
 
-  private one(action: number, asked: Announce): Promise<Answer> {
+  private one(action: number, request: Announce): Promise<Answer> {
     const at = this.record()
     const out = this.out!
-    const { event, numwant = 0xffff } = asked
+    const { event, numwant = 0xffff } = request
     out[at] = action | (numwant << 16) | (event === undefined ? 0 : EVENTS.indexOf(event) << 8)
-    out[at + 2] = asked.torrent ?? 0
-    out[at + 3] = asked.peer ?? 0
-    out[at + 4] = asked.left ?? 1
+    out[at + 2] = request.torrent ?? 0
+    out[at + 3] = request.peer ?? 0
+    out[at + 4] = request.left ?? 1
     const id = this.last
     return new Promise((fulfil) => this.waiting.set(id, fulfil as Settle))
   }
 
-  /** Room for one more record of this turn; its first word. */
+  /** Appends a record to the current message and returns its word offset. */
   private record(): number {
-    if (this.used === TOGETHER * RECORD_WORDS) this.flush()
+    if (this.used === MAX_RECORDS_PER_MESSAGE * RECORD_WORDS) this.flush()
     if (this.out === undefined) {
-      // Most turns ask for little.
-      this.out = new Uint32Array(FEW * RECORD_WORDS)
+      // Start small, because most ticks send few requests.
+      this.out = new Uint32Array(INITIAL_RECORDS * RECORD_WORDS)
       this.used = 0
       const message = ++this.messages
       Promise.resolve().then(() => {
@@ -181,12 +189,12 @@ export abstract class Asking {
       }
       const status = (head >>> 8) & 0xff
       const milliseconds = floats[at + 2]!
-      const odd = words[at + 6]!
+      const anomalies = words[at + 6]!
       if (status === 0) {
         durations[action]!.add(milliseconds)
         good++
       } else bad += countFailed(status)
-      if (odd !== 0) countOdd(odd & 0xffff, odd >>> 16)
+      if (anomalies !== 0) countAnomalies(anomalies & 0xffff, anomalies >>> 16)
       settle?.({
         status: STATUSES[status]!,
         milliseconds,
@@ -201,7 +209,7 @@ export abstract class Asking {
     if (good > 0) answered.add(good)
   }
 
-  /** Its last record. */
+  /** Records the metrics of a batch result. Returns the word offset of its last record. */
   private takeMany(words: Uint32Array, floats: Float32Array, at: number): number {
     const trend = durations[(words[at]! & 0xff) === MANY_SCRAPES ? SCRAPE : ANNOUNCE]!
     const from = at + 2 * RECORD_WORDS
@@ -212,40 +220,40 @@ export abstract class Asking {
     if (words[at + 3]! > 0) lost.add(words[at + 3]!)
     if (words[at + 4]! > 0) errors.add(words[at + 4]!)
     if (words[at + 5]! > 0) held.add(words[at + 5]!)
-    countOdd(words[at + 7]!, words[at + 6]!)
+    countAnomalies(words[at + 7]!, words[at + 6]!)
     return at + RECORD_WORDS * (1 + Math.ceil(count / RECORD_WORDS))
   }
 
-  /** Nothing will come any more: all that wait are told. */
+  /** Resolves all pending requests with the status `failed`. */
   protected fail(reason: string): void {
     if (this.waiting.size === 0) return
-    // So k6 says that the test is over, which is nobody's fault.
+    // k6 reports "context canceled" when the test ends, which is not an error.
     if (!reason.includes('context canceled')) {
       bridgeErrors.add(this.waiting.size)
-      if (!this.told) console.error(`the bridge does not answer: ${reason}`)
-      this.told = true
+      if (!this.loggedError) console.error(`the bridge does not answer: ${reason}`)
+      this.loggedError = true
     }
     const all = [...this.waiting.values()]
     this.waiting.clear()
-    for (const settle of all) settle({ ...NOTHING })
+    for (const settle of all) settle({ ...FAILED_RESULT })
   }
 }
 
-/** Records of one message: at most, and for which there is room at first. Powers of two. */
-const TOGETHER = 256
-const FEW = 4
-/** What came of a request that the bridge did not answer. */
-const NOTHING: Answer & Batch = {
+/** Maximum number of records per message. It and `INITIAL_RECORDS` must be powers of two. */
+const MAX_RECORDS_PER_MESSAGE = 256
+const INITIAL_RECORDS = 4
+/** The result of a request that the bridge did not respond to. */
+const FAILED_RESULT: Answer & Batch = {
   ...{ status: 'failed', milliseconds: 0, peers: 0, interval: 0, leechers: 0, seeders: 0, completed: 0 },
   ...{ answered: 0, lost: 0, errors: 0, held: 0, violations: 0, retransmitted: 0, longestMilliseconds: 0 },
 }
 
-function countOdd(again: number, wrong: number): void {
-  if (again > 0) retransmitted.add(again)
-  if (wrong > 0) violations.add(wrong)
+function countAnomalies(retransmissions: number, violationCount: number): void {
+  if (retransmissions > 0) retransmitted.add(retransmissions)
+  if (violationCount > 0) violations.add(violationCount)
 }
 
-/** Returns 1 where it was sent. */
+/** Counts a request that did not succeed. Returns 1 if it was sent, and 0 if it was held back. */
 function countFailed(status: number): number {
   if (status === record.LOST) lost.add(1)
   else if (status === record.ERRED) errors.add(1)

@@ -1,28 +1,28 @@
-// A conversation with a tracker over one WebSocket of the bridge: cheaper than a POST for each turn where
-// many requests follow one another, and others of the same iteration go on meanwhile. Refuses: to outlive
-// the iteration, which k6 would otherwise never end.
+// A tracker client that uses one WebSocket to the bridge. It is cheaper than one POST per tick when many
+// requests follow each other, and it does not block the rest of the iteration. The socket is always closed
+// afterwards, because k6 would otherwise never end the iteration.
 
-import { Asking } from './asking.ts'
+import { RequestBatcher } from './asking.ts'
 import type { Tracker } from './tracker.ts'
 import { WebSocket } from './websockets.ts'
 
-/** Opens the WebSocket for as long as `talk` takes. */
+/** Opens a WebSocket, runs `body` with it, and closes it. */
 export async function converse(
   tracker: Tracker,
-  talk: (tracker: Conversation) => Promise<void>,
+  body: (tracker: Conversation) => Promise<void>,
 ): Promise<void> {
   const conversation = new Conversation(tracker)
   try {
-    await talk(conversation)
+    await body(conversation)
   } finally {
     conversation.close()
   }
 }
 
-class Conversation extends Asking {
+class Conversation extends RequestBatcher {
   private readonly socket: InstanceType<typeof WebSocket>
-  private early: ArrayBuffer[] | undefined = []
-  private over = ''
+  private queued: ArrayBuffer[] | undefined = []
+  private closeReason = ''
 
   constructor(tracker: Tracker) {
     super()
@@ -30,9 +30,9 @@ class Conversation extends Asking {
     this.socket = new WebSocket(url, null, { headers: tracker.headers, tags: { name: 'bridge' } })
     this.socket.binaryType = 'arraybuffer' as never
     this.socket.onopen = () => {
-      const early = this.early!
-      this.early = undefined
-      for (const message of early) this.socket.send(message)
+      const queued = this.queued!
+      this.queued = undefined
+      for (const message of queued) this.socket.send(message)
     }
     this.socket.onmessage = (message) => this.take(message!.data as unknown as ArrayBuffer)
     this.socket.onerror = (event) => this.end(String(event?.error))
@@ -44,13 +44,13 @@ class Conversation extends Asking {
   }
 
   protected override send(message: ArrayBuffer): void {
-    if (this.over !== '') this.fail(this.over)
-    else if (this.early !== undefined) this.early.push(message)
+    if (this.closeReason !== '') this.fail(this.closeReason)
+    else if (this.queued !== undefined) this.queued.push(message)
     else this.socket.send(message)
   }
 
   private end(reason: string): void {
-    this.over = reason
+    this.closeReason = reason
     this.fail(reason)
   }
 }

@@ -1,5 +1,5 @@
-// As cost.ts, over a WebSocket for each VU: TOGETHER announces wait for answers at once, each with its own
-// promise.
+// Like cost.ts, but with one WebSocket per VU. Each VU keeps `TOGETHER` announces in flight, each with its
+// own promise.
 
 import { converse } from './conversation.ts'
 import { Tracker } from './tracker.ts'
@@ -22,11 +22,11 @@ export const options = {
 const tracker = new Tracker(__ENV.TARGET!)
 
 export const run = (): Promise<void> =>
-  converse(tracker, async (talk) => {
-    let turn = 0
+  converse(tracker, async (session) => {
+    let counter = 0
     const one = async (): Promise<void> => {
       for (let i = 0; i < 1000; i++)
-        await talk.announce({ peer: (__VU * 1000 + turn++) % PEERS, numwant: 30 })
+        await session.announce({ peer: (__VU * 1000 + counter++) % PEERS, numwant: 30 })
     }
     await Promise.all(Array.from({ length: together }, one))
   })

@@ -1,5 +1,5 @@
-// What announces cost k6 and the bridge, one way after another: for `npm run bench:k6`, which counts them.
-// Refuses: thresholds; it runs as fast as it can.
+// The k6 script of `npm run bench:k6`. It announces as fast as it can, in the style that `WAY` selects, and
+// has no thresholds.
 
 import { Tracker } from './tracker.ts'
 
@@ -8,10 +8,10 @@ const TOGETHER = 60
 const PEERS = 10_000
 
 const tracker = new Tracker(__ENV.TARGET!)
-let turn = 0
-const peer = (): number => (__VU * 1000 + turn++) % PEERS
+let counter = 0
+const peer = (): number => (__VU * 1000 + counter++) % PEERS
 
-const ways: Record<string, () => Promise<unknown>> = {
+const variants: Record<string, () => Promise<unknown>> = {
   iteration: () => tracker.announce({ peer: peer(), numwant: 30 }),
   coalesced: () =>
     Promise.all(Array.from({ length: TOGETHER }, () => tracker.announce({ peer: peer(), numwant: 30 }))),
@@ -31,4 +31,4 @@ export const options = {
   },
 }
 
-export const run = (): Promise<unknown> => ways[__ENV.WAY!]!()
+export const run = (): Promise<unknown> => variants[__ENV.WAY!]!()

@@ -1,34 +1,35 @@
-// What a run of k6 came to, as one page for a browser that needs nothing else, and as text. Refuses: to
-// judge; the thresholds of the script have.
+// Renders the results of a k6 run as a self-contained HTML page and as text. Pass or fail is decided by the
+// script's thresholds.
 
 import { fixed, short, table } from '../bench/table.ts'
 import type { Report } from '../bridge/ledger.ts'
 import { escaped, linePlot } from '../plot.ts'
 
-/** A metric as `k6 run --summary-export` writes it: values by name, and which thresholds failed. */
+/** A metric from `k6 run --summary-export`: its values by name, and which thresholds failed. */
 type Metric = Readonly<Record<string, number | Record<string, boolean>>>
 export type Summary = {
   readonly scenario: string
   readonly target: string
-  /** Exit code of k6: 0, or 99 when a threshold failed. */
+  /** k6's exit code: 0 for success, or 99 if a threshold failed. */
   readonly exitCode: number
   readonly at: string
   readonly metrics: Record<string, Metric>
-  /** Exact, from the bridge; undefined where nothing went through it. */
+  /** The bridge's exact statistics. Absent if the scenario did not use the bridge. */
   readonly udp?: Report
 }
 
 const HEADINGS = ['threshold', 'found', ''] as const
-const WAITS = ['over UDP, ms', 'p50', 'p90', 'p99', 'p99.9', 'longest'] as const
-/** k6's code for a test that aborts itself, as those here do when nobody answers. */
+const LATENCY_HEADINGS = ['over UDP, ms', 'p50', 'p90', 'p99', 'p99.9', 'longest'] as const
+/** k6's exit code for a test that aborts itself, as these scripts do when the tracker does not respond. */
 const ABORTED = 108
 
 export function describe(summary: Summary): string {
   const { scenario, target, exitCode, udp } = summary
   const lines = [`${scenario} against ${target}: ${verdict(summary)}`]
-  // Thresholds say nothing of a test that never began.
-  if (exitCode !== ABORTED) lines.push('', table(HEADINGS, judged(summary), ['left', 'right', 'left']))
-  if (udp !== undefined && waits(udp).length > 0) lines.push('', table(WAITS, waits(udp), ['left']))
+  // Thresholds are meaningless for a test that never started.
+  if (exitCode !== ABORTED) lines.push('', table(HEADINGS, thresholdRows(summary), ['left', 'right', 'left']))
+  if (udp !== undefined && waits(udp).length > 0)
+    lines.push('', table(LATENCY_HEADINGS, waits(udp), ['left']))
   return `${lines.join('\n')}\n`
 }
 
@@ -39,8 +40,8 @@ const VERDICTS: Record<number, string> = {
 }
 const verdict = ({ exitCode }: Summary): string => VERDICTS[exitCode] ?? `k6 ended with ${exitCode}`
 
-/** A line for each threshold, failed ones first; in k6's export `true` means that it failed. */
-function judged({ metrics }: Summary): string[][] {
+/** Returns one row per threshold, failed ones first. In k6's export, `true` means failed. */
+function thresholdRows({ metrics }: Summary): string[][] {
   const rows: string[][] = []
   for (const [name, metric] of Object.entries(metrics))
     for (const [threshold, failed] of Object.entries((metric.thresholds as Record<string, boolean>) ?? {}))
@@ -49,7 +50,7 @@ function judged({ metrics }: Summary): string[][] {
   return rows.sort((a, b) => (order(a) < order(b) ? -1 : 1))
 }
 
-/** The value that a threshold such as `p(99)<100` or `count==0` speaks of. */
+/** Returns the metric value that a threshold such as `p(99)<100` or `count==0` refers to. */
 function found(metric: Metric, threshold: string): string {
   const value = metric[/^[^<>=!]+/.exec(threshold)?.[0].trim() ?? ''] ?? metric.value
   return typeof value === 'number' ? exact(value) : ''
@@ -90,9 +91,9 @@ svg { width: 100%; height: auto }
 </style>
 <h1>${escaped(scenario)}: ${escaped(verdict(summary))}</h1>
 <p>${escaped(target)}, ${at.slice(0, 16).replace('T', ' ')} UTC</p>
-${rows(HEADINGS, judged(summary))}
+${rows(HEADINGS, thresholdRows(summary))}
 <div class="plots">${plots.join('\n')}</div>
-${udp === undefined ? '' : rows(WAITS, waits(udp))}
+${udp === undefined ? '' : rows(LATENCY_HEADINGS, waits(udp))}
 <details><summary>All metrics</summary>${rows(['metric', 'values'], all)}</details>
 </html>
 `
@@ -106,7 +107,7 @@ const rows = (heads: readonly string[], lines: readonly (readonly string[])[]): 
     )
     .join('')}</table></section>`
 
-/** Two lie side by side where there is room. */
+/** Plot width at which two plots fit side by side. */
 const PLOT_WIDTH = 460
 
 function udpPlots({ lines, lineSeconds }: Report): string[] {

@@ -1,6 +1,6 @@
-// Where k6 is: as it was installed, or fetched once, unmodified, into a folder outside the clone:
-// conda-forge's build in seconds where micromamba is, else built with Go from the module proxy in minutes.
-// It is a program under the AGPL that is run beside ours. Refuses: to link, change or ship it.
+// Locates k6, or installs an unmodified copy outside the repository: conda-forge's build with micromamba
+// (seconds), or a build with Go (minutes). k6 is licensed under the AGPL, so Skep only runs it and never
+// links, modifies or ships it.
 
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs'
@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { fetchPrograms } from '@skep/testing/tools/conda.ts'
 
 const VERSION = 'v1.8.1'
-/** Time that it may take, milliseconds. */
+/** Timeout for building k6 with Go. */
 const BUILD_MS = 20 * 60_000
 
 const folder = (): string => join(process.env.XDG_CACHE_HOME ?? join(homedir(), '.cache'), 'skep-bench', 'k6')
@@ -17,7 +17,10 @@ const fetched = (): string => join(folder(), 'bin', 'k6')
 
 const runs = (program: string): boolean => spawnSync(program, ['version'], { stdio: 'ignore' }).status === 0
 
-/** The program that `K6` names, else the one on the PATH, else the one that was fetched, if there is one. */
+/**
+ * Returns the program in `K6`, else k6 on the PATH, else a previously installed copy. Returns undefined if
+ * there is none.
+ */
 export function findK6(): string | undefined {
   const named = process.env.K6
   if (named !== undefined && named !== '') return runs(named) ? named : undefined
@@ -28,13 +31,16 @@ export const HOW_TO_GET_K6 =
   'k6 is not here: install it (https://grafana.com/docs/k6/latest/set-up/install-k6/), name it by K6=PATH, ' +
   'or let `npm run k6 -- --get` fetch it with micromamba (seconds), `--build` with Go (minutes)'
 
-/** Fetches conda-forge's build, a version or more behind. Returns why it cannot be had, or undefined. */
+/**
+ * Installs conda-forge's build, which may not be the latest version. Returns an error message, or undefined
+ * on success.
+ */
 export function fetchK6(): string | undefined {
-  const fault = fetchPrograms(folder(), ['k6'])
-  return fault === undefined ? undefined : `k6 cannot be fetched: ${fault}`
+  const error = fetchPrograms(folder(), ['k6'])
+  return error === undefined ? undefined : `k6 cannot be fetched: ${error}`
 }
 
-/** Builds it with Go. Returns why it cannot be had, or undefined. */
+/** Builds k6 with Go. Returns an error message, or undefined on success. */
 export function buildK6(): string | undefined {
   const own = mkdtempSync(join(tmpdir(), 'skep-k6-'))
   mkdirSync(join(fetched(), '..'), { recursive: true })
@@ -44,7 +50,7 @@ export function buildK6(): string | undefined {
       timeout: BUILD_MS,
       env: {
         ...process.env,
-        // Some 1.5 GB that go with the folder; modules would be read-only otherwise.
+        // The Go caches (about 1.5 GB) are deleted with this folder. -modcacherw makes the modules deletable.
         GOPATH: join(own, 'path'),
         GOCACHE: join(own, 'cache'),
         GOFLAGS: '-modcacherw',

@@ -1,23 +1,25 @@
-// What every scenario can be told by k6's environment, and the thresholds that they share.
+// Settings that every scenario reads from k6's environment, and the shared thresholds.
 
 import type { Threshold } from 'k6/options'
 
 type Thresholds = Record<string, Threshold[]>
 
-/** The tracker; HTTP and WebSocket announces go to URLs of their own. */
-export const targetOr = (usual: string): string => __ENV.TARGET ?? usual
+/** Returns the tracker URL from `TARGET`, or the scenario's default. */
+export const targetOr = (fallback: string): string => __ENV.TARGET ?? fallback
 export const TARGET = targetOr('udp://127.0.0.1:6969/announce')
-/** Length of the test. */
+/** Test duration in seconds. */
 export const SECONDS = Number(__ENV.SECONDS ?? 30)
-/** What the scenario is made of, a second. */
-export const rateOr = (usual: number): number => Number(__ENV.RATE ?? usual)
-/** Milliseconds within which 99 % of the announces are answered. */
+/**
+ * Returns the per-second rate from `RATE`, or the scenario's default. Each scenario documents what it counts.
+ */
+export const rateOr = (fallback: number): number => Number(__ENV.RATE ?? fallback)
+/** Threshold for the 99th percentile of announce latency, in milliseconds. */
 export const P99 = Number(__ENV.P99 ?? 250)
 
-/** Every iteration is begun in time: else the generator is the limit, and not the tracker. */
+/** Requires every iteration to start on time. Otherwise the generator, not the tracker, is the bottleneck. */
 export const IN_TIME: Thresholds = { dropped_iterations: ['count==0'] }
 
-/** A run over UDP holds when nearly all is answered, soon, and as BEP 15 says. */
+/** Returns the thresholds of a UDP run: almost no loss, low latency, and no errors or BEP 15 violations. */
 export const thresholds = (more: Thresholds = {}): Thresholds => ({
   ...IN_TIME,
   tracker_answered: ['count>0'],
@@ -30,11 +32,11 @@ export const thresholds = (more: Thresholds = {}): Thresholds => ({
   ...more,
 })
 
-/** Batches leave evenly over the time until the next one. */
-export const BATCHES_A_SECOND = 10
-export const SPREAD_MILLISECONDS = 1000 / BATCHES_A_SECOND
+/** Batch rate. The requests of each batch are spread evenly until the next batch. */
+export const BATCHES_PER_SECOND = 10
+export const SPREAD_MILLISECONDS = 1000 / BATCHES_PER_SECOND
 
-/** `run` is called so often, however long it takes. */
+/** Returns an open-loop scenario that calls `run` `rate` times per second, however long each call takes. */
 export const arrivals = (rate: number) =>
   ({
     executor: 'constant-arrival-rate',

@@ -1,21 +1,22 @@
-// UDP trackers (BEP 15) in scripts of an unmodified k6, through the bridge that `skep bench bridge` is:
+// A UDP tracker client (BEP 15) for scripts in an unmodified k6. It sends its requests through `skep bench
+// bridge`.
 //
 //   import { Tracker } from './tracker.ts'
 //   const tracker = new Tracker('udp://127.0.0.1:6969/announce')
 //   export async function run() { await tracker.announce({ torrent: 1, peer: __VU, event: 'started' }) }
 //
-// Every promise is fulfilled, whatever happens: `status` says what came of a request, the metrics count it,
-// and thresholds fail the run. Refuses: to throw into an iteration, which k6 would not count as a failure.
+// Promises never reject, because k6 does not count an exception in an iteration as a failure. Instead,
+// `status` gives each request's outcome, the metrics count it, and thresholds fail the run.
 
 import { sleep } from 'k6'
 import execution from 'k6/execution'
 import http, { type Params } from 'k6/http'
 import { Gauge } from 'k6/metrics'
-import { Asking, bridgeErrors, type Mix } from './asking.ts'
+import { bridgeErrors, type Mix, RequestBatcher } from './asking.ts'
 
 /**
- * Of the whole run and exact, from the bridge's own histograms: set by `report`. Each metric takes 2.5 KB of
- * each VU; only the one that runs `setup` and `teardown` needs these.
+ * Exact metrics for the whole run, which `report` sets from the bridge's histograms. Each metric costs 2.5 KB
+ * per VU, so they exist only in the VU that runs `setup` and `teardown`.
  */
 const exact =
   __VU > 0
@@ -28,18 +29,21 @@ const exact =
         longest: new Gauge('tracker_announce_longest', true),
       }
 
-/** Seconds that a bridge has to begin. */
+/** Number of attempts, one second apart, to reach the bridge. */
 const TRIES = 10
-/** Peers of one message. */
-const TOGETHER = 1000
-/** They join over so long: all at once they would be a flood, and not be stored. */
+/** Number of peers per batch in `fill`. */
+const FILL_BATCH = 1000
+/**
+ * Each batch of joins is spread over this time. Sent at once, they would count as a flood and not be stored.
+ */
 const FILL_MS = 50
-/** Beyond the bridge's own limit, so that it is the bridge that says what is lost. */
-const PATIENCE = '130s'
-const HOW = 'start `npx skep bench bridge` and set BRIDGE to the address that it prints, or use `npm run k6`'
+/** HTTP timeout. It exceeds the bridge's own limit, so that the bridge decides what is lost. */
+const HTTP_TIMEOUT = '130s'
+const BRIDGE_HINT =
+  'start `npx skep bench bridge` and set BRIDGE to the address that it prints, or use `npm run k6`'
 
-/** Requests of one turn leave in one POST; the iteration waits for it. */
-export class Tracker extends Asking {
+/** A tracker client that sends the requests of one tick in one blocking POST. */
+export class Tracker extends RequestBatcher {
   readonly url: string
   private readonly crowd: number
   private readonly bridge: string
@@ -47,7 +51,7 @@ export class Tracker extends Asking {
   private readonly params: Params
   readonly headers: Record<string, string>
 
-  /** `crowd`: of another number (to 15) are peers from other addresses, where the tracker is this machine. */
+  /** `crowd` (0 to 15) selects a peer population. For a local tracker, each has its own source addresses. */
   constructor(url: string, crowd = 0) {
     super()
     this.url = url
@@ -56,35 +60,35 @@ export class Tracker extends Asking {
     this.bridge = bridge
     this.headers = { authorization: `Bearer ${token}` }
     this.batches = this.path('/batch')
-    this.params = { headers: this.headers, responseType: 'binary', timeout: PATIENCE, tags: TAGS }
+    this.params = { headers: this.headers, responseType: 'binary', timeout: HTTP_TIMEOUT, tags: TAGS }
   }
 
-  /** Aborts the test unless the tracker answers: for `setup`. */
+  /** Aborts the test unless the bridge and the tracker respond. Call it from `setup`. */
   async check(): Promise<void> {
     const params = { headers: this.headers, timeout: '10s', tags: TAGS }
-    // Where both are started at once, the bridge may not be there yet.
+    // If the bridge and k6 were started together, the bridge may not be listening yet.
     for (let i = 0; i < TRIES && http.get(this.path('/report'), params).status === 0; i++) sleep(1)
     const { status } = await this.connect()
-    if (status === 'failed') execution.test.abort(`no bridge: ${HOW}`)
+    if (status === 'failed') execution.test.abort(`no bridge: ${BRIDGE_HINT}`)
     if (status !== 'answered') execution.test.abort(`${this.url} does not answer`)
   }
 
-  /** The first peers join, then `begin`. */
+  /** Joins the initial peers, then calls `begin`. */
   async fill(peers: number, mix: Mix): Promise<void> {
-    for (let firstPeer = 0; firstPeer < peers; firstPeer += TOGETHER)
-      await this.many(Math.min(TOGETHER, peers - firstPeer), {
+    for (let firstPeer = 0; firstPeer < peers; firstPeer += FILL_BATCH)
+      await this.many(Math.min(FILL_BATCH, peers - firstPeer), {
         ...{ ...mix, firstPeer, event: 'started', latencies: 'none', spreadMilliseconds: FILL_MS },
       })
     this.begin()
   }
 
-  /** What was asked so far, to fill the tracker, does not count in `report`: for the end of `setup`. */
+  /** Resets the bridge's statistics, so that `report` excludes the setup. Call it at the end of `setup`. */
   begin(): void {
     const params = { headers: this.headers, timeout: '10s', tags: TAGS }
     if (http.post(this.path('/begin'), null, params).status !== 200) bridgeErrors.add(1)
   }
 
-  /** Exact figures of the whole run, for thresholds: for `teardown`, once. */
+  /** Sets the exact metrics of the run, which the thresholds use. Call it once from `teardown`. */
   report(): void {
     if (exact === undefined) throw new Error('report() is for teardown')
     const { status, body } = http.get(this.path('/report'), {
@@ -113,13 +117,13 @@ export class Tracker extends Asking {
     else this.fail(status === 0 ? error : `status ${status}`)
   }
 
-  /** Where the bridge answers for this tracker. */
+  /** Returns the URL of a bridge endpoint for this tracker. */
   path(name: string): string {
     return `${this.bridge}${name}?crowd=${this.crowd}&to=${encodeURIComponent(this.url)}`
   }
 }
 
-/** Else every tracker's URL would be a tag of its own. */
+/** A fixed name tag. Otherwise k6 would create a tag value for every URL. */
 const TAGS = { name: 'bridge' }
 
 function findBridge(): string {
@@ -128,7 +132,7 @@ function findBridge(): string {
   try {
     return open(named).trim()
   } catch {
-    // Whoever only looks at the script's options has no bridge.
+    // The file may be missing when the script is only loaded for its options.
     return ''
   }
 }

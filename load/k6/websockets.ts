@@ -1,6 +1,6 @@
-// k6's WebSocket, by the name that it has in the k6 that runs: `k6/websockets` since 1.6, and
-// `k6/experimental/websockets` before, which later ones call deprecated. Refuses: `import`, which ends the
-// test where a name is unknown.
+// Loads k6's WebSocket class from `k6/websockets` (1.6 and later) or from `k6/experimental/websockets`
+// (earlier versions, deprecated since). It uses `require`, because an `import` of an unknown module would
+// abort the test.
 
 import type { WebSocket as Standard } from 'k6/websockets'
 

@@ -1,5 +1,4 @@
-// One announce by UDP (BEP 15) or HTTP (BEP 3), as a client sends it: asked again when nothing comes.
-// Refuses: keeping anything but the connection ID of its socket.
+// Sends single announces over UDP (BEP 15) or HTTP (BEP 3) for `skep announce`, retrying until a timeout.
 
 import { randomInt } from 'node:crypto'
 import { createSocket } from 'node:dgram'
@@ -8,12 +7,12 @@ import { once } from 'node:events'
 import { BlockList } from 'node:net'
 import { announceQuery, REPLY_LIMITS, strictAnnounceReply } from '@skep/wire/http-tracker.ts'
 import {
-  type Answer,
-  decodeAnswer,
+  decodeUdpResponse,
   EVENT_STARTED,
   EVENT_STOPPED,
   encodeRequest,
   type Request,
+  type UdpResponse,
 } from '@skep/wire/udp-tracker.ts'
 
 export type Announce = {
@@ -22,58 +21,58 @@ export type Announce = {
   /** 20 bytes. */
   readonly peerId: Uint8Array
   readonly port: number
-  /** Says that it is the same peer at another address; 32 bits. */
+  /** A 32-bit key that identifies the peer across address changes. */
   readonly key: number
   readonly event: 'started' | 'stopped'
 }
-export type Answered =
+export type AnnounceResult =
   | {
       kind: 'told'
       intervalSeconds: number
       seeders: number
       leechers: number
-      /** Ports of the peers in the answer. */
+      /** Ports of the returned peers. */
       ports: readonly number[]
     }
   | { kind: 'silent' | 'refused'; reason: string }
 
-export type UdpAsker = {
-  /** 4 or 6, of the tracker's address. */
+export type UdpAnnouncer = {
+  /** Address family of the tracker, 4 or 6. */
   readonly family: number
-  ask(announce: Announce, patienceMs: number): Promise<Answered>
+  ask(announce: Announce, timeoutMs: number): Promise<AnnounceResult>
   close(): void
 }
 
-/** BEP 15 waits 15 s before it asks again; who looks whether a tracker answers does not want to. */
-const AGAIN_MS = 1000
-/** Nothing waits there, now: whoever expects a tracker to come up asks again. */
+/** Retry interval. BEP 15's 15 seconds are too long for a health check. */
+const RETRY_MS = 1000
+/** A closed port fails at once. A caller that waits for a tracker to start must retry. */
 const CLOSED = 'the port is closed: nothing listens there'
-/** A connection ID is good for a minute (BEP 15). */
-const ID_LIFE_MS = 45_000
+/** Age at which the connection ID is renewed. BEP 15 lets a client use one for a minute. */
+const ID_RENEW_MS = 45_000
 const NUMWANT = 50
-const GROUPS = new BlockList()
-GROUPS.addSubnet('224.0.0.0', 4, 'ipv4')
-GROUPS.addSubnet('ff00::', 8, 'ipv6')
+const MULTICAST_RANGES = new BlockList()
+MULTICAST_RANGES.addSubnet('224.0.0.0', 4, 'ipv4')
+MULTICAST_RANGES.addSubnet('ff00::', 8, 'ipv6')
 
 /**
- * Opens a socket for one tracker. `target`: path and query of its URL, which go along (BEP 41). Throws if the
- * name is not known.
+ * Opens a socket for one tracker. `target` is the path and query of its URL, sent as BEP 41 URL data. Throws
+ * if the host name does not resolve.
  */
-export async function openUdp(host: string, port: number, target = ''): Promise<UdpAsker> {
+export async function openUdp(host: string, port: number, target = ''): Promise<UdpAnnouncer> {
   const { address, family } = await lookup(host)
   const socket = createSocket(family === 6 ? 'udp6' : 'udp4')
-  let heard: (answer: Answer) => void = () => {}
+  let onResponse: (answer: UdpResponse) => void = () => {}
   socket.on('message', (bytes) => {
-    const answer = decodeAnswer(bytes, family === 6 ? 6 : 4)
-    if (answer.kind !== 'refused') heard(answer)
+    const answer = decodeUdpResponse(bytes, family === 6 ? 6 : 4)
+    if (answer.kind !== 'refused') onResponse(answer)
   })
-  const group = GROUPS.check(address, family === 6 ? 'ipv6' : 'ipv4')
+  const group = MULTICAST_RANGES.check(address, family === 6 ? 'ipv6' : 'ipv4')
   if (group) {
-    // Whoever answers for a group does so from an address of its own.
+    // Responses to a multicast request come from a unicast address, so the socket must stay unconnected.
     socket.bind()
     await once(socket, 'listening')
   } else {
-    // A socket that is bound to its tracker hears that nobody listens there.
+    // A connected socket reports ICMP port unreachable as an error.
     socket.connect(port, address)
     await once(socket, 'connect')
   }
@@ -85,32 +84,32 @@ export async function openUdp(host: string, port: number, target = ''): Promise<
   })
   let connection: { id: bigint; at: number } | undefined
 
-  const exchange = (request: Request, end: number): Promise<Answer | undefined> =>
+  const exchange = (request: Request, end: number): Promise<UdpResponse | undefined> =>
     new Promise((resolve) => {
       const send = (): void =>
         group ? socket.send(encodeRequest(request), port, address) : socket.send(encodeRequest(request))
-      const again = setInterval(send, AGAIN_MS)
-      const finish = (answer?: Answer): void => {
-        clearInterval(again)
-        clearTimeout(late)
+      const retryTimer = setInterval(send, RETRY_MS)
+      const finish = (answer?: UdpResponse): void => {
+        clearInterval(retryTimer)
+        clearTimeout(timeoutTimer)
         resolve(answer)
       }
-      const late = setTimeout(finish, Math.max(1, end - performance.now()))
-      heard = (answer) => {
+      const timeoutTimer = setTimeout(finish, Math.max(1, end - performance.now()))
+      onResponse = (answer) => {
         if (answer.transactionId >>> 0 === request.transactionId) finish(answer)
       }
       failed = () => finish()
       send()
     })
 
-  async function ask(announce: Announce, patienceMs: number): Promise<Answered> {
-    const end = performance.now() + patienceMs
-    const silent = (): Answered =>
+  async function ask(announce: Announce, timeoutMs: number): Promise<AnnounceResult> {
+    const end = performance.now() + timeoutMs
+    const silent = (): AnnounceResult =>
       closed !== ''
         ? { kind: 'refused', reason: closed }
-        : { kind: 'silent', reason: `no answer in ${Math.round(patienceMs / 100) / 10} s` }
+        : { kind: 'silent', reason: `no answer in ${Math.round(timeoutMs / 100) / 10} s` }
     closed = ''
-    if (connection === undefined || performance.now() - connection.at > ID_LIFE_MS) {
+    if (connection === undefined || performance.now() - connection.at > ID_RENEW_MS) {
       const answer = await exchange({ kind: 'connect', transactionId: randomInt(2 ** 32) }, end)
       if (answer?.kind !== 'connect') return silent()
       connection = { id: answer.connectionId, at: performance.now() }
@@ -146,8 +145,14 @@ function request(announce: Announce, connectionId: bigint, target: string): Requ
   }
 }
 
-/** One announce over HTTP; asked again on 5xx and lost connections until the patience is at its end. */
-export async function askHttp(url: string, announce: Announce, patienceMs: number): Promise<Answered> {
+/**
+ * Sends one HTTP announce. Retries after 5xx responses and connection errors until `timeoutMs` has passed.
+ */
+export async function announceHttp(
+  url: string,
+  announce: Announce,
+  timeoutMs: number,
+): Promise<AnnounceResult> {
   const { infoHash, peerId, port, key, event } = announce
   const query = announceQuery({
     infoHash,
@@ -161,20 +166,20 @@ export async function askHttp(url: string, announce: Announce, patienceMs: numbe
     numwant: NUMWANT,
   })
   const full = `${url}${url.includes('?') ? '&' : '?'}${query}`
-  const end = performance.now() + patienceMs
+  const end = performance.now() + timeoutMs
   for (;;) {
-    const reason = await askOnce(full, Math.max(1, end - performance.now()))
+    const reason = await tryHttpAnnounce(full, Math.max(1, end - performance.now()))
     if (typeof reason !== 'string') return reason
-    if (performance.now() + AGAIN_MS >= end) return { kind: 'silent', reason }
-    await new Promise((resolve) => setTimeout(resolve, AGAIN_MS))
+    if (performance.now() + RETRY_MS >= end) return { kind: 'silent', reason }
+    await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
   }
 }
 
-/** An answer, or why there was none this time. */
-async function askOnce(url: string, patienceMs: number): Promise<Answered | string> {
+/** Makes one attempt. Returns the result, or a string with the reason for a retryable failure. */
+async function tryHttpAnnounce(url: string, timeoutMs: number): Promise<AnnounceResult | string> {
   try {
     const response = await fetch(url, {
-      signal: AbortSignal.timeout(Math.ceil(patienceMs)),
+      signal: AbortSignal.timeout(Math.ceil(timeoutMs)),
       redirect: 'error',
     })
     const body = new Uint8Array(await response.arrayBuffer())

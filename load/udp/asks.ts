@@ -1,5 +1,6 @@
-// What a load asks: draws requests from the mix, writes them, sends them in batches, keeps connection IDs
-// fresh. Refuses: answers, clocks (the time is an argument); see generator.ts.
+// The sending half of the UDP load generator. Draws requests from the configured mix, encodes them, sends
+// them in batches and renews connection IDs. generator.ts handles the responses. Times are passed in as
+// arguments.
 
 import { CONNECTING, InFlight, JOINING, LOADING, REFRESHING, SCRAPE_HASHES, SCRAPING } from './in-flight.ts'
 import { type Homes, isSeeder, type Model, peersBySocket, pickTorrent, socketOf } from './model.ts'
@@ -8,36 +9,36 @@ import { type Announce, writeAnnounce, writeConnect, writeScrape, writeScrapeHas
 import type { LoadSockets } from './sockets.ts'
 import type { Swarms } from './verify.ts'
 
-/** What is asked for while measuring. */
+/** The workload of a measurement. */
 export type Work = {
-  /** Shares of announces, scrapes, connects. */
+  /** Relative weights of announces, scrapes and connects. */
   readonly mix: readonly [number, number, number]
-  /** Of a thousand announces so many are the first of a new peer; the others refresh a loaded one. */
+  /** Joins of new peers per 1,000 announces. The rest refresh preloaded peers. */
   readonly joinsPermille: number
   readonly numwant: number
-  /** Requests outstanding a source; with a rate: the most that may be. */
+  /** Requests in flight per source. With a fixed rate, it is an upper limit. */
   readonly window: number
-  /** Requests a second over all sources; 0: as fast as the window lets. */
+  /** Requests per second over all sources, or 0 for a closed loop limited only by the window. */
   readonly rate: number
-  /** With a rate, requests leave in groups of this many. */
+  /** With a fixed rate, the number of requests sent together. */
   readonly burst: number
-  /** An answer after this is a loss. */
+  /** A request without a response for this long counts as lost. */
   readonly timeoutMs: number
   readonly verify: boolean
 }
 
-/** BEP 15: a client may use a connection ID for one minute. */
+/** BEP 15 lets a client use a connection ID for one minute. */
 const ID_LIFE_MS = 60_000
-/** Until an unanswered renewal is sent again. */
+/** Retry interval for renewing a connection ID. */
 const ID_RETRY_MS = 500
-/** Requests that may wait for an answer, a source: the largest window. */
-const IN_FLIGHT_A_SOURCE = 1024
+/** Maximum number of requests in flight per source, and thus the largest window. */
+const IN_FLIGHT_PER_SOURCE = 1024
 const EVENT_NONE = 0
 const EVENT_STARTED = 2
 
-export class Asks {
+export class RequestSender {
   readonly flights: InFlight
-  /** Peers to ask for in announces. */
+  /** The `numwant` value of announces. */
   want = 0
   sent = 0
   private readonly io: LoadSockets
@@ -52,11 +53,11 @@ export class Asks {
   private readonly lengths: Int32Array
   private readonly slotOf: Int32Array
   private readonly segmentSlot: Int32Array
-  private readonly ask: Announce
+  private readonly announce: Announce
   private readonly cursor: Uint32Array
-  /** Peers whose first announce got lost, by socket. */
-  private readonly again: number[][]
-  /** Joins drawn for a socket that was not at turn: torrent and rank in turn. */
+  /** Peers whose preload announce must be retried, by socket. */
+  private readonly retries: number[][]
+  /** Joins that were drawn for another socket and wait for it, as alternating torrent and rank values. */
   private readonly waitingJoins: number[][]
 
   constructor(io: LoadSockets, swarms: Swarms, homes: Homes, seed: number, lists?: Uint32Array[]) {
@@ -65,7 +66,7 @@ export class Asks {
     this.homes = homes
     this.swarms = swarms
     this.random = seeded(seed ^ 0x6a09e667)
-    this.flights = new InFlight(io.count * IN_FLIGHT_A_SOURCE, io.count, this.random.next())
+    this.flights = new InFlight(io.count * IN_FLIGHT_PER_SOURCE, io.count, this.random.next())
     this.lists = lists ?? peersBySocket(swarms.model, homes)
     this.idHigh = new Int32Array(io.count)
     this.idLow = new Int32Array(io.count)
@@ -74,17 +75,17 @@ export class Asks {
     this.slotOf = new Int32Array(io.slotsMost)
     this.segmentSlot = new Int32Array(io.segmentsMost)
     this.cursor = new Uint32Array(io.count)
-    this.again = Array.from({ length: io.count }, () => [])
+    this.retries = Array.from({ length: io.count }, () => [])
     this.waitingJoins = Array.from({ length: io.count }, () => [])
-    this.ask = { transaction: 0, torrent: 0, rank: 0, event: 0, want: 0, idHigh: 0, idLow: 0 }
+    this.announce = { transaction: 0, torrent: 0, rank: 0, event: 0, want: 0, idHigh: 0, idLow: 0 }
   }
 
-  /** Sources without a connection ID that may still be used. */
+  /** Returns the number of sources without a valid connection ID. */
   unconnected(now: number): number {
     return this.idAt.reduce((sum, at) => sum + (now - at >= ID_LIFE_MS ? 1 : 0), 0)
   }
 
-  /** Asks for the IDs that are missing. */
+  /** Sends a connect request from every source without a valid connection ID. */
   connectMissing(now: number): void {
     for (let k = 0; k < this.io.count; k++) if (now - this.idAt[k]! >= ID_LIFE_MS) this.sendConnect(k, now)
   }
@@ -95,26 +96,28 @@ export class Asks {
     this.idAt[k] = now
   }
 
-  /** The tracker refused this source's ID: the next send asks for another first. */
+  /** Discards a connection ID that the tracker rejected. The source's next send requests a new one. */
   forgetId(k: number, now: number): void {
     this.idAt[k] = now - ID_LIFE_MS * 2
   }
 
-  /** A first announce of the population was not answered. */
+  /** Queues a retry if the request in `slot` was a preload announce. */
   loadAgain(slot: number): void {
     const { flights } = this
     if (flights.kind[slot] === LOADING)
-      this.again[flights.socket[slot]!]!.push(this.model.start[flights.torrent[slot]!]! + flights.rank[slot]!)
+      this.retries[flights.socket[slot]!]!.push(
+        this.model.start[flights.torrent[slot]!]! + flights.rank[slot]!,
+      )
   }
 
   forgetLoading(): void {
     this.cursor.fill(0)
-    for (const list of this.again) list.length = 0
+    for (const list of this.retries) list.length = 0
   }
 
   /**
-   * One announce of a leecher of the largest swarm (seeders are rightly given leechers first); returns its
-   * slot.
+   * Announces a leecher of the largest swarm and returns the request's slot. A seeder would bias the sample,
+   * because trackers give seeders leechers first.
    */
   askLargest(now: number): number {
     const { shape, largest, start } = this.model
@@ -129,7 +132,7 @@ export class Asks {
     return slot
   }
 
-  /** `count` requests of the mix from socket k. */
+  /** Sends `count` requests from the mix on socket `k`. */
   sendMix(k: number, work: Work, count: number, now: number): void {
     this.renewId(k, now)
     const [announces, scrapes, connects] = work.mix
@@ -159,18 +162,19 @@ export class Asks {
   }
 
   /**
-   * A torrent by the skew, and its next rank; a rank whose home is another socket waits there for its turn.
+   * Returns a slot for a join on socket `k`. Draws new peers by the skew, and queues those that belong to
+   * other sockets.
    */
   private takeJoin(k: number, now: number): number {
     const { shape } = this.model
-    const mine = this.waitingJoins[k]!
-    while (mine.length === 0) {
+    const queued = this.waitingJoins[k]!
+    while (queued.length === 0) {
       const torrent = pickTorrent(this.random.unit(), shape.torrents, shape.skew)
       const rank = this.swarms.join(torrent)
       this.waitingJoins[socketOf(this.homes, torrent, rank)]!.push(torrent, rank)
     }
-    const rank = mine.pop()!
-    const torrent = mine.pop()!
+    const rank = queued.pop()!
+    const torrent = queued.pop()!
     return this.takeAnnounce(JOINING, k, torrent, rank, now)
   }
 
@@ -189,17 +193,17 @@ export class Asks {
     return slot
   }
 
-  /** The next peers of the population from socket k, lost ones last. */
+  /** Sends the next preload announces on socket `k`. Retries come last. */
   sendLoading(k: number, window: number, now: number): void {
     this.renewId(k, now)
     const { flights, io, model, cursor } = this
     const list = this.lists[k]!
-    const again = this.again[k]!
+    const retries = this.retries[k]!
     const room = Math.min(io.segmentsMost, window - flights.bySocket[k]!)
     if (room < Math.min(window >> 1, 16) && flights.bySocket[k]! > 0) return
     let segments = 0
     while (segments < room) {
-      const p = cursor[k]! < list.length ? list[cursor[k]!++] : again.pop()
+      const p = cursor[k]! < list.length ? list[cursor[k]!++] : retries.pop()
       if (p === undefined) break
       const torrent = model.torrentOf[p]!
       const slot = flights.take(LOADING, k, torrent, p - model.start[torrent]!, now)
@@ -221,7 +225,7 @@ export class Asks {
   }
 
   private writeAnnounceAt(out: Uint8Array, at: number, slot: number, event: number): void {
-    const { ask, flights } = this
+    const { announce: ask, flights } = this
     const k = flights.socket[slot]!
     ask.transaction = flights.transaction[slot]!
     ask.torrent = flights.torrent[slot]!
@@ -271,8 +275,7 @@ export class Asks {
   }
 
   /**
-   * The system did not take it (its buffer is full, or nobody listens there): as if never drawn, joins go
-   * again.
+   * Releases a request that the kernel did not accept (full buffer or closed port). Joins are queued again.
    */
   private unsent(slot: number): void {
     const { flights } = this

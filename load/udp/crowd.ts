@@ -1,6 +1,6 @@
-// One socket that speaks from as many addresses of 127.0.0.0/8 as a load needs: each datagram names its own
-// source (ip(7), IP_PKTINFO), and what is answered to any of them comes back here. Linux only.
-// Refuses: targets beyond the loopback interface, where nobody may choose addresses.
+// A single UDP socket that sends from any number of addresses in 127.0.0.0/8. Each datagram sets its own
+// source address with IP_PKTINFO (ip(7)), and all responses return to this socket. It works only on Linux,
+// with a target on loopback.
 
 import { type Calls, openCalls } from './mmsg.ts'
 
@@ -11,28 +11,28 @@ const SO_SNDBUFFORCE = 32
 const SO_RCVBUFFORCE = 33
 const IP_PKTINFO = 8
 const MSG_DONTWAIT = 0x40
-/** sizeof(struct mmsghdr), in words. */
+/** sizeof(struct mmsghdr), in 32-bit words. */
 const HEADER_WORDS = 16
 const CONTROL_BYTES = 32
 
-/** Datagrams of one call, either way. */
+/** Maximum number of datagrams per sendmmsg or recvmmsg call. */
 export const BATCH = 128
-/** Bytes of a request's slot, and what is kept of an answer. */
+/** Size of a request slot. Responses are truncated to `IN_BYTES`. */
 const OUT_BYTES = 512
 const IN_BYTES = 64
 
-/** `n` counts from 127.0.0.0: 65536 is 127.1.0.0. As a word in network order. */
+/** Returns the address 127.0.0.0 + `n` as a word in network byte order. For example, 65536 is 127.1.0.0. */
 const address = (n: number): number =>
   127 | (((n >>> 16) & 0xff) << 8) | (((n >>> 8) & 0xff) << 16) | ((n & 0xff) << 24)
 
 export class Crowd {
-  /** Words of the request in slot i begin at i * `outWords`: raw, in network order. */
+  /** Request slots as raw words in network byte order. Slot i starts at i * `outWords`. */
   readonly out: Int32Array
   readonly outWords = OUT_BYTES >> 2
-  /** The same of answers, cut to 64 bytes. */
+  /** Response slots of 64 bytes. Slot i starts at i * `inWords`. */
   readonly in: Int32Array
   readonly inWords = IN_BYTES >> 2
-  /** Datagrams that the system would not take. */
+  /** Number of datagrams that the kernel did not accept. */
   refused = 0
   private readonly calls: Calls
   private readonly fd: number
@@ -41,14 +41,14 @@ export class Crowd {
   private readonly sending: { pointer: unknown; words: Int32Array }
   private readonly receiving: { pointer: unknown; words: Int32Array }
 
-  /** `bufferBytes`: of answers that wait to be read; the others are dropped. */
+  /** `bufferBytes` is the receive buffer size. Responses beyond it are dropped. */
   constructor(port: number, bufferBytes: number) {
     const calls = openCalls()
     if (calls === undefined) throw new Error('many sources need Linux with koffi')
     this.calls = calls
     const { libc, block } = calls
     const slots = block(BATCH * OUT_BYTES)
-    const answers = block(BATCH * IN_BYTES)
+    const responses = block(BATCH * IN_BYTES)
     const control = block(BATCH * CONTROL_BYTES)
     const to = block(16)
     to.view.setUint16(0, AF_INET, true)
@@ -59,7 +59,7 @@ export class Crowd {
     for (let i = 0; i < BATCH; i++) {
       const [head, out, into] = [i * HEADER_WORDS * 4, i * 16, BATCH * 16 + i * 16]
       vectors.view.setBigUint64(out, slots.address + BigInt(i * OUT_BYTES), true)
-      vectors.view.setBigUint64(into, answers.address + BigInt(i * IN_BYTES), true)
+      vectors.view.setBigUint64(into, responses.address + BigInt(i * IN_BYTES), true)
       vectors.view.setBigUint64(into + 8, BigInt(IN_BYTES), true)
       sending.view.setBigUint64(head, to.address, true)
       sending.view.setInt32(head + 8, 16, true)
@@ -69,12 +69,13 @@ export class Crowd {
       sending.view.setBigUint64(head + 40, BigInt(CONTROL_BYTES), true)
       receiving.view.setBigUint64(head + 16, vectors.address + BigInt(into), true)
       receiving.view.setBigUint64(head + 24, 1n, true)
-      // struct cmsghdr: its bytes with in_pktinfo's twelve, level IPPROTO_IP, type.
+      // struct cmsghdr: length 28 (including the 12 bytes of in_pktinfo), level IPPROTO_IP (0), type
+      // IP_PKTINFO.
       control.view.setBigUint64(i * CONTROL_BYTES, 28n, true)
       control.view.setInt32(i * CONTROL_BYTES + 12, IP_PKTINFO, true)
     }
     this.out = slots.words
-    this.in = answers.words
+    this.in = responses.words
     this.control = control.words
     this.lengths = vectors.words
     this.sending = sending
@@ -87,25 +88,25 @@ export class Crowd {
     libc.setsockopt(this.fd, SOL_SOCKET, SO_SNDBUFFORCE, size.pointer, 4)
   }
 
-  /** Request i has `bytes`, and comes from address number `from`. */
+  /** Sets the length of request `i` and its source address, given as an offset from 127.0.0.0. */
   set(i: number, bytes: number, from: number): void {
     this.lengths[i * 4 + 2] = bytes
     this.control[i * (CONTROL_BYTES >> 2) + 5] = address(from)
   }
 
-  /** Sends the first `count` requests; returns how many left. */
+  /** Sends the first `count` requests and returns the number sent. */
   send(count: number): number {
     const sent = Math.max(0, this.calls.libc.sendmmsg(this.fd, this.sending.pointer, count, MSG_DONTWAIT))
     this.refused += count - sent
     return sent
   }
 
-  /** Takes what has come, at most BATCH; returns how many. */
+  /** Receives up to `BATCH` responses without blocking. Returns their number, or -1 if there are none. */
   receive(): number {
     return this.calls.libc.recvmmsg(this.fd, this.receiving.pointer, BATCH, MSG_DONTWAIT, null)
   }
 
-  /** Length of answer i, cut. */
+  /** Returns the length of response `i`, after truncation. */
   lengthOf(i: number): number {
     return this.receiving.words[i * HEADER_WORDS + 14]!
   }

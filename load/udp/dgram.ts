@@ -1,12 +1,12 @@
-// The load's sockets over node:dgram, where mmsg.ts is not to be had. Slower: the generator may then be the
-// limit, and says so in its report. Refuses: to wait; answers arrive only when the event loop turns.
+// Load sockets built on node:dgram, the fallback where mmsg.ts is unavailable. It is slower, so the generator
+// may become the bottleneck. Responses arrive only when the event loop runs.
 
 import { createSocket, type Socket } from 'node:dgram'
 import type { LoadSockets, SocketOptions } from './sockets.ts'
-import { RECEIVE_MOST, SEGMENT_BYTES, SEGMENTS_MOST, SLOT_BYTES, SLOTS_MOST } from './sockets.ts'
+import { MAX_RECEIVE_BATCH, MAX_SEGMENTS, MAX_SLOTS, SEGMENT_BYTES, SLOT_BYTES } from './sockets.ts'
 
-/** Answers that wait to be read, a socket; more are dropped, as a kernel would. */
-const WAITING_MOST = 8192
+/** Maximum number of unread responses per socket. More are dropped, as by a full kernel buffer. */
+const MAX_QUEUED = 8192
 
 const BUFFER_BYTES = 4 << 20
 
@@ -14,7 +14,7 @@ async function openOne(
   options: SocketOptions,
   source: string,
   waiting: Buffer[],
-  came: () => void,
+  onMessage: () => void,
 ): Promise<Socket> {
   const { target } = options
   const socket = createSocket({ type: target.family === 4 ? 'udp4' : 'udp6' })
@@ -25,8 +25,8 @@ async function openOne(
   socket.removeAllListeners('error')
   socket.on('error', () => {})
   socket.on('message', (message) => {
-    if (waiting.length < WAITING_MOST) waiting.push(message)
-    came()
+    if (waiting.length < MAX_QUEUED) waiting.push(message)
+    onMessage()
   })
   try {
     socket.setRecvBufferSize(BUFFER_BYTES)
@@ -37,14 +37,14 @@ async function openOne(
 export async function openDgram(options: SocketOptions): Promise<LoadSockets> {
   const waiting: Buffer[][] = options.sources.map(() => [])
   let wake = (): void => {}
-  const came = (): void => wake()
+  const onMessage = (): void => wake()
   const sockets = await Promise.all(
-    options.sources.map((source, k) => openOne(options, source, waiting[k]!, came)),
+    options.sources.map((source, k) => openOne(options, source, waiting[k]!, onMessage)),
   )
-  const segments = new Uint8Array(SEGMENTS_MOST * SEGMENT_BYTES)
-  const slots = new Uint8Array(SLOTS_MOST * SLOT_BYTES)
-  const inBytes = new Uint8Array(RECEIVE_MOST * options.answerBytes)
-  const inLengths = new Int32Array(RECEIVE_MOST)
+  const segments = new Uint8Array(MAX_SEGMENTS * SEGMENT_BYTES)
+  const slots = new Uint8Array(MAX_SLOTS * SLOT_BYTES)
+  const inBytes = new Uint8Array(MAX_RECEIVE_BATCH * options.answerBytes)
+  const inLengths = new Int32Array(MAX_RECEIVE_BATCH)
   let refused = 0
   const send = (k: number, bytes: Uint8Array): void =>
     sockets[k]!.send(bytes, (error) => {
@@ -54,20 +54,20 @@ export async function openDgram(options: SocketOptions): Promise<LoadSockets> {
     engine: 'dgram',
     count: sockets.length,
     segments,
-    segmentsMost: SEGMENTS_MOST,
+    segmentsMost: MAX_SEGMENTS,
     sendSegments(k, count, size) {
       for (let i = 0; i < count; i++) send(k, segments.slice(i * size, (i + 1) * size))
       return count
     },
     slots,
     slotBytes: SLOT_BYTES,
-    slotsMost: SLOTS_MOST,
+    slotsMost: MAX_SLOTS,
     sendSlots(k, count, lengths) {
       for (let i = 0; i < count; i++) send(k, slots.slice(i * SLOT_BYTES, i * SLOT_BYTES + lengths[i]!))
       return count
     },
     receive(k) {
-      const taken = waiting[k]!.splice(0, RECEIVE_MOST)
+      const taken = waiting[k]!.splice(0, MAX_RECEIVE_BATCH)
       for (const [i, message] of taken.entries()) {
         inBytes.set(message.subarray(0, options.answerBytes), i * options.answerBytes)
         inLengths[i] = message.length
@@ -81,10 +81,10 @@ export async function openDgram(options: SocketOptions): Promise<LoadSockets> {
     wait: () => {},
     came: (k) => waiting[k]!.length > 0,
     ready(milliseconds, done) {
-      const late = setTimeout(() => wake(), milliseconds)
+      const timer = setTimeout(() => wake(), milliseconds)
       wake = () => {
         wake = () => {}
-        clearTimeout(late)
+        clearTimeout(timer)
         done()
       }
       if (waiting.some(({ length }) => length > 0)) setImmediate(wake)

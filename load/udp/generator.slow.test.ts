@@ -1,9 +1,10 @@
-// The generator against real sockets: an honest tracker is found honest, and every kind of lie is caught.
+// Tests the generator over real sockets. A correct tracker must pass, and every kind of misbehavior must be
+// detected.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { measure } from '../bench/measure.ts'
-import { type Lie, openTracker } from '../honest-tracker.case.ts'
+import { type Misbehavior, openTracker } from '../honest-tracker.case.ts'
 import type { Work } from './asks.ts'
 import { Generator } from './generator.ts'
 import { buildModel } from './model.ts'
@@ -22,7 +23,7 @@ const WORK: Work = {
   verify: true,
 }
 
-type Told = {
+type RunResult = {
   missing: number
   unconnected: number
   tally: Tally
@@ -31,8 +32,13 @@ type Told = {
   peers: number
 }
 
-/** Loads the population into a tracker of that kind, asks for 300 ms. */
-async function tell(lie: Lie, host: string, engine: 'auto' | 'dgram', work: Work = WORK): Promise<Told> {
+/** Preloads a tracker with the given behavior, then measures it for 300 ms. */
+async function runAgainst(
+  lie: Misbehavior,
+  host: string,
+  engine: 'auto' | 'dgram',
+  work: Work = WORK,
+): Promise<RunResult> {
   const tracker = await openTracker(lie, host)
   const target: Target = { address: host, port: tracker.port, family: host.includes(':') ? 6 : 4 }
   const { io, homes, raw } = await openSources(target, await defaultSources(target, 4), {
@@ -43,7 +49,7 @@ async function tell(lie: Lie, host: string, engine: 'auto' | 'dgram', work: Work
   const generator = new Generator(io, model, { homes, family: target.family, raw, loaded: false, seed: 1 })
   try {
     const unconnected = await generator.connect(lie === 'silence' ? 300 : 5000)
-    // Lies begin with the preload, so what it finds counts too.
+    // The misbehavior starts during the preload, so include the violations found there.
     const missing =
       lie === 'silence' ? SHAPE.peers : await generator.preload(work, () => {}, lie === 'none' ? 20_000 : 500)
     const early = { ...generator.verifier.tally }
@@ -65,30 +71,30 @@ for (const [host, engine] of [
   ['127.0.0.1', 'dgram'],
   ['::1', 'auto'],
 ] as const)
-  test(`an honest tracker at ${host} is found honest, by ${engine}`, async () => {
-    const told = await tell('none', host, engine)
-    assert.equal(told.unconnected, 0)
-    assert.equal(told.missing, 0)
-    assert.ok(told.answers > 20)
-    assert.ok(told.peers > 5, 'peers were returned and read')
-    assert.deepEqual(found(told.tally), [])
-    assert.equal(told.tally.askerReturned, 0)
-    assert.equal(told.tally.fewerThanThere, 0)
+  test(`finds no violations in a correct tracker at ${host} with the ${engine} engine`, async () => {
+    const result = await runAgainst('none', host, engine)
+    assert.equal(result.unconnected, 0)
+    assert.equal(result.missing, 0)
+    assert.ok(result.answers > 20)
+    assert.ok(result.peers > 5, 'peers were returned and read')
+    assert.deepEqual(found(result.tally), [])
+    assert.equal(result.tally.askerReturned, 0)
+    assert.equal(result.tally.fewerThanThere, 0)
   })
 
-test('joins of new peers are known to the model, so an honest tracker stays honest', async () => {
-  const told = await tell('none', '127.0.0.1', 'auto', { ...WORK, joinsPermille: 500 })
-  assert.ok(told.joins > 0)
-  assert.deepEqual(found(told.tally), [])
+test('finds no violations when new peers join during the run', async () => {
+  const result = await runAgainst('none', '127.0.0.1', 'auto', { ...WORK, joinsPermille: 500 })
+  assert.ok(result.joins > 0)
+  assert.deepEqual(found(result.tally), [])
 })
 
-test('no more is asked than the rate allows', async () => {
-  const told = await tell('none', '127.0.0.1', 'auto', { ...WORK, rate: 1000, window: 64 })
-  // Three tenths of a second's worth, and what a late start may owe.
-  assert.ok(told.answers > 0 && told.answers <= 320, `${told.answers} answers`)
+test('does not exceed the configured rate', async () => {
+  const result = await runAgainst('none', '127.0.0.1', 'auto', { ...WORK, rate: 1000, window: 64 })
+  // 300 ms at 1,000 per second, plus the catch-up allowance.
+  assert.ok(result.answers > 0 && result.answers <= 320, `${result.answers} answers`)
 })
 
-const LIES: readonly (readonly [Lie, Kind])[] = [
+const MISBEHAVIORS: readonly (readonly [Misbehavior, Kind])[] = [
   ['foreign peer', 'foreignPeer'],
   ['duplicate peer', 'duplicatePeer'],
   ['asker', 'askerReturned'],
@@ -100,14 +106,14 @@ const LIES: readonly (readonly [Lie, Kind])[] = [
   ['error', 'errorAnswer'],
   ['stale id', 'staleConnectionId'],
 ]
-for (const [lie, kind] of LIES)
-  test(`a tracker that lies (${lie}) is caught: ${kind}`, async () => {
-    const told = await tell(lie, '127.0.0.1', 'auto')
-    assert.ok(told.tally[kind] > 0, `${kind} was not counted`)
+for (const [lie, kind] of MISBEHAVIORS)
+  test(`counts ${kind} when the tracker misbehaves (${lie})`, async () => {
+    const result = await runAgainst(lie, '127.0.0.1', 'auto')
+    assert.ok(result.tally[kind] > 0, `${kind} was not counted`)
   })
 
 test('a silent tracker leaves every source without a connection ID', async () => {
-  const told = await tell('silence', '127.0.0.1', 'auto')
-  assert.equal(told.unconnected, 4)
-  assert.equal(told.answers, 0)
+  const result = await runAgainst('silence', '127.0.0.1', 'auto')
+  assert.equal(result.unconnected, 4)
+  assert.equal(result.answers, 0)
 })

@@ -1,12 +1,12 @@
-// One load against one tracker: asks, matches answers to requests, verifies them, measures. Closed loop (so
-// many requests outstanding a source) or a fixed rate. Refuses: to guess; what it cannot verify it counts as
-// a fault.
+// The UDP load generator for one tracker. It sends requests, matches and verifies the responses, and records
+// latency. It runs either closed-loop, with a fixed number of requests in flight per source, or at a fixed
+// rate. A response that cannot be verified counts as a violation.
 //
-// It spins while it works: a generator that sleeps measures its own wake-ups.
+// It busy-polls while running, because sleeping would add its own wake-up time to the measured latency.
 
 import { performance } from 'node:perf_hooks'
 import { ANNOUNCE, CONNECT, ERROR, SCRAPE } from '@skep/wire/udp-tracker.ts'
-import { Asks, type Work } from './asks.ts'
+import { RequestSender, type Work } from './asks.ts'
 import { CONNECTING, type InFlight, JOINING, LOADING, SCRAPE_HASHES, SCRAPING } from './in-flight.ts'
 import { Latency } from './latency.ts'
 import type { Homes, Model } from './model.ts'
@@ -16,7 +16,7 @@ import { read32, Swarms, Verifier } from './verify.ts'
 export type Counts = {
   sent: number
   lost: number
-  /** Fixed rate only: requests that could not leave because the window was full. */
+  /** At a fixed rate, the number of requests that were not sent because the window was full. */
   heldBack: number
   announces: number
   joins: number
@@ -40,10 +40,13 @@ const newCounts = (): Counts => ({
   bytes: 0,
 })
 
-/** Between looks at losses and the event loop. */
+/**
+ * Length of a busy-polling slice. Between slices the generator checks for timeouts and yields to the event
+ * loop.
+ */
 const SLICE_MS = 40
-/** Between connects to a tracker that does not answer yet. */
-const CONNECT_AGAIN_MS = 200
+/** Retry interval for connect requests. */
+const CONNECT_RETRY_MS = 200
 
 export class Generator {
   readonly model: Model
@@ -51,10 +54,10 @@ export class Generator {
   readonly verifier: Verifier
   readonly latency = new Latency()
   counts = newCounts()
-  /** First texts of error answers, for the report. */
+  /** Counts of the first few distinct error messages, for the report. */
   readonly errorTexts = new Map<string, number>()
   readonly io: LoadSockets
-  private readonly asks: Asks
+  private readonly sender: RequestSender
   private readonly flights: InFlight
   private readonly sliceMs: number
   private due = 0
@@ -63,7 +66,7 @@ export class Generator {
   private acknowledged = new Uint8Array(0)
 
   /**
-   * `raw`: addresses of the sources as bytes, one per different address. `loaded`: the tracker knows the
+   * `raw` holds the distinct source addresses as bytes. `loaded` is true if the tracker already knows the
    * population.
    */
   constructor(
@@ -82,39 +85,39 @@ export class Generator {
     this.model = model
     this.swarms = new Swarms(model, options.loaded)
     this.verifier = new Verifier(this.swarms, options.homes, options.family, options.raw)
-    this.asks = new Asks(io, this.swarms, options.homes, options.seed, options.lists)
-    this.flights = this.asks.flights
-    // Without batched calls answers come only when the event loop turns.
+    this.sender = new RequestSender(io, this.swarms, options.homes, options.seed, options.lists)
+    this.flights = this.sender.flights
+    // With node:dgram, responses arrive only when the event loop runs, so yield after every round.
     this.sliceMs = io.engine === 'dgram' ? 0 : SLICE_MS
   }
 
-  /** A connection ID for every source, or how many sources got none in the time. */
+  /** Obtains a connection ID for every source. Returns the number of sources that got none in time. */
   async connect(timeoutMs: number): Promise<number> {
     const until = performance.now() + timeoutMs
-    let asked = 0
+    let lastConnectMs = 0
     for (;;) {
       const now = performance.now()
-      const missing = this.asks.unconnected(now)
+      const missing = this.sender.unconnected(now)
       if (missing === 0 || now > until) return missing
-      if (now - asked > CONNECT_AGAIN_MS) {
-        asked = now
-        this.asks.connectMissing(now)
+      if (now - lastConnectMs > CONNECT_RETRY_MS) {
+        lastConnectMs = now
+        this.sender.connectMissing(now)
       }
       for (let k = 0; k < this.io.count; k++) this.receive(k, false)
       this.io.wait(20)
-      await turn()
+      await yieldToEventLoop()
     }
   }
 
   /**
-   * Announces every peer of the population once, until each is answered, at most `work.rate` a second (0: as
-   * fast as it can). Returns how many never were.
+   * Announces every peer of the population, with retries, at up to `work.rate` per second (0 for no limit).
+   * Returns the number of peers that were never acknowledged.
    */
   async preload(work: Work, progress: (done: number) => void, deadlineMs: number): Promise<number> {
     const total = this.model.shape.peers
     this.acknowledged = new Uint8Array(total)
     this.verifier.loading = true
-    this.asks.want = work.numwant
+    this.sender.want = work.numwant
     const begin = performance.now()
     const until = begin + deadlineMs
     const left = (): number => total - this.counts.joins
@@ -125,24 +128,24 @@ export class Generator {
       do
         for (let k = 0; k < this.io.count; k++) {
           const now = performance.now()
-          if (due(now)) this.asks.sendLoading(k, work.window, now)
+          if (due(now)) this.sender.sendLoading(k, work.window, now)
           this.receive(k, work.verify)
         }
       while (left() > 0 && performance.now() < sliceEnd)
       this.sweep(work.timeoutMs)
       progress(this.counts.joins)
-      await turn()
+      await yieldToEventLoop()
     }
     const missing = left()
     this.acknowledged = new Uint8Array(0)
     this.verifier.loading = false
-    this.asks.forgetLoading()
+    this.sender.forgetLoading()
     if (missing === 0) this.swarms.assumeLoaded()
     this.counts = newCounts()
     return missing
   }
 
-  /** Asks for so long; `each` is called between slices with the time that went by. */
+  /** Runs the load for `milliseconds` and returns the elapsed time. `each` is called between slices. */
   async run(work: Work, milliseconds: number, each: (elapsedMs: number) => void = () => {}): Promise<number> {
     const begin = performance.now()
     const end = begin + milliseconds
@@ -154,23 +157,25 @@ export class Generator {
       while ((now = performance.now()) < sliceEnd)
       this.sweep(work.timeoutMs)
       each(now - begin)
-      await turn()
+      await yieldToEventLoop()
     }
     return performance.now() - begin
   }
 
-  /** For who turns several loads in one thread: before the first `round`. */
+  /**
+   * Initializes a run. Callers that drive several generators in one thread call it before the first `round`.
+   */
   begin(work: Work, now: number): void {
     this.due = now
-    this.asks.want = work.numwant
+    this.sender.want = work.numwant
   }
 
-  /** Takes answers that still come, so that a later run does not meet them. */
+  /** Receives the outstanding responses, so that they do not spill into a later run. */
   async drain(work: Work, milliseconds: number): Promise<void> {
     const until = performance.now() + milliseconds
     while (this.outstanding() > 0 && performance.now() < until) {
       for (let k = 0; k < this.io.count; k++) this.receive(k, work.verify)
-      await turn()
+      await yieldToEventLoop()
     }
     this.flights.expire(Number.POSITIVE_INFINITY, () => {})
   }
@@ -181,7 +186,7 @@ export class Generator {
 
   reset(): void {
     this.counts = newCounts()
-    this.asks.sent = 0
+    this.sender.sent = 0
     this.latency.clear()
   }
 
@@ -190,20 +195,20 @@ export class Generator {
   }
 
   /**
-   * How evenly a tracker picks: distinct peers over many answers of the largest swarm / what chance would
-   * give.
+   * Measures how randomly a tracker selects peers. Returns the number of distinct peers in many responses for
+   * the largest swarm, divided by the number expected from uniform sampling.
    */
-  async diversity(answers: number, numwant: number): Promise<number> {
+  async diversity(samples: number, numwant: number): Promise<number> {
     const t = this.model.largest
     const seen = new Set<number>()
     let shown = 0
     const first = this.model.start[t]!
-    this.asks.want = numwant
-    for (let i = 0; i < answers; i++) {
+    this.sender.want = numwant
+    for (let i = 0; i < samples; i++) {
       const now = performance.now()
-      const slot = this.asks.askLargest(now)
+      const slot = this.sender.askLargest(now)
       const k = this.flights.socket[slot]!
-      // Answers that come late, to questions asked before, are passed over: the next one may be ours.
+      // Skip late responses to earlier requests.
       for (let found = false; !found && performance.now() - now < 300; ) {
         const n = Math.max(0, this.io.receive(k))
         for (let j = 0; j < n; j++) {
@@ -214,7 +219,7 @@ export class Generator {
           this.verifier.ranks(this.io.inBytes, at, peers, t, seen)
           shown += peers
         }
-        if (n === 0 && this.io.engine === 'dgram') await turn()
+        if (n === 0 && this.io.engine === 'dgram') await yieldToEventLoop()
       }
       this.flights.release(slot)
     }
@@ -223,11 +228,11 @@ export class Generator {
     return expected > 0 ? seen.size / expected : 0
   }
 
-  /** Sends what may leave now, takes what has come. */
+  /** Sends the requests that are due and receives the available responses. */
   round(work: Work, now: number): void {
     if (work.rate > 0) {
-      // What is due leaves in bursts, each from the next source; a late generator sends what it owes, up to
-      // 10 ms of it.
+      // Send due requests in bursts, rotating through the sources. A generator that has fallen behind catches
+      // up on at most 10 ms.
       if (now - this.due > 10) this.due = now - 10
       const step = (work.burst * 1000) / work.rate
       while (this.due + step <= now) {
@@ -235,14 +240,14 @@ export class Generator {
         const k = this.nextSocket++ % this.io.count
         const room = Math.min(work.burst, work.window - this.flights.bySocket[k]!)
         this.counts.heldBack += work.burst - Math.max(0, room)
-        if (room > 0) this.asks.sendMix(k, work, room, this.due)
+        if (room > 0) this.sender.sendMix(k, work, room, this.due)
       }
       for (let k = 0; k < this.io.count; k++) if (this.flights.bySocket[k]! > 0) this.receive(k, work.verify)
       return
     }
     for (let k = 0; k < this.io.count; k++) {
       const room = work.window - this.flights.bySocket[k]!
-      if (room >= work.window >> 1 || this.flights.bySocket[k] === 0) this.asks.sendMix(k, work, room, now)
+      if (room >= work.window >> 1 || this.flights.bySocket[k] === 0) this.sender.sendMix(k, work, room, now)
       this.receive(k, work.verify)
     }
   }
@@ -252,10 +257,10 @@ export class Generator {
     const n = io.receive(k)
     if (n <= 0) return
     const now = performance.now()
-    for (let i = 0; i < n; i++) this.answer(k, i * io.inStride, io.inLengths[i]!, verify, now)
+    for (let i = 0; i < n; i++) this.onResponse(k, i * io.inStride, io.inLengths[i]!, verify, now)
   }
 
-  private answer(k: number, at: number, length: number, verify: boolean, now: number): void {
+  private onResponse(k: number, at: number, length: number, verify: boolean, now: number): void {
     const { flights, counts, verifier } = this
     const bytes = this.io.inBytes
     const tally = verifier.tally
@@ -279,7 +284,7 @@ export class Generator {
       counts.connects++
       if (action !== CONNECT) tally.wrongAction++
       else if (length < 16) tally.wrongLength++
-      else this.asks.adopt(k, read32(bytes, at + 8), read32(bytes, at + 12), now)
+      else this.sender.adopt(k, read32(bytes, at + 8), read32(bytes, at + 12), now)
     } else if (kind === SCRAPING) {
       counts.scrapes++
       if (action !== SCRAPE) tally.wrongAction++
@@ -290,12 +295,12 @@ export class Generator {
     } else {
       counts.announces++
       if (action !== ANNOUNCE) tally.wrongAction++
-      else this.announced(kind, slot, at, length, verify)
+      else this.onAnnounceResponse(kind, slot, at, length, verify)
     }
     flights.release(slot)
   }
 
-  private announced(kind: number, slot: number, at: number, length: number, verify: boolean): void {
+  private onAnnounceResponse(kind: number, slot: number, at: number, length: number, verify: boolean): void {
     const { flights, counts, verifier, model } = this
     const torrent = flights.torrent[slot]!
     const rank = flights.rank[slot]!
@@ -314,14 +319,14 @@ export class Generator {
           length,
           torrent,
           rank,
-          this.asks.want,
+          this.sender.want,
           flights.low[slot]!,
           flights.lowSeeders[slot]!,
         )
       : Math.max(0, Math.floor((length - 20) / verifier.peerBytes))
   }
 
-  /** A stale connection ID is mended by asking for a new one; every other error is a fault. */
+  /** Handles an error response. A stale connection ID is renewed, and any other error is a violation. */
   private errorAnswer(k: number, slot: number, at: number, length: number, now: number): void {
     const text = Buffer.from(this.io.inBytes.subarray(at + 8, at + Math.min(length, 120))).toString('latin1')
     this.counts.errors++
@@ -329,19 +334,19 @@ export class Generator {
       this.errorTexts.set(text, (this.errorTexts.get(text) ?? 0) + 1)
     if (/connection/i.test(text)) {
       this.verifier.tally.staleConnectionId++
-      this.asks.forgetId(k, now)
+      this.sender.forgetId(k, now)
     } else this.verifier.tally.errorAnswer++
-    this.asks.loadAgain(slot)
+    this.sender.loadAgain(slot)
   }
 
-  /** Counts what stayed unanswered for too long; to be called every few milliseconds. */
+  /** Counts timed-out requests as lost. Call it every few milliseconds. */
   sweep(timeoutMs: number): void {
     const now = performance.now()
-    this.counts.sent = this.asks.sent
+    this.counts.sent = this.sender.sent
     if (now - this.swept < SLICE_MS / 2) return
     this.swept = now
-    this.counts.lost += this.flights.expire(now - timeoutMs, (slot) => this.asks.loadAgain(slot))
+    this.counts.lost += this.flights.expire(now - timeoutMs, (slot) => this.sender.loadAgain(slot))
   }
 }
 
-const turn = (): Promise<void> => new Promise((done) => setImmediate(done))
+const yieldToEventLoop = (): Promise<void> => new Promise((done) => setImmediate(done))

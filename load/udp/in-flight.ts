@@ -1,5 +1,5 @@
-// Requests that wait for their answer: fixed arrays, found by transaction ID in one step.
-// Refuses: sockets, clocks (the time is an argument).
+// The table of in-flight requests. It uses fixed arrays, and the slot number is encoded in the transaction ID
+// for constant-time lookup.
 
 export const CONNECTING = 1
 export const REFRESHING = 2
@@ -7,7 +7,7 @@ export const JOINING = 3
 export const LOADING = 4
 export const SCRAPING = 5
 
-/** Most info_hashes of one of our scrapes. */
+/** Maximum number of info hashes in a generated scrape. */
 export const SCRAPE_HASHES = 10
 
 export class InFlight {
@@ -16,20 +16,23 @@ export class InFlight {
   readonly torrent: Int32Array
   readonly rank: Int32Array
   readonly sentAt: Float64Array
-  /** Peers and seeders known to be in the swarm when the request left: an answer may not count fewer. */
+  /**
+   * Number of peers known to be in the swarm when the request was sent, which is a lower bound for the
+   * response. `lowSeeders` is the same for seeders.
+   */
   readonly low: Uint32Array
   readonly lowSeeders: Uint32Array
   readonly transaction: Int32Array
-  /** Torrents of a scrape, SCRAPE_HASHES a slot; `rank` holds how many. */
+  /** The torrents of a scrape, `SCRAPE_HASHES` entries per slot. `rank` holds their number. */
   readonly scraped: Int32Array
   readonly bySocket: Int32Array
   private readonly mask: number
   private readonly shift: number
   private readonly free: Int32Array
   private freeCount: number
-  private turn: number
+  private sequence: number
 
-  constructor(slots: number, sockets: number, turn: number) {
+  constructor(slots: number, sockets: number, sequence: number) {
     const size = 2 ** Math.ceil(Math.log2(slots))
     this.mask = size - 1
     this.shift = Math.log2(size)
@@ -45,28 +48,28 @@ export class InFlight {
     this.bySocket = new Int32Array(sockets)
     this.free = Int32Array.from({ length: size }, (_, i) => size - 1 - i)
     this.freeCount = size
-    this.turn = turn >>> 0
+    this.sequence = sequence >>> 0
   }
 
   get room(): number {
     return this.freeCount
   }
 
-  /** A slot with a transaction ID of its own; the caller has asked `room`. */
+  /** Allocates a slot with a fresh transaction ID. The caller must first check that `room` is positive. */
   take(kind: number, socket: number, torrent: number, rank: number, now: number): number {
     const slot = this.free[--this.freeCount]!
-    this.turn = (this.turn + 1) >>> 0
+    this.sequence = (this.sequence + 1) >>> 0
     this.kind[slot] = kind
     this.socket[slot] = socket
     this.torrent[slot] = torrent
     this.rank[slot] = rank
     this.sentAt[slot] = now
-    this.transaction[slot] = (this.turn << this.shift) | slot
+    this.transaction[slot] = (this.sequence << this.shift) | slot
     this.bySocket[socket]!++
     return slot
   }
 
-  /** The slot that waits for this transaction on this socket, or -1. */
+  /** Returns the slot that waits for this transaction on this socket, or -1. */
   find(transaction: number, socket: number): number {
     const slot = transaction & this.mask
     return this.kind[slot] !== 0 && this.transaction[slot] === transaction && this.socket[slot] === socket
@@ -75,12 +78,12 @@ export class InFlight {
   }
 
   /**
-   * Was this transaction ours, not long ago? Then its answer is late or came twice. Of all turns that the ID
-   * has room for, the last three quarters count as ours.
+   * Returns true if this transaction ID was issued recently, so its response is late or a duplicate. The most
+   * recent three quarters of the sequence space count as recent.
    */
   wasOurs(transaction: number): boolean {
     const mask = 0xffffffff >>> this.shift
-    return ((this.turn - (transaction >>> this.shift)) & mask) < mask * 0.75
+    return ((this.sequence - (transaction >>> this.shift)) & mask) < mask * 0.75
   }
 
   release(slot: number): void {
@@ -89,7 +92,7 @@ export class InFlight {
     this.free[this.freeCount++] = slot
   }
 
-  /** Hands every slot sent before `then` to `lost` and frees it. */
+  /** Calls `lost` for every request sent before `then` and frees its slot. Returns their number. */
   expire(then: number, lost: (slot: number) => void): number {
     let expired = 0
     for (let slot = 0; slot <= this.mask; slot++)

@@ -1,14 +1,14 @@
-// A histogram of waiting times: sixteen steps an octave (6 % wide), constant memory, constant time.
-// Refuses: to keep single values.
+// A latency histogram with 16 buckets per power of two (at most 6 % wide). It uses constant memory and
+// constant time per value.
 
 const STEPS = 16
-/** Octaves from 1 us up: the last ends above an hour. */
+/** Number of powers of two, starting at 1 us. The range ends above one hour. */
 const OCTAVES = 32
 
 export class Latency {
   private readonly counts = new Float64Array(STEPS * OCTAVES)
   total = 0
-  /** Longest, milliseconds. */
+  /** Maximum value, in milliseconds. */
   longest = 0
 
   add(milliseconds: number): void {
@@ -23,7 +23,10 @@ export class Latency {
     if (milliseconds > this.longest) this.longest = milliseconds
   }
 
-  /** Milliseconds under which the share `q` of all values lies (upper edge of its step); 0 without values. */
+  /**
+   * Returns quantile `q` in milliseconds, as the upper edge of its bucket. Returns 0 if the histogram is
+   * empty.
+   */
   quantile(q: number): number {
     const wanted = q * this.total
     let seen = 0
@@ -37,7 +40,7 @@ export class Latency {
     return 0
   }
 
-  /** Adds what another one has seen. */
+  /** Adds the values of another histogram. */
   merge(other: Latency): void {
     for (let i = 0; i < this.counts.length; i++) this.counts[i]! += other.counts[i]!
     this.total += other.total

@@ -1,11 +1,11 @@
-// The load's own door to Linux sockets: recvmmsg, sendmmsg and UDP segmentation through koffi, so that a
-// generator in JavaScript spends less on a request than any server. Refuses: other systems (open returns
-// undefined there), and to be shared with the tracker, which has a door of its own.
+// Load sockets built on Linux's recvmmsg, sendmmsg and UDP segmentation offload, called through koffi. They
+// let a JavaScript generator spend less CPU per request than the server under test. This code is deliberately
+// separate from the tracker's own socket bindings.
 
 import { createRequire } from 'node:module'
 import { parseIPv4, parseIPv6 } from '@skep/wire/ip.ts'
 import type { LoadSockets, SocketOptions } from './sockets.ts'
-import { RECEIVE_MOST, SEGMENT_BYTES, SEGMENTS_MOST, SLOT_BYTES, SLOTS_MOST } from './sockets.ts'
+import { MAX_RECEIVE_BATCH, MAX_SEGMENTS, MAX_SLOTS, SEGMENT_BYTES, SLOT_BYTES } from './sockets.ts'
 
 const AF_INET = 2
 const AF_INET6 = 10
@@ -19,7 +19,7 @@ const MSG_DONTWAIT = 0x40
 const MSG_TRUNC = 0x20
 const POLLIN = 1
 const EAGAIN = 11
-/** sizeof(struct mmsghdr) and struct iovec on 64-bit Linux. */
+/** sizeof(struct mmsghdr) on 64-bit Linux. */
 const HEADER_BYTES = 64
 const IOVEC_BYTES = 16
 const BUFFER_BYTES = 16 << 20
@@ -35,14 +35,14 @@ type Libc = Record<
 }
 type Block = { pointer: unknown; address: bigint; bytes: Uint8Array; view: DataView; words: Int32Array }
 
-/** The system's calls, and memory whose addresses they take. */
+/** libc functions, and an allocator for native memory whose address can be passed to them. */
 export type Calls = {
   readonly libc: Libc
   readonly block: (size: number) => Block
   readonly errno: () => number
 }
 
-/** Undefined where this system has no such calls. */
+/** Loads the libc bindings. Returns undefined on an unsupported platform or without koffi. */
 export function openCalls(): Calls | undefined {
   if (process.platform !== 'linux' || !['x64', 'arm64'].includes(process.arch)) return undefined
   const koffi = loadKoffi()
@@ -64,7 +64,7 @@ export function openCalls(): Calls | undefined {
   return { libc, block, errno: () => koffi.errno() }
 }
 
-/** Opens one connected socket per source, or says undefined where this system has no such calls. */
+/** Opens one connected socket per source. Returns undefined if the libc bindings are unavailable. */
 export function openMmsg(options: SocketOptions): LoadSockets | undefined {
   const calls = openCalls()
   return calls === undefined ? undefined : sockets(options, calls.libc, calls.block, calls.errno)
@@ -96,7 +96,7 @@ function declare(koffi: any): Libc {
   }
 }
 
-/** An iovec each, and message headers that name them: `count` messages over buffers `stride` bytes apart. */
+/** Builds `count` message headers with one iovec each, over buffers that are `stride` bytes apart. */
 function headers(block: (size: number) => Block, data: Block, count: number, stride: number, length: number) {
   const iovecs = block(count * IOVEC_BYTES)
   const messages = block(count * HEADER_BYTES)
@@ -124,8 +124,8 @@ function sockaddr(
   return { at, size: four === null ? 28 : 16 }
 }
 
-/** To sleep until something comes for one of them. */
-function sleeping(
+/** Returns the functions that wait, with poll(2), until one of the sockets is readable. */
+function pollFunctions(
   libc: Libc,
   block: (size: number) => Block,
   fds: readonly number[],
@@ -138,9 +138,10 @@ function sleeping(
   const wait = (milliseconds: number): void => void libc.poll(polled.pointer, fds.length, milliseconds)
   return {
     wait,
-    // struct pollfd: revents is its last word.
+    // revents is the upper half of the second word of struct pollfd.
     came: (k) => polled.words[2 * k + 1]! >>> 16 !== 0,
-    // This thread sleeps: to be woken by another one would cost more than all else of an answer.
+    // Block this thread. A wake-up from another thread would cost more than all the rest of handling a
+    // response.
     ready: (milliseconds, done) => {
       wait(milliseconds)
       setImmediate(done)
@@ -179,20 +180,16 @@ function sockets(
   errno: () => number,
 ): LoadSockets {
   const fds = openSockets(options, libc, block, errno)
-  const segments = block(SEGMENTS_MOST * SEGMENT_BYTES)
-  const slots = block(SLOTS_MOST * SLOT_BYTES)
-  const incoming = block(RECEIVE_MOST * options.answerBytes)
+  const segments = block(MAX_SEGMENTS * SEGMENT_BYTES)
+  const slots = block(MAX_SLOTS * SLOT_BYTES)
+  const incoming = block(MAX_RECEIVE_BATCH * options.answerBytes)
   const one = headers(block, segments, 1, 0, 0)
-  const each = headers(block, segments, SEGMENTS_MOST, SEGMENT_BYTES, SEGMENT_BYTES)
-  const out = headers(block, slots, SLOTS_MOST, SLOT_BYTES, 0)
-  const into = headers(block, incoming, RECEIVE_MOST, options.answerBytes, options.answerBytes)
-  // One control message: UDP_SEGMENT, the kernel cuts one buffer into datagrams of that many bytes.
-  const control = block(24)
-  control.view.setBigUint64(0, 18n, true)
-  control.view.setInt32(8, SOL_UDP, true)
-  control.view.setInt32(12, UDP_SEGMENT, true)
+  const each = headers(block, segments, MAX_SEGMENTS, SEGMENT_BYTES, SEGMENT_BYTES)
+  const out = headers(block, slots, MAX_SLOTS, SLOT_BYTES, 0)
+  const into = headers(block, incoming, MAX_RECEIVE_BATCH, options.answerBytes, options.answerBytes)
+  const control = segmentControlMessage(block)
   one.messages.view.setBigUint64(32, control.address, true)
-  const inLengths = new Int32Array(RECEIVE_MOST)
+  const inLengths = new Int32Array(MAX_RECEIVE_BATCH)
   let refused = 0
   let segmentation = true
   const took = (sent: number, count: number): number => {
@@ -204,7 +201,7 @@ function sockets(
     engine: 'mmsg',
     count: fds.length,
     segments: segments.bytes,
-    segmentsMost: SEGMENTS_MOST,
+    segmentsMost: MAX_SEGMENTS,
     sendSegments(k, count, size) {
       if (segmentation && count > 1) {
         one.iovecs.words[2] = count * size
@@ -212,7 +209,7 @@ function sockets(
         control.view.setUint16(16, size, true)
         const sent = libc.sendmsg(fds[k], one.messages.pointer, MSG_DONTWAIT)
         if (sent >= 0) return Math.floor(sent / size)
-        // EINVAL, EIO, ENOPROTOOPT: this kernel or device cannot cut; from now on one by one.
+        // EIO, EINVAL or ENOPROTOOPT: the kernel or device lacks segmentation, so use sendmmsg from now on.
         if (![5, 22, 92].includes(errno())) return took(-1, count)
         segmentation = false
       }
@@ -220,13 +217,19 @@ function sockets(
     },
     slots: slots.bytes,
     slotBytes: SLOT_BYTES,
-    slotsMost: SLOTS_MOST,
+    slotsMost: MAX_SLOTS,
     sendSlots(k, count, lengths) {
       for (let i = 0; i < count; i++) out.iovecs.words[i * 4 + 2] = lengths[i]!
       return took(libc.sendmmsg(fds[k], out.messages.pointer, count, MSG_DONTWAIT), count)
     },
     receive(k) {
-      const n = libc.recvmmsg(fds[k], into.messages.pointer, RECEIVE_MOST, MSG_DONTWAIT | MSG_TRUNC, null)
+      const n = libc.recvmmsg(
+        fds[k],
+        into.messages.pointer,
+        MAX_RECEIVE_BATCH,
+        MSG_DONTWAIT | MSG_TRUNC,
+        null,
+      )
       for (let i = 0; i < n; i++) inLengths[i] = into.messages.words[i * 16 + 14]!
       return n
     },
@@ -234,9 +237,18 @@ function sockets(
     inStride: options.answerBytes,
     inLengths,
     refused: () => refused,
-    ...sleeping(libc, block, fds),
+    ...pollFunctions(libc, block, fds),
     close: () => {
       for (const fd of fds.splice(0)) libc.close(fd)
     },
   }
+}
+
+/** Returns a UDP_SEGMENT control message, which makes the kernel split one buffer into equal datagrams. */
+function segmentControlMessage(block: (size: number) => Block): Block {
+  const control = block(24)
+  control.view.setBigUint64(0, 18n, true)
+  control.view.setInt32(8, SOL_UDP, true)
+  control.view.setInt32(12, UDP_SEGMENT, true)
+  return control
 }

@@ -1,4 +1,4 @@
-// The population: address and port lead back to the peer, and everyone is counted once.
+// Tests the peer population model.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -19,7 +19,7 @@ const homes = fc
   .record({ addresses: fc.integer({ min: 1, max: 40 }), perAddress: fc.integer({ min: 1, max: 8 }) })
   .map(({ addresses, perAddress }) => ({ addresses, sockets: addresses * perAddress }))
 
-test('address and port tell the rank, within what a swarm may hold', () => {
+test("a peer's rank can be recovered from its address and port, up to the swarm limit", () => {
   fc.assert(
     fc.property(homes, fc.nat({ max: 1_000_000 }), fc.nat({ max: 2_000_000 }), (at, torrent, any) => {
       const rank = any % swarmLimit(at)
@@ -34,7 +34,7 @@ test('address and port tell the rank, within what a swarm may hold', () => {
   )
 })
 
-test('the population is whole: every peer has a torrent, a socket, and is counted once', () => {
+test('every peer has exactly one torrent and one socket, and the seeder counts match', () => {
   const model = buildModel({ torrents: 50, peers: 5000, skew: 3, seeders: 0.75, seed: 9 })
   const at = { addresses: 4, sockets: 8 }
   const lists = peersBySocket(model, at)
@@ -54,7 +54,7 @@ test('the population is whole: every peer has a torrent, a socket, and is counte
   assert.ok(seeders > 3600 && seeders < 3900, `${seeders} of 5000 are seeders where 3750 are expected`)
 })
 
-test('the same shape is the same population; another seed is another', () => {
+test('the population is deterministic for a shape and differs by seed', () => {
   const shape = { torrents: 10, peers: 100, skew: 1, seeders: 0.5, seed: 1 }
   assert.deepEqual(buildModel(shape), buildModel(shape))
   assert.notDeepEqual(buildModel(shape).hashes, buildModel({ ...shape, seed: 2 }).hashes)

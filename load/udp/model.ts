@@ -1,41 +1,43 @@
-// The swarms a load is made of, so that every answer can be checked: which torrents there are, how large they
-// are, and a rule that turns (torrent, rank) into one peer and back without a table. Refuses: sockets,
-// clocks; it knows no tracker.
+// A deterministic peer population against which every tracker response can be checked. It defines the
+// torrents, their sizes, and a reversible mapping from (torrent, rank) to a peer that needs no lookup table.
 //
-// A peer is the rank-th member of its torrent. Its address is one of the load's sources, its port follows
-// from the rank, so that address and port are unique within a swarm and a returned peer tells its rank by
-// arithmetic alone.
+// A peer's rank is its index within its torrent. Its address is one of the generator's source addresses, and
+// its port is derived from the rank. Address and port are unique within a swarm, so the rank of a returned
+// peer can be computed from them.
 
 import { mix, seeded } from './random.ts'
 
-/** First announced port. */
-const PORT_FIRST = 1024
-/** Ports used; they wrap around within this range. */
+/** Lowest announced port. */
+const FIRST_PORT = 1024
+/** Size of the port range. Ports wrap around within it. */
 const PORTS = 64_000
 
 export type Shape = {
   readonly torrents: number
   readonly peers: number
-  /** Torrent of a peer = torrents x u^skew, u uniform in 0..1: 1 is even, 3 gives a few large swarms. */
+  /**
+   * A peer's torrent is torrents * u^skew, for u uniform in [0, 1). A skew of 1 is uniform, and 3 gives a few
+   * large swarms.
+   */
   readonly skew: number
-  /** Share of peers that have everything, 0..1. */
+  /** Fraction of the peers that are seeders, from 0 to 1. */
   readonly seeders: number
   readonly seed: number
 }
 
 export type Model = {
   readonly shape: Shape
-  /** 20 bytes a torrent. */
+  /** The info hashes, 20 bytes per torrent. */
   readonly hashes: Uint8Array
-  /** Torrent t holds peers start[t] .. start[t + 1] - 1 of the loaded population. */
+  /** Torrent t holds the peers with indexes start[t] to start[t + 1] - 1. */
   readonly start: Uint32Array
   readonly torrentOf: Uint32Array
-  /** Seeders among a torrent's loaded peers. */
+  /** Number of seeders per torrent in the initial population. */
   readonly seeders: Uint32Array
   readonly largest: number
 }
 
-/** Builds the population; the same shape gives the same one everywhere. */
+/** Builds the population. The same shape always gives the same model. */
 export function buildModel(shape: Shape): Model {
   const { torrents, peers, skew } = shape
   const random = seeded(shape.seed)
@@ -64,7 +66,7 @@ export function buildModel(shape: Shape): Model {
 export const pickTorrent = (unit: number, torrents: number, skew: number): number =>
   Math.min(torrents - 1, Math.floor(torrents * unit ** skew))
 
-/** What stands for the peer in peer_id and key: differs for every (torrent, rank). */
+/** Returns a 32-bit hash of (torrent, rank), used in the peer ID and key. */
 export const peerWord = (torrent: number, rank: number): number => mix(torrent, rank)
 
 export const isSeeder = (shape: Shape, torrent: number, rank: number): boolean =>
@@ -74,12 +76,12 @@ export const sizeOf = (model: Model, torrent: number): number =>
   model.start[torrent + 1]! - model.start[torrent]!
 
 /**
- * Where peers live: `addresses` different addresses, `sockets` sockets (a multiple of `addresses`). Sockets
- * that share an address (IPv6 loopback has just one) take its peers in turn.
+ * The layout of the sources: the number of distinct addresses, and the number of sockets, which is a multiple
+ * of it. Sockets that share an address (IPv6 loopback has only one) take its peers in turn.
  */
 export type Homes = { readonly addresses: number; readonly sockets: number }
 
-/** Most peers a swarm can have before ports repeat. */
+/** Returns the maximum swarm size before addresses and ports repeat. */
 export const swarmLimit = (homes: Homes): number => homes.addresses * PORTS
 
 export const addressOf = (homes: Homes, torrent: number, rank: number): number =>
@@ -92,19 +94,19 @@ export function socketOf(homes: Homes, torrent: number, rank: number): number {
 }
 
 export const portOf = (homes: Homes, torrent: number, rank: number): number =>
-  PORT_FIRST + (((mix(torrent, 77) >>> 8) + Math.floor(rank / homes.addresses)) % PORTS)
+  FIRST_PORT + (((mix(torrent, 77) >>> 8) + Math.floor(rank / homes.addresses)) % PORTS)
 
 /**
- * The rank of the peer at (address index, port); may be beyond the swarm's size: then no such peer was ever
- * sent.
+ * Returns the rank of the peer at this address index and port. A rank beyond the swarm's size means that no
+ * such peer was announced.
  */
 export function rankOf(homes: Homes, torrent: number, address: number, port: number): number {
-  const turn = (port - PORT_FIRST - ((mix(torrent, 77) >>> 8) % PORTS) + PORTS) % PORTS
+  const portOffset = (port - FIRST_PORT - ((mix(torrent, 77) >>> 8) % PORTS) + PORTS) % PORTS
   const a = homes.addresses
-  return turn * a + ((address - (torrent % a) + a) % a)
+  return portOffset * a + ((address - (torrent % a) + a) % a)
 }
 
-/** Peers of the population by socket: `lists[k]` are the indices that socket k announces. */
+/** Groups the population by socket. Element k holds the indexes of the peers that socket k announces. */
 export function peersBySocket(model: Model, homes: Homes): Uint32Array[] {
   const { start, torrentOf } = model
   const counts = new Uint32Array(homes.sockets)

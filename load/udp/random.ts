@@ -1,7 +1,9 @@
-// Seeded chance for the generators: the same seed asks the same things in the same order.
-// Refuses: secrets; nothing here is hard to guess.
+// A fast seeded random number generator for the load generators. It is not cryptographically secure.
 
-/** xorshift32; `next` is a 32-bit integer, `below(n)` uniform enough for n far under 2^32. */
+/**
+ * An xorshift32 generator. `next` returns a 32-bit integer. `below(n)` is nearly uniform for n much smaller
+ * than 2^32.
+ */
 export type Random = { next(): number; below(n: number): number; unit(): number }
 
 export function seeded(seed: number): Random {
@@ -19,7 +21,7 @@ export function seeded(seed: number): Random {
   }
 }
 
-/** One 32-bit word out of two, well stirred (the finaliser of MurmurHash3, a public algorithm). */
+/** Hashes two 32-bit words into one, using the MurmurHash3 finalizer. */
 export function mix(a: number, b: number): number {
   let h = Math.imul(a, 0x9e3779b1) ^ Math.imul(b ^ 0x7f4a7c15, 0x85ebca6b)
   h ^= h >>> 16

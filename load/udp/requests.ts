@@ -1,21 +1,20 @@
-// BEP 15 requests of a load, written at an offset without allocating.
-// Refuses: to decide what is asked; see generator.ts.
+// Encodes the load generator's BEP 15 requests into existing buffers, without allocating.
 
 import { ANNOUNCE, CONNECT, MAGIC, SCRAPE } from '@skep/wire/udp-tracker.ts'
 import { type Homes, isSeeder, type Model, peerWord, portOf } from './model.ts'
 
 const CLIENT = new TextEncoder().encode('-SK0100-')
-/** What a leecher still lacks, bytes. */
+/** The `left` value of a leecher, in bytes. */
 const LEFT = 0x3200_0000
 
-/** The fields one announce needs beside its peer. */
+/** The variable fields of an announce request. */
 export type Announce = {
   transaction: number
   torrent: number
   rank: number
   event: number
   want: number
-  /** Connection ID as two words in the order of the packet, read big-endian. */
+  /** High word of the connection ID, big-endian as in the packet. */
   idHigh: number
   idLow: number
 }
@@ -27,13 +26,19 @@ const put32 = (out: Uint8Array, at: number, value: number): void => {
   out[at + 3] = value
 }
 
-/** 98 bytes at `at`. */
-export function writeAnnounce(out: Uint8Array, at: number, model: Model, homes: Homes, ask: Announce): void {
-  const { torrent, rank } = ask
-  put32(out, at, ask.idHigh)
-  put32(out, at + 4, ask.idLow)
+/** Writes a 98-byte announce request at offset `at`. */
+export function writeAnnounce(
+  out: Uint8Array,
+  at: number,
+  model: Model,
+  homes: Homes,
+  announce: Announce,
+): void {
+  const { torrent, rank } = announce
+  put32(out, at, announce.idHigh)
+  put32(out, at + 4, announce.idLow)
   put32(out, at + 8, ANNOUNCE)
-  put32(out, at + 12, ask.transaction)
+  put32(out, at + 12, announce.transaction)
   const { hashes } = model
   for (let i = 0, from = torrent * 20; i < 20; i++) out[at + 16 + i] = hashes[from + i]!
   const word = peerWord(torrent, rank)
@@ -48,16 +53,16 @@ export function writeAnnounce(out: Uint8Array, at: number, model: Model, homes: 
   put32(out, at + 68, left)
   put32(out, at + 72, 0)
   put32(out, at + 76, 0)
-  put32(out, at + 80, ask.event)
+  put32(out, at + 80, announce.event)
   put32(out, at + 84, 0)
   put32(out, at + 88, word ^ 0x2545f491)
-  put32(out, at + 92, ask.want)
+  put32(out, at + 92, announce.want)
   const port = portOf(homes, torrent, rank)
   out[at + 96] = port >>> 8
   out[at + 97] = port
 }
 
-/** 16 bytes at `at`. */
+/** Writes a 16-byte connect request at offset `at`. */
 export function writeConnect(out: Uint8Array, at: number, transaction: number): void {
   put32(out, at, Number(MAGIC >> 32n))
   put32(out, at + 4, Number(MAGIC & 0xffffffffn))
@@ -65,7 +70,7 @@ export function writeConnect(out: Uint8Array, at: number, transaction: number): 
   put32(out, at + 12, transaction)
 }
 
-/** The 16-byte head of a scrape; hashes follow through `writeScrapeHash`. */
+/** Writes the 16-byte header of a scrape request. `writeScrapeHash` adds the info hashes. */
 export function writeScrape(
   out: Uint8Array,
   at: number,

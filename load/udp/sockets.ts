@@ -1,49 +1,50 @@
-// What a generator sends and receives through: many sources, batches, fixed buffers. Two ways to be had:
-// mmsg.ts (Linux, one system call a batch) and dgram.ts (anywhere). Refuses: to know what the bytes mean.
+// The socket interface of the load generators: many source sockets, with batched sends and receives through
+// fixed buffers. It is implemented by mmsg.ts (Linux, one system call per batch) and dgram.ts (portable).
 
 export type SocketOptions = {
-  /** Numeric address and port of the tracker. */
+  /** IP address and port of the tracker. */
   readonly target: { readonly address: string; readonly port: number; readonly family: 4 | 6 }
-  /** Address each socket binds to; one socket per entry. */
+  /** Bind addresses, with one socket per entry. */
   readonly sources: readonly string[]
-  /** Longest answer that is kept whole. */
+  /** Maximum response size. Longer responses are truncated. */
   readonly answerBytes: number
 }
 
 export type LoadSockets = {
   readonly engine: 'mmsg' | 'dgram'
   readonly count: number
-  /** Requests of one size, back to back; `segmentsMost` at a time. */
+  /** Send buffer for up to `segmentsMost` requests of equal size, stored back to back. */
   readonly segments: Uint8Array
   readonly segmentsMost: number
-  /** Sends the first `count` segments of `size` bytes from socket k; returns how many left. */
+  /** Sends the first `count` segments of `size` bytes from socket `k`. Returns the number sent. */
   sendSegments(k: number, count: number, size: number): number
-  /** Requests of any size, `slotBytes` apart; `slotsMost` at a time. */
+  /** Send buffer for up to `slotsMost` requests of any size, stored `slotBytes` apart. */
   readonly slots: Uint8Array
   readonly slotBytes: number
   readonly slotsMost: number
   sendSlots(k: number, count: number, lengths: Int32Array): number
   /**
-   * Takes what has come for socket k: datagram i lies at i x `inStride`, cut to it; its whole length in
-   * inLengths[i].
+   * Receives the datagrams available on socket `k` and returns their number, which is 0 or less if there are
+   * none. Datagram i is in `inBytes` at i * `inStride`, truncated to that size. `inLengths[i]` is its full
+   * length.
    */
   receive(k: number): number
   readonly inBytes: Uint8Array
   readonly inStride: number
   readonly inLengths: Int32Array
-  /** Sends that the system refused. */
+  /** Returns the number of sends that the kernel rejected. */
   refused(): number
-  /** Waits at most so long for something to come; a busy generator need not call it. */
+  /** Blocks for up to `milliseconds` until a socket is readable. A busy-polling caller does not need it. */
   wait(milliseconds: number): void
-  /** Whether the last wait has seen something for socket k. */
+  /** Returns true if the last wait found socket `k` readable. */
   came(k: number): boolean
-  /** Calls `done` in a later turn of the event loop, when something has come or after so long. */
+  /** Calls `done` in a later event loop iteration, once a socket is readable or after `milliseconds`. */
   ready(milliseconds: number, done: () => void): void
   close(): void
 }
 
-export const SEGMENTS_MOST = 60
+export const MAX_SEGMENTS = 60
 export const SEGMENT_BYTES = 98
-export const SLOTS_MOST = 128
+export const MAX_SLOTS = 128
 export const SLOT_BYTES = 320
-export const RECEIVE_MOST = 64
+export const MAX_RECEIVE_BATCH = 64

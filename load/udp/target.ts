@@ -1,6 +1,5 @@
-// Where a load goes and where it comes from: reads the target, finds sources, opens sockets, refuses what is
-// not ours. Refuses: targets elsewhere than on this machine unless the caller says that the tracker is
-// theirs.
+// Parses the target of a load, chooses source addresses and opens the sockets. Callers use `isLocal` to
+// reject trackers on other machines unless the user has declared them their own.
 
 import { createSocket } from 'node:dgram'
 import { lookup } from 'node:dns/promises'
@@ -14,10 +13,12 @@ import type { LoadSockets } from './sockets.ts'
 
 export type Target = { readonly address: string; readonly port: number; readonly family: 4 | 6 }
 
-/** A mistake of the caller, told in one sentence. */
+/** A usage error concerning the target. Its message is shown to the user. */
 export class TargetError extends Error {}
 
-/** `udp://host:port/announce`, `host:port`, `[::1]:port` or a bare port of this machine. */
+/**
+ * Parses and resolves `udp://host:port/announce`, `host:port`, `[::1]:port` or a bare port on this machine.
+ */
 export async function readTarget(text: string): Promise<Target> {
   const plain = /^\d+$/.test(text) ? `127.0.0.1:${text}` : text
   let url: URL
@@ -35,7 +36,7 @@ export async function readTarget(text: string): Promise<Target> {
   return { address: found.address, port, family: found.family as 4 | 6 }
 }
 
-/** Is this address one of this machine's own? */
+/** Returns true if the target's address belongs to this machine. */
 export function isLocal(target: Target): boolean {
   const own = new BlockList()
   own.addSubnet('127.0.0.0', 8, 'ipv4')
@@ -46,8 +47,8 @@ export function isLocal(target: Target): boolean {
 }
 
 /**
- * What the load binds to when nobody says: 127.0.0.1 and following, else the address this machine reaches it
- * from.
+ * Returns `count` default source addresses. For an IPv4 loopback target they count up from 127.0.0.1.
+ * Otherwise all are the local address that routes to the target.
  */
 export async function defaultSources(target: Target, count: number): Promise<string[]> {
   if (target.address.startsWith('127.'))
@@ -67,7 +68,10 @@ export async function defaultSources(target: Target, count: number): Promise<str
   }
 }
 
-/** Sockets, and which peers live where. Sources that repeat share their address. */
+/**
+ * Opens the source sockets. Returns them with their layout and raw addresses. A repeated address gets several
+ * sockets.
+ */
 export async function openSources(
   target: Target,
   sources: readonly string[],

@@ -1,12 +1,9 @@
-// Is that answer true? Every answer is held against the model: its length, its counts, and each peer it
-// names. Refuses: sockets and clocks; counts faults by kind instead of stopping at the first.
+// Verifies tracker responses against the model: their length, their swarm counts and each returned peer.
+// Violations are counted by kind instead of thrown.
 
 import { type Homes, isSeeder, type Model, rankOf, sizeOf } from './model.ts'
 
-/**
- * What can be wrong with an answer. The first group fails a tracker, the second is told and left to the
- * reader.
- */
+/** The kinds of violation that fail a tracker. The kinds in `REMARKS` are only reported. */
 export const FAULTS = [
   'unknownTransaction',
   'wrongAction',
@@ -32,20 +29,20 @@ export const newTally = (): Tally =>
 export const faultsOf = (tally: Tally): number => FAULTS.reduce((sum, kind) => sum + tally[kind], 0)
 
 /**
- * The swarms as a tracker was told of them: the model's population plus what joined since. A joined peer may
- * be returned from the moment its announce left.
+ * The expected state of the swarms: the model's population plus the peers that have joined since. A new peer
+ * may be returned as soon as its announce has been sent.
  */
 export class Swarms {
   readonly model: Model
-  /** Peers announced so far, a torrent. */
+  /** Number of peers announced so far, per torrent. */
   readonly sent: Uint32Array
   readonly sentSeeders: Uint32Array
-  /** Peers whose announce was answered: an answer to what is asked from now on counts at least these. */
+  /** Number of acknowledged peers per torrent. Responses to later requests must count at least this many. */
   readonly known: Uint32Array
   readonly knownSeeders: Uint32Array
   largest = 0
 
-  /** `loaded`: the population is already in the tracker. */
+  /** `loaded` is true if the tracker already has the population. */
   constructor(model: Model, loaded: boolean) {
     this.model = model
     const torrents = model.shape.torrents
@@ -64,7 +61,7 @@ export class Swarms {
     }
   }
 
-  /** A peer nobody has announced yet: its rank. */
+  /** Allocates a new peer in the torrent and returns its rank. */
   join(torrent: number): number {
     const rank = this.sent[torrent]!
     this.sent[torrent] = rank + 1
@@ -82,9 +79,9 @@ export class Swarms {
 export class Verifier {
   readonly tally = newTally()
   readonly swarms: Swarms
-  /** During a preload any rank of the population may be there: only upper bounds hold. */
+  /** True during the preload, when any part of the population may be present and only upper bounds apply. */
   loading = false
-  /** Bytes a peer takes in an answer. */
+  /** Size of one peer in a response, in bytes. */
   readonly peerBytes: number
   private readonly homes: Homes
   private readonly addresses: Map<number, number>
@@ -93,7 +90,7 @@ export class Verifier {
   private stamps = new Uint32Array(0)
   private stamp = 0
 
-  /** `raw`: the sources' addresses, 4 or 16 bytes each, in the order of address indices. */
+  /** `raw` holds the source addresses, 4 or 16 bytes each, by address index. */
   constructor(swarms: Swarms, homes: Homes, family: 4 | 6, raw: readonly Uint8Array[]) {
     this.swarms = swarms
     this.homes = homes
@@ -105,8 +102,8 @@ export class Verifier {
   }
 
   /**
-   * Peers in an announce answer of `length` bytes at `at`, after counting what is wrong with it. `low`,
-   * `lowSeeders`: what was known of the swarm when the request left.
+   * Verifies the announce response of `length` bytes at `at`, and returns its number of peers. `low` and
+   * `lowSeeders` are the acknowledged counts at the time the request was sent.
    */
   announce(
     bytes: Uint8Array,
@@ -125,7 +122,7 @@ export class Verifier {
       tally.wrongLength++
       return 0
     }
-    // Trackers may or may not count the asker itself, so the lower bounds are one wide of the model.
+    // A tracker may or may not count the requester, so lower the bounds by one.
     this.counts(read32(bytes, at + 16), read32(bytes, at + 12), torrent, low - 1, lowSeeders - 1)
     if (want > 0 && peers > want) tally.moreThanAsked++
     if (!this.loading && want > 0 && peers < Math.min(want, low - 1)) tally.fewerThanThere++
@@ -144,7 +141,7 @@ export class Verifier {
     return peers
   }
 
-  /** Counts of a scrape entry: seeders, completed, leechers. */
+  /** Verifies one scrape entry (seeders, completed, leechers). */
   scrape(bytes: Uint8Array, at: number, torrent: number): void {
     const { tally } = this
     const before = tally.wrongCounts
@@ -160,9 +157,7 @@ export class Verifier {
     tally.wrongCounts = before
   }
 
-  /**
-   * Distinct peers marked by `announce` answers so far would need a set: `ranks` names those of one answer.
-   */
+  /** Adds the ranks of the peers in one announce response to `into`. */
   ranks(bytes: Uint8Array, at: number, peers: number, torrent: number, into: Set<number>): void {
     const step = this.peerBytes
     for (let i = 0, q = at + 20 + step - 6; i < peers; i++, q += step) {
@@ -177,10 +172,10 @@ export class Verifier {
     const sentSeeders = loading ? swarms.model.seeders[torrent]! : swarms.sentSeeders[torrent]!
     const all = (seeders >>> 0) + (leechers >>> 0)
     const over = all > sent || seeders >>> 0 > sentSeeders
-    // Who tells clients of one address apart by 32 bits takes a few of so many for one. Nobody has as many
-    // there but a benchmark.
-    const alike = Math.floor((low * low) / 2 ** 32)
-    const under = !loading && (all < low - alike || seeders >>> 0 < lowSeeders - alike)
+    // A tracker that distinguishes the peers of one address by a 32-bit hash merges a few of them. Allow for
+    // these collisions, which matter only at benchmark sizes.
+    const collisions = Math.floor((low * low) / 2 ** 32)
+    const under = !loading && (all < low - collisions || seeders >>> 0 < lowSeeders - collisions)
     if (over || under) tally.wrongCounts++
   }
 

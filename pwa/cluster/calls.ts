@@ -1,21 +1,21 @@
-// Calls of the control API from this page: on the origin that it came from, which hands them on to the
-// replica that is meant. Refuses: to wait long for a replica that says nothing.
+// The web UI's client for the cluster's Connect API. Calls go to the UI's own origin, which forwards them to
+// the target replica.
 
 import { MEMBER_HEADER } from '@skep/wire/relaying.ts'
 import type { ClusterEvent } from '../model/elections.ts'
-import { tell } from '../notice.ts'
+import { showToast } from '../notice.ts'
 import { paired } from '../store.ts'
-import { clusterWords } from './language.ts'
+import { clusterMessages } from './language.ts'
 
-/** Milliseconds. */
-export const PATIENCE_MS = 3000
-/** A list may be the first one since the start. Milliseconds. */
-const LIST_PATIENCE_MS = 15_000
+/** Default call timeout in milliseconds. */
+export const CALL_TIMEOUT_MS = 3000
+/** Timeout for listing swarms, in milliseconds. The first listing after startup can be slow. */
+const LIST_TIMEOUT_MS = 15_000
 const CLUSTER = '/skep.cluster.v1.Cluster/'
 const LIST = '/skep.tracker.v1.Tracker/ListSwarms'
 const WATCH = '/skep.tracker.v1.Tracker/WatchSwarms'
 
-/** `code`: as Connect has it, such as `permission_denied`. */
+/** A failed call. `code` is a Connect error code such as `permission_denied`. */
 export class CallError extends Error {
   readonly code: string
 
@@ -30,7 +30,7 @@ async function post(
   type: string,
   body: BodyInit,
   member: string,
-  signal: AbortSignal = AbortSignal.timeout(PATIENCE_MS),
+  signal: AbortSignal = AbortSignal.timeout(CALL_TIMEOUT_MS),
 ): Promise<Response> {
   const response = await fetch(path, {
     method: 'POST',
@@ -41,7 +41,7 @@ async function post(
     body,
     signal,
   }).catch(() => {
-    throw new CallError('unavailable', clusterWords.value.silent)
+    throw new CallError('unavailable', clusterMessages.value.silent)
   })
   if (response.ok) return response
   const { code = 'unknown', message = response.statusText } = (await response.json().catch(() => ({}))) as {
@@ -51,23 +51,26 @@ async function post(
   throw new CallError(code, message)
 }
 
-/** `member`: its name; empty: whoever is asked. Rejects with `CallError`, or what `fetch` says. */
+/**
+ * Calls a method of the Cluster service. `member` names the target replica, and empty means any. Rejects with
+ * `CallError`, or with the error from reading the response.
+ */
 export async function call<T>(
   method: string,
   request: object = {},
   member = '',
-  patienceMs = PATIENCE_MS,
+  timeoutMs = CALL_TIMEOUT_MS,
 ): Promise<T> {
   const body = JSON.stringify(request)
-  const signal = AbortSignal.timeout(patienceMs)
+  const signal = AbortSignal.timeout(timeoutMs)
   return (await (await post(CLUSTER + method, 'application/json', body, member, signal)).json()) as T
 }
 
-/** Waits for it, and tells what came of it, or why nothing did. */
-export const tried = (doing: Promise<unknown>, text: string): void =>
-  void doing.then(
-    () => tell({ text }),
-    (error: Error) => tell({ text: error.message }),
+/** Shows `text` when the promise resolves, or the error message when it rejects. */
+export const reportOutcome = (action: Promise<unknown>, text: string): void =>
+  void action.then(
+    () => showToast({ text }),
+    (error: Error) => showToast({ text: error.message }),
   )
 
 export type ListedSwarms = {
@@ -79,23 +82,23 @@ export type ListedSwarms = {
     readonly completed: number
     readonly publication?: { readonly name: string; readonly sizeBytes: string }
   }[]
-  /** Empty: there are no more. */
+  /** Empty on the last page. */
   readonly nextPageToken: string
-  /** On all pages. */
+  /** Total across all pages. */
   readonly totalCount: number
 }
 
 export const listSwarms = async (request: object): Promise<ListedSwarms> =>
   (await (
-    await post(LIST, 'application/json', JSON.stringify(request), '', AbortSignal.timeout(LIST_PATIENCE_MS))
+    await post(LIST, 'application/json', JSON.stringify(request), '', AbortSignal.timeout(LIST_TIMEOUT_MS))
   ).json()) as ListedSwarms
 
-/** After that number, oldest first. */
+/** Returns a member's events after sequence number `since`, oldest first. */
 export async function eventsSince(since: number, member: string): Promise<ClusterEvent[]> {
   const events: ClusterEvent[] = []
-  const asked = { since: String(since) }
-  const signal = AbortSignal.timeout(PATIENCE_MS)
-  for await (const event of stream<ClusterEvent>(`${CLUSTER}Events`, asked, member, signal))
+  const payload = { since: String(since) }
+  const signal = AbortSignal.timeout(CALL_TIMEOUT_MS)
+  for await (const event of stream<ClusterEvent>(`${CLUSTER}Events`, payload, member, signal))
     events.push(event)
   return events
 }
@@ -106,9 +109,9 @@ export type WatchedSwarm = {
   readonly peers: readonly { readonly peers: readonly SwarmPeer[]; readonly moreCount: number }[]
 }
 export type SwarmPeer = {
-  /** Base64; empty where the cluster keeps none. */
+  /** Base64. Empty if the cluster does not store peer IDs. */
   readonly peerId: string
-  /** Empty: a browser. */
+  /** Empty for a WebTorrent peer. */
   readonly address: string
   readonly port: number
   readonly seeder: boolean
@@ -116,34 +119,37 @@ export type SwarmPeer = {
   readonly leftBytes: string
 }
 
-/** As it is, then whatever differs, until `signal` aborts. */
+/** Streams the swarm's current state and then its changes, until `signal` aborts. */
 export const watchSwarm = (request: object, signal: AbortSignal): AsyncGenerator<WatchedSwarm> =>
   stream<WatchedSwarm>(WATCH, request, '', signal)
 
-/** Messages of Connect's streams: a flag and a length before each; the last one says how the call ended. */
+/**
+ * Makes a server-streaming Connect call. Each message has a flags byte and a 4-byte length, and the last one
+ * carries the status.
+ */
 async function* stream<T>(
   path: string,
   request: object,
   member: string,
   signal: AbortSignal,
 ): AsyncGenerator<Awaited<T>> {
-  const asked = new TextEncoder().encode(JSON.stringify(request))
-  const body = new Uint8Array(5 + asked.length)
-  new DataView(body.buffer).setUint32(1, asked.length)
-  body.set(asked, 5)
+  const payload = new TextEncoder().encode(JSON.stringify(request))
+  const body = new Uint8Array(5 + payload.length)
+  new DataView(body.buffer).setUint32(1, payload.length)
+  body.set(payload, 5)
   const response = await post(path, 'application/connect+json', body, member, signal)
   const reader = response.body!.getReader()
   let bytes = new Uint8Array(0)
   for (;;) {
     const length = bytes.length < 5 ? 0 : new DataView(bytes.buffer, bytes.byteOffset).getUint32(1)
     if (bytes.length >= 5 + length && bytes.length >= 5) {
-      const said: unknown = JSON.parse(new TextDecoder().decode(bytes.subarray(5, 5 + length)))
+      const parsed: unknown = JSON.parse(new TextDecoder().decode(bytes.subarray(5, 5 + length)))
       if ((bytes[0]! & 2) !== 0) {
-        const { error } = said as Ended
+        const { error } = parsed as EndOfStream
         if (error) throw new CallError(error.code, error.message ?? error.code)
         return
       }
-      yield said as Awaited<T>
+      yield parsed as Awaited<T>
       bytes = bytes.subarray(5 + length)
       continue
     }
@@ -156,4 +162,4 @@ async function* stream<T>(
   }
 }
 
-type Ended = { readonly error?: { readonly code: string; readonly message?: string } }
+type EndOfStream = { readonly error?: { readonly code: string; readonly message?: string } }

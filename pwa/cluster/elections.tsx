@@ -1,38 +1,38 @@
-// Who led when: a line of time that can be scrubbed, and how long each change took.
+// A scrubbable timeline of leadership terms, with the duration of each failover.
 
 import { useState } from 'preact/hooks'
-import { mergedReigns, type Reign, reignAt, reignsOf } from '../model/elections.ts'
+import { type LeaderTerm, leaderTermAt, leaderTermsOf, mergeLeaderTerms } from '../model/elections.ts'
 import { language } from '../preferences.ts'
-import { clusterWords, number } from './language.ts'
+import { clusterMessages, number } from './language.ts'
 import { events, instances } from './watch.ts'
 
-/** As far back as the line shows, milliseconds. */
+/** Time span of the timeline, in milliseconds. */
 const SHOWN_MS = 10 * 60_000
-/** Steps of the slider. */
+/** Number of slider steps. */
 const STEPS = 600
-/** Changes that are listed, the latest first. */
+/** Number of recent leader changes listed. */
 const LISTED = 5
 
 export function Elections() {
-  /** Of the line, from its end; 0: now. */
-  const [back, go] = useState(0)
-  const w = clusterWords.value
-  const told = [...events.value.values()]
-  // Read for its tick: the line goes on while nothing happens.
+  /** Slider steps back from the present. */
+  const [back, setBack] = useState(0)
+  const w = clusterMessages.value
+  const eventLogs = [...events.value.values()]
+  // Subscribe to this signal so that the timeline advances on every poll.
   instances.value
-  const reigns = mergedReigns(told.map(reignsOf))
-  if (reigns.length === 0) return null
-  const to = Math.max(Date.now(), reigns.at(-1)!.from)
-  const from = Math.max(to - SHOWN_MS, reigns[0]!.from)
+  const terms = mergeLeaderTerms(eventLogs.map(leaderTermsOf))
+  if (terms.length === 0) return null
+  const to = Math.max(Date.now(), terms.at(-1)!.from)
+  const from = Math.max(to - SHOWN_MS, terms[0]!.from)
   const at = to - (back / STEPS) * (to - from)
   const clock = (ms: number): string => new Date(ms).toLocaleTimeString(language.value)
-  const then = reignAt(reigns, at)
-  const sentence = then === null ? w.noneLed(clock(at)) : w.led(then.leader, then.term, clock(at))
+  const then = leaderTermAt(terms, at)
+  const description = then === null ? w.noneLed(clock(at)) : w.led(then.leader, then.term, clock(at))
   return (
     <section class="elections" aria-labelledby="elections">
       <h2 id="elections">{w.elections}</h2>
       <div class="line">
-        {reigns.map((reign) => (
+        {terms.map((reign) => (
           <Span key={reign.from} reign={reign} from={from} to={to} />
         ))}
         <input
@@ -41,13 +41,13 @@ export function Elections() {
           max={STEPS}
           value={STEPS - back}
           aria-label={w.moment}
-          aria-valuetext={sentence}
-          onInput={({ currentTarget }) => go(STEPS - Number(currentTarget.value))}
+          aria-valuetext={description}
+          onInput={({ currentTarget }) => setBack(STEPS - Number(currentTarget.value))}
         />
       </div>
-      <p class="then">{sentence}</p>
+      <p class="then">{description}</p>
       <ol class="changes">
-        {reigns
+        {terms
           .slice(-LISTED)
           .reverse()
           .map(({ leader, from: began, gapMs }) => (
@@ -61,7 +61,7 @@ export function Elections() {
   )
 }
 
-function Span({ reign, from, to }: { reign: Reign; from: number; to: number }) {
+function Span({ reign, from, to }: { reign: LeaderTerm; from: number; to: number }) {
   const begins = Math.max(reign.from, from)
   const ends = Math.min(reign.to ?? to, to)
   if (ends <= begins) return null

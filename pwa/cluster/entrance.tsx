@@ -1,25 +1,25 @@
-// Who has no token of the cluster enters it here; whoever has one sees the cluster.
+// Shows the cluster screen, or a sign-in form if there is no valid cluster token.
 
 import { useState } from 'preact/hooks'
-import { words } from '../preferences.ts'
+import { messages } from '../preferences.ts'
 import { paired } from '../store.ts'
 import { enterCluster } from './entry.ts'
-import { clusterWords } from './language.ts'
+import { clusterMessages } from './language.ts'
 import { Cluster } from './screen.tsx'
-import { refused } from './watch.ts'
+import { tokenRejected } from './watch.ts'
 
-export function Entrance() {
-  const [token, write] = useState('')
-  const w = clusterWords.value
-  if (paired.value !== null && !refused.value) return <Cluster />
+export function ClusterSignIn() {
+  const [token, setToken] = useState('')
+  const w = clusterMessages.value
+  if (paired.value !== null && !tokenRejected.value) return <Cluster />
   const submit = (event: Event): void => {
     event.preventDefault()
-    refused.value = false
+    tokenRejected.value = false
     void enterCluster(token.trim())
   }
   return (
     <form class="add" aria-labelledby="title" onSubmit={submit}>
-      <h1 id="title">{words.value.cluster}</h1>
+      <h1 id="title">{messages.value.cluster}</h1>
       <p>{w.tokenText}</p>
       <label>
         {w.token}
@@ -30,14 +30,14 @@ export function Entrance() {
           autocapitalize="off"
           spellcheck={false}
           aria-describedby="problem"
-          onInput={({ currentTarget }) => write(currentTarget.value)}
+          onInput={({ currentTarget }) => setToken(currentTarget.value)}
         />
       </label>
       <p id="problem" class="problem" role="alert">
-        {refused.value ? w.wrongToken : ''}
+        {tokenRejected.value ? w.wrongToken : ''}
       </p>
       <button type="submit" class="main">
-        {words.value.connect}
+        {messages.value.connect}
       </button>
     </form>
   )

@@ -1,18 +1,19 @@
-// The cluster's page without an agent: a token of the cluster, which this browser remembers, opens it.
+// Startup of the cluster web UI when a tracker serves it without an agent. It authenticates with a cluster
+// token that is stored in the browser.
 
 import { routeOf } from '../model/route.ts'
 import { read, write } from '../saved.ts'
 import { paired, route } from '../store.ts'
 
-/** All addresses that are none of the cluster's lead to its replicas. */
-const go = (): void => {
+/** Updates the route. Any route outside the cluster screens falls back to the replica list. */
+const updateRoute = (): void => {
   const at = routeOf(location.hash)
   route.value = at.screen === 'cluster' ? at : { screen: 'cluster', part: 'replicas', one: '' }
 }
 
 export async function openCluster(): Promise<void> {
-  addEventListener('hashchange', go)
-  go()
+  addEventListener('hashchange', updateRoute)
+  updateRoute()
   paired.value = (await read('agents', 'own')) ?? null
 }
 

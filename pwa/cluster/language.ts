@@ -1,12 +1,12 @@
-// The cluster's words in the language of the page.
+// The cluster screens' messages in the current language.
 
 import { computed } from '@preact/signals'
 import { language } from '../preferences.ts'
 import { clusterEn } from '../words/cluster-en.ts'
 import { clusterEs } from '../words/cluster-es.ts'
 
-export const clusterWords = computed(() => (language.value === 'es' ? clusterEs : clusterEn))
+export const clusterMessages = computed(() => (language.value === 'es' ? clusterEs : clusterEn))
 
-/** With as many digits after the point. */
+/** Formats a number for the current locale with exactly `digits` decimals. */
 export const number = (value: number, digits = 0): string =>
   value.toLocaleString(language.value, { maximumFractionDigits: digits, minimumFractionDigits: digits })

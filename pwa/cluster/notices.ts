@@ -1,18 +1,21 @@
-// What the cluster tells this device: that a swarm which the agent here has whole lost its last seeder.
-// A browser has one place for one sender in each registration of a worker, so the cluster has its own.
-// Refuses: to name more swarms than the cluster takes.
+// Subscribes this browser to the cluster's push notifications, which report that a swarm the agent has
+// completed has lost its last seeder. A service worker registration can hold only one push subscription, so
+// the cluster gets its own scope.
 
 import type { Status } from '../model/cluster.ts'
-import { everything } from '../store.ts'
+import { allTorrents } from '../store.ts'
 import { subscribe } from '../subscribe.ts'
 import { register } from '../worker/register.ts'
 import { call } from './calls.ts'
 
 const SCOPE = '/cluster/'
-const SWARMS_MOST = 1000
+const MAX_SWARMS = 1000
 
-/** Every replica is told: whoever leads when it happens tells. Rejects where none answers. */
-async function sayToAll(request: object): Promise<void> {
+/**
+ * Sends the request to every replica, because whichever is leader at the time sends the notification. Rejects
+ * if the cluster is unreachable.
+ */
+async function sendToAllReplicas(request: object): Promise<void> {
   const { raft } = await call<Status>('Status')
   await Promise.all(
     (raft?.members ?? []).map(({ name }) => call('NotifyBrowser', request, name).catch(() => {})),
@@ -22,12 +25,12 @@ async function sayToAll(request: object): Promise<void> {
 export async function begin(): Promise<void> {
   const { publicKey } = await call<{ publicKey: string }>('NotifyBrowser')
   const { endpoint, keys } = await subscribe(await active(await register(SCOPE)), publicKey)
-  const swarms = everything()
+  const swarms = allTorrents()
     .filter(({ completedAt }) => completedAt !== null)
     .sort((a, b) => b.addedAt - a.addedAt)
-    .slice(0, SWARMS_MOST)
-    .map(({ infoHash, name }) => ({ infoHash: bytesText(infoHash), name }))
-  await sayToAll({ endpoint, ...keys, swarms })
+    .slice(0, MAX_SWARMS)
+    .map(({ infoHash, name }) => ({ infoHash: hexToBase64(infoHash), name }))
+  await sendToAllReplicas({ endpoint, ...keys, swarms })
 }
 
 export async function end(): Promise<void> {
@@ -35,11 +38,11 @@ export async function end(): Promise<void> {
   const subscription = await registration?.pushManager.getSubscription()
   if (!subscription || registration?.scope !== new URL(SCOPE, location.href).href) return
   const { endpoint = '', keys = {} } = subscription.toJSON()
-  await sayToAll({ endpoint, ...keys })
+  await sendToAllReplicas({ endpoint, ...keys })
   await registration.unregister()
 }
 
-/** Browsers give a place only to a worker that runs. */
+/** Resolves once the service worker is active, which a push subscription requires. */
 function active(registration: ServiceWorkerRegistration): Promise<ServiceWorkerRegistration> {
   const worker = registration.installing ?? registration.waiting
   if (registration.active !== null || worker === null) return Promise.resolve(registration)
@@ -50,6 +53,6 @@ function active(registration: ServiceWorkerRegistration): Promise<ServiceWorkerR
   })
 }
 
-/** Hexadecimal digits as the calls' JSON has bytes. */
-const bytesText = (digits: string): string =>
+/** Converts hex to base64, the JSON encoding of protobuf bytes. */
+const hexToBase64 = (digits: string): string =>
   btoa(String.fromCharCode(...digits.match(/../g)!.map((pair) => Number.parseInt(pair, 16))))

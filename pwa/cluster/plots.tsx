@@ -1,15 +1,14 @@
-// What replicas did in the last minutes, as lines; times without a leader, and failures on purpose, are
-// marked. Loaded with its library after everything else. Refuses: to be the only way to know: the latest
-// numbers stand beside the names.
+// Charts of recent replica metrics, with leaderless periods and injected faults shaded. The module and uPlot
+// load lazily. The latest values also appear as text for accessibility.
 
 import { useEffect, useRef } from 'preact/hooks'
 import uPlot from 'uplot'
 import 'uplot/dist/uPlot.min.css'
 import type { Instance } from '../model/cluster.ts'
-import { mergedReigns, reignsOf } from '../model/elections.ts'
+import { leaderTermsOf, mergeLeaderTerms } from '../model/elections.ts'
 import { type Mark, marksOf, type Point } from '../model/history.ts'
 import { language } from '../preferences.ts'
-import { clusterWords, number } from './language.ts'
+import { clusterMessages, number } from './language.ts'
 import { events, instances, samples } from './watch.ts'
 
 const LINES = ['announces', 'answerMs', 'lag'] as const
@@ -17,17 +16,17 @@ type Line = (typeof LINES)[number]
 const DIGITS = { announces: 1, answerMs: 1, lag: 0 } as const
 const HEIGHT = 140
 const CLOCK = { hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23' } as const
-/** Steps of an axis: whole numbers. */
+/** Axis increments, all integers. */
 const STEPS = [1, 2, 5]
   .flatMap((one) => Array.from({ length: 7 }, (_, power) => one * 10 ** power))
   .sort((a, b) => a - b)
-/** As far back as the lines show at least, milliseconds. */
-const SHOWN_LEAST_MS = 60_000
+/** Minimum time span shown, in milliseconds. */
+const MIN_SPAN_MS = 60_000
 
 export function Plots() {
-  const w = clusterWords.value
-  const told = [...events.value.values()]
-  const marks = marksOf(mergedReigns(told.map(reignsOf)), told[0] ?? [])
+  const w = clusterMessages.value
+  const eventLogs = [...events.value.values()]
+  const marks = marksOf(mergeLeaderTerms(eventLogs.map(leaderTermsOf)), eventLogs[0] ?? [])
   return (
     <section class="plots" aria-labelledby="plots">
       <h2 id="plots">{w.plots}</h2>
@@ -56,24 +55,24 @@ function latest(name: string, line: Line): string {
 type Props = { readonly line: Line; readonly marks: readonly Mark[]; readonly names: readonly Instance[] }
 
 function Plot({ line, marks, names }: Props) {
-  const place = useRef<HTMLDivElement>(null)
+  const container = useRef<HTMLDivElement>(null)
   const plot = useRef<uPlot | null>(null)
   const marked = useRef(marks)
   marked.current = marks
   const lines = names.map(({ name, number: called }) => `${name}/${called % 4}`).join()
   useEffect(() => {
-    const at = place.current!
-    const made = new uPlot(
+    const at = container.current!
+    const chart = new uPlot(
       optionsOf(at, lines.split(','), () => marked.current),
       [[]],
       at,
     )
-    plot.current = made
-    const size = new ResizeObserver(() => made.setSize({ width: at.clientWidth, height: HEIGHT }))
+    plot.current = chart
+    const size = new ResizeObserver(() => chart.setSize({ width: at.clientWidth, height: HEIGHT }))
     size.observe(at)
     return () => {
       size.disconnect()
-      made.destroy()
+      chart.destroy()
     }
   }, [lines, language.value])
   const all = samples.value
@@ -81,12 +80,12 @@ function Plot({ line, marks, names }: Props) {
     const column = (name: string) => all.map(({ points }) => valueIn(points.get(name), line))
     plot.current?.setData([all.map(({ atMs }) => atMs / 1000), ...names.map(({ name }) => column(name))])
   })
-  return <div ref={place} aria-hidden="true" />
+  return <div ref={container} aria-hidden="true" />
 }
 
 const valueIn = (point: Point | undefined, line: Line): number | null => point?.[line] ?? null
 
-/** Colours are those of the page as it is now, in whatever theme. */
+/** Returns the uPlot options. Colors are read from CSS at draw time, so they follow the theme. */
 function optionsOf(at: HTMLElement, lines: readonly string[], marks: () => readonly Mark[]): uPlot.Options {
   const colour = (name: string) => () => getComputedStyle(at).getPropertyValue(name)
   const axis = { stroke: () => getComputedStyle(at).color, ticks: { show: false }, font: '12px system-ui' }
@@ -96,7 +95,7 @@ function optionsOf(at: HTMLElement, lines: readonly string[], marks: () => reado
     ...{ width: at.clientWidth, height: HEIGHT, legend: { show: false } },
     cursor: { show: false },
     scales: {
-      x: { range: (_, from, to) => [Math.min(from, to - SHOWN_LEAST_MS / 1000), to] },
+      x: { range: (_, from, to) => [Math.min(from, to - MIN_SPAN_MS / 1000), to] },
       y: { range: (_, _from, to) => [0, Math.max(1, (to ?? 0) * 1.1)] },
     },
     axes: [

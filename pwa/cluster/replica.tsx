@@ -1,29 +1,29 @@
-// One replica: how it is set up, and what can be done to it, failures included.
+// The screen for one replica: its configuration and actions, including fault injection.
 
 import { useRef, useState } from 'preact/hooks'
 import type { Instance } from '../model/cluster.ts'
 import { bytes, duration } from '../model/format.ts'
 import { Icon } from '../parts/icon.tsx'
-import { language, words } from '../preferences.ts'
-import { call, tried } from './calls.ts'
-import { Fail } from './fail.tsx'
-import { clusterWords, number } from './language.ts'
+import { language, messages } from '../preferences.ts'
+import { call, reportOutcome } from './calls.ts'
+import { InjectFault } from './fail.tsx'
+import { clusterMessages, number } from './language.ts'
 import { Setup } from './setup.tsx'
-import { Sure } from './sure.tsx'
+import { ConfirmButton } from './sure.tsx'
 import { instances } from './watch.ts'
 
 export function Replica({ name }: { name: string }) {
-  const w = clusterWords.value
+  const w = clusterMessages.value
   const now = instances.value.find((each) => each.name === name)
-  /** When it answered last: one answer that is late takes nothing away that somebody is writing. */
-  const answered = useRef<Instance | undefined>(undefined)
-  if (now?.status) answered.current = now
-  const one = answered.current
+  /** The last successful status, so that one missed poll does not unmount a form that is being edited. */
+  const lastKnown = useRef<Instance | undefined>(undefined)
+  if (now?.status) lastKnown.current = now
+  const one = lastKnown.current
   const status = one?.status ?? null
   return (
     <article class="cluster replica" aria-labelledby="title">
       <div class="top">
-        <a class="round back" href="#/cluster" aria-label={words.value.back}>
+        <a class="round back" href="#/cluster" aria-label={messages.value.back}>
           <Icon name="back" />
         </a>
         <h1 id="title">
@@ -31,7 +31,7 @@ export function Replica({ name }: { name: string }) {
         </h1>
       </div>
       <p class="facts" role="status" aria-busy={now === undefined}>
-        {now === undefined ? words.value.connecting : w.roles[now.role]}
+        {now === undefined ? messages.value.connecting : w.roles[now.role]}
       </p>
       {[one?.role === 'stopped' ? '' : (status?.notReady ?? ''), ...(status?.warnings ?? [])]
         .filter((text) => text !== '')
@@ -46,7 +46,7 @@ export function Replica({ name }: { name: string }) {
             <button
               type="button"
               class="main"
-              onClick={() => tried(call('Start', {}, name), w.started(name))}
+              onClick={() => reportOutcome(call('Start', {}, name), w.started(name))}
             >
               <Icon name="resume" /> {w.start}
             </button>
@@ -60,12 +60,12 @@ export function Replica({ name }: { name: string }) {
             {one?.role === 'leader' && instances.value.length > 1 ? (
               <button
                 type="button"
-                onClick={() => tried(call('TransferLeadership', {}, name), w.handedOverNow(name))}
+                onClick={() => reportOutcome(call('TransferLeadership', {}, name), w.handedOverNow(name))}
               >
                 <Icon name="share" /> {w.handOver}
               </button>
             ) : null}
-            <Fail name={name} />
+            <InjectFault name={name} />
             <Stop name={name} />
           </div>
           <h2>{w.configuration}</h2>
@@ -77,42 +77,47 @@ export function Replica({ name }: { name: string }) {
 }
 
 function Stop({ name }: { name: string }) {
-  const w = clusterWords.value
-  const [keepControl, keep] = useState(true)
+  const w = clusterMessages.value
+  const [keepControl, setKeepControl] = useState(true)
   return (
-    <Sure
+    <ConfirmButton
       icon="pause"
       name={w.stop}
       question={w.stopQuestion(name)}
       text={w.stopText}
-      act={() => tried(call('Stop', { keepControl }, name), w.stopped(name))}
+      act={() => reportOutcome(call('Stop', { keepControl }, name), w.stopped(name))}
     >
       {[true, false].map((each) => (
         <label key={String(each)} class="switch">
-          <input type="radio" name="stop" checked={each === keepControl} onChange={() => keep(each)} />
+          <input
+            type="radio"
+            name="stop"
+            checked={each === keepControl}
+            onChange={() => setKeepControl(each)}
+          />
           {each ? w.stopStay : w.stopEnd}
         </label>
       ))}
-    </Sure>
+    </ConfirmButton>
   )
 }
 
 function Configuration({ name }: { name: string }) {
-  const w = clusterWords.value
+  const w = clusterMessages.value
   const one = instances.value.find((each) => each.name === name)
   const status = one?.status
   if (!one || !status) return null
-  const tongue = language.value
+  const locale = language.value
   const rows: readonly (readonly [string, string])[] = [
     [w.number, String(one.number)],
     [w.addresses, (status.hosts ?? []).join(', ')],
     [w.udpPort, String(status.udpPort ?? '–')],
     [w.httpPort, String(status.httpPort ?? '–')],
     [w.uptime, duration(status.uptimeSeconds ?? 0)],
-    [words.value.version, one.version],
+    [messages.value.version, one.version],
     [w.torrents, number(Number(status.table?.torrents ?? 0))],
     [w.peers, number(Number(status.table?.peers ?? 0))],
-    [w.freeSpace, bytes(Number(status.disk?.freeBytes ?? 0), tongue)],
+    [w.freeSpace, bytes(Number(status.disk?.freeBytes ?? 0), locale)],
     ['ID', one.id],
     [w.clusterId, status.raft?.clusterId ?? ''],
   ]

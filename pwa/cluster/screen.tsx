@@ -1,35 +1,35 @@
-// The cluster, live: its replicas, who leads, and what happened. Loaded when somebody opens it.
+// The live cluster screen: replicas, the leader and recent events. It loads lazily.
 
 import { useEffect } from 'preact/hooks'
 import type { Instance } from '../model/cluster.ts'
 import { bytes } from '../model/format.ts'
 import { addressOf } from '../model/route.ts'
 import { Icon } from '../parts/icon.tsx'
-import { Later } from '../parts/later.tsx'
-import { language, words } from '../preferences.ts'
+import { Lazy } from '../parts/later.tsx'
+import { language, messages } from '../preferences.ts'
 import { route } from '../store.ts'
 import { Elections } from './elections.tsx'
-import { clusterWords, number } from './language.ts'
-import { Promises } from './promises.tsx'
+import { clusterMessages, number } from './language.ts'
+import { Invariants } from './promises.tsx'
 import { Replica } from './replica.tsx'
 import { Swarm } from './swarm.tsx'
 import { Swarms } from './swarms.tsx'
-import { instances, trouble, watch } from './watch.ts'
+import { instances, pollError, watch } from './watch.ts'
 import '../styles/screens.css'
 import './cluster.css'
 
 export function Cluster() {
   useEffect(watch, [])
-  const w = clusterWords.value
+  const w = clusterMessages.value
   const at = route.value
   if (at.screen !== 'cluster') return null
   if (at.one !== '')
     return at.part === 'swarms' ? <Swarm infoHash={at.one} /> : <Replica key={at.one} name={at.one} />
   return (
     <section class="cluster" aria-labelledby="title">
-      <h1 id="title">{words.value.cluster}</h1>
+      <h1 id="title">{messages.value.cluster}</h1>
       <Summary />
-      <nav class="tabs" aria-label={words.value.cluster}>
+      <nav class="tabs" aria-label={messages.value.cluster}>
         {(['replicas', 'swarms'] as const).map((part) => (
           <a
             key={part}
@@ -46,16 +46,16 @@ export function Cluster() {
 }
 
 function Summary() {
-  const w = clusterWords.value
+  const w = clusterMessages.value
   const all = instances.value
   const leader = all.find(({ role }) => role === 'leader')
-  const isWell = trouble.value === '' && (leader !== undefined || all.length === 0)
+  const isHealthy = pollError.value === '' && (leader !== undefined || all.length === 0)
   return (
-    <p class={isWell ? 'note' : 'note problem'} role="status">
-      {trouble.value !== ''
-        ? trouble.value
+    <p class={isHealthy ? 'note' : 'note problem'} role="status">
+      {pollError.value !== ''
+        ? pollError.value
         : all.length === 0
-          ? words.value.connecting
+          ? messages.value.connecting
           : leader
             ? w.leads(leader.name, all.length)
             : w.nobodyLeads}
@@ -66,26 +66,26 @@ function Summary() {
 const plots = () => import('./plots.tsx').then(({ Plots }) => Plots)
 
 function Replicas() {
-  // All at once: replicas that come later would push the rest away.
+  // Render everything together, because replicas that appear later would shift the layout.
   if (instances.value.length === 0) return <div aria-busy="true" />
   return (
     <>
-      <ul class="instances" aria-label={clusterWords.value.replicas}>
+      <ul class="instances" aria-label={clusterMessages.value.replicas}>
         {instances.value.map((one) => (
           <li key={one.id} class={one.role}>
-            <One one={one} />
+            <ReplicaCard one={one} />
           </li>
         ))}
       </ul>
-      <Promises />
+      <Invariants />
       <Elections />
-      <Later load={plots} />
+      <Lazy load={plots} />
     </>
   )
 }
 
-function One({ one }: { one: Instance }) {
-  const w = clusterWords.value
+function ReplicaCard({ one }: { one: Instance }) {
+  const w = clusterMessages.value
   const { name, role, status, heardSeconds, lag, term, diskBytes, version } = one
   return (
     <>
@@ -105,7 +105,7 @@ function One({ one }: { one: Instance }) {
         <Fact name={w.lag} value={lag === null ? null : w.entries(number(lag))} />
         <Fact name={w.term} value={term === null ? null : String(term)} />
         <Fact name={w.disk} value={diskBytes === null ? null : bytes(diskBytes, language.value)} />
-        <Fact name={words.value.version} value={version} />
+        <Fact name={messages.value.version} value={version} />
       </dl>
     </>
   )

@@ -1,9 +1,9 @@
-// Options of a replica that stands still: changed here, judged by the replica as its command line would be,
-// in force when it starts again.
+// A form for a stopped replica's options. The replica validates them like its command line, and they apply at
+// its next start.
 
 import { useEffect, useState } from 'preact/hooks'
 import { call } from './calls.ts'
-import { clusterWords } from './language.ts'
+import { clusterMessages } from './language.ts'
 
 type Option = {
   readonly name: string
@@ -11,36 +11,40 @@ type Option = {
   readonly origin: string
   readonly limits: string
 }
-type Said = { readonly options?: readonly Option[] }
+type ConfigurationResponse = { readonly options?: readonly Option[] }
 
-/** `number`: by which people call it, also where nobody has chosen it. */
+/** `number` is the replica's effective ID, shown as a placeholder if none is configured. */
 export function Setup({ name, number }: { name: string; number: number }) {
-  const w = clusterWords.value
-  const [options, show] = useState<readonly Option[]>([])
-  const [written, write] = useState<Readonly<Record<string, string>>>({})
-  const [said, say] = useState({ text: '', wrong: false })
+  const w = clusterMessages.value
+  const [options, setOptions] = useState<readonly Option[]>([])
+  const [edits, setEdits] = useState<Readonly<Record<string, string>>>({})
+  const [feedback, setFeedback] = useState({ text: '', wrong: false })
   useEffect(() => {
-    void call<Said>('GetConfiguration', {}, name).then(
-      ({ options: all = [] }) => show(all),
-      (error: Error) => say({ text: error.message, wrong: true }),
+    void call<ConfigurationResponse>('GetConfiguration', {}, name).then(
+      ({ options: all = [] }) => setOptions(all),
+      (error: Error) => setFeedback({ text: error.message, wrong: true }),
     )
   }, [name])
   const change = async (changes: readonly { name: string; value?: string }[]): Promise<void> => {
     try {
-      const { options: all = [] } = await call<Said>('ChangeConfiguration', { changes }, name)
-      show(all)
-      write({})
-      say({ text: w.saved, wrong: false })
+      const { options: all = [] } = await call<ConfigurationResponse>(
+        'ChangeConfiguration',
+        { changes },
+        name,
+      )
+      setOptions(all)
+      setEdits({})
+      setFeedback({ text: w.saved, wrong: false })
     } catch (error) {
-      say({ text: (error as Error).message, wrong: true })
+      setFeedback({ text: (error as Error).message, wrong: true })
     }
   }
   const submit = (event: Event): void => {
     event.preventDefault()
-    void change(Object.entries(written).map(([option, value]) => ({ name: option, value })))
+    void change(Object.entries(edits).map(([option, value]) => ({ name: option, value })))
   }
-  // An empty form would be pushed away by its own fields.
-  if (options.length === 0 && said.text === '') return <div aria-busy="true" />
+  // Render nothing until the options have loaded, to avoid a layout shift.
+  if (options.length === 0 && feedback.text === '') return <div aria-busy="true" />
   const changed = options.filter(({ origin }) => origin === 'page')
   return (
     <form class="setup" aria-label={w.configuration} onSubmit={submit}>
@@ -48,24 +52,24 @@ export function Setup({ name, number }: { name: string; number: number }) {
         <label key={option}>
           <span>{w.options[option as keyof typeof w.options] ?? option}</span>
           <input
-            value={written[option] ?? value}
+            value={edits[option] ?? value}
             placeholder={option === 'id' ? String(number) : undefined}
             autocomplete="off"
             autocapitalize="off"
             spellcheck={false}
             aria-describedby={`of-${option}`}
-            onInput={({ currentTarget }) => write({ ...written, [option]: currentTarget.value })}
+            onInput={({ currentTarget }) => setEdits({ ...edits, [option]: currentTarget.value })}
           />
           <small id={`of-${option}`}>
             {w.origins[origin as keyof typeof w.origins] ?? origin}; {limits}
           </small>
         </label>
       ))}
-      <p class={said.wrong ? 'problem' : 'facts'} role={said.wrong ? 'alert' : 'status'}>
-        {said.text}
+      <p class={feedback.wrong ? 'problem' : 'facts'} role={feedback.wrong ? 'alert' : 'status'}>
+        {feedback.text}
       </p>
       <div class="actions">
-        <button type="submit" disabled={Object.keys(written).length === 0}>
+        <button type="submit" disabled={Object.keys(edits).length === 0}>
           {w.save}
         </button>
         {changed.length === 0 ? null : (

@@ -1,21 +1,21 @@
-// A button for what cannot be taken back: it asks first.
+// A button that asks for confirmation before an irreversible action.
 
 import type { ComponentChildren } from 'preact'
 import { useRef } from 'preact/hooks'
 import { Icon, type IconName } from '../parts/icon.tsx'
-import { words } from '../preferences.ts'
+import { messages } from '../preferences.ts'
 
 type Props = {
   readonly icon: IconName
   readonly name: string
   readonly question: string
   readonly text: string
-  /** What is to be chosen before. */
+  /** Extra controls shown in the dialog. */
   readonly children?: ComponentChildren
   readonly act: () => void
 }
 
-export function Sure({ icon, name, question, text, children, act }: Props) {
+export function ConfirmButton({ icon, name, question, text, children, act }: Props) {
   const dialog = useRef<HTMLDialogElement>(null)
   return (
     <>
@@ -28,7 +28,7 @@ export function Sure({ icon, name, question, text, children, act }: Props) {
           <p>{text}</p>
           {children}
           <div class="actions">
-            <button type="submit">{words.value.cancel}</button>
+            <button type="submit">{messages.value.cancel}</button>
             <button type="submit" class="danger" onClick={act}>
               {name}
             </button>

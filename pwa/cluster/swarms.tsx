@@ -1,15 +1,15 @@
-// The swarms that the cluster tracks, a page at a time: sorted and searched by the server.
+// A paginated list of the cluster's swarms, sorted and filtered by the server.
 
 import { useEffect, useState } from 'preact/hooks'
 import { bytes } from '../model/format.ts'
 import { addressOf } from '../model/route.ts'
 import { Icon } from '../parts/icon.tsx'
-import { language, words } from '../preferences.ts'
+import { language, messages } from '../preferences.ts'
 import { type ListedSwarms, listSwarms } from './calls.ts'
-import { clusterWords, number } from './language.ts'
+import { clusterMessages, number } from './language.ts'
 
-const PAGE = 25
-/** Between two looks at the same page, milliseconds. */
+const PAGE_SIZE = 25
+/** Refresh interval in milliseconds. */
 const PERIOD_MS = 2000
 const ORDERS = {
   largest: 'ORDER_UNSPECIFIED',
@@ -21,14 +21,14 @@ const ORDERS = {
 type Order = keyof typeof ORDERS
 
 export function Swarms() {
-  const w = clusterWords.value
-  const [order, sort] = useState<Order>('largest')
-  const [filter, search] = useState('')
-  /** Tokens of the pages before this one, and its own. */
-  const [pages, turn] = useState<readonly string[]>([''])
+  const w = clusterMessages.value
+  const [order, setOrder] = useState<Order>('largest')
+  const [filter, setFilter] = useState('')
+  /** Stack of page tokens, ending with that of the current page. */
+  const [pages, setPages] = useState<readonly string[]>([''])
   const { found, problem } = usePage(order, filter, pages.at(-1)!)
-  const anew = (change: () => void): void => {
-    turn([''])
+  const fromFirstPage = (change: () => void): void => {
+    setPages([''])
     change()
   }
   return (
@@ -38,17 +38,17 @@ export function Swarms() {
           <Icon name="search" />
           <input
             type="search"
-            aria-label={words.value.search}
-            placeholder={words.value.search}
+            aria-label={messages.value.search}
+            placeholder={messages.value.search}
             value={filter}
             maxLength={60}
-            onInput={({ currentTarget }) => anew(() => search(currentTarget.value))}
+            onInput={({ currentTarget }) => fromFirstPage(() => setFilter(currentTarget.value))}
           />
         </label>
         <select
           aria-label={w.sortBy}
           value={order}
-          onChange={({ currentTarget }) => anew(() => sort(currentTarget.value as Order))}
+          onChange={({ currentTarget }) => fromFirstPage(() => setOrder(currentTarget.value as Order))}
         >
           {(Object.keys(ORDERS) as Order[]).map((each) => (
             <option key={each} value={each}>
@@ -60,24 +60,24 @@ export function Swarms() {
       {problem === '' ? null : <p class="note problem">{problem}</p>}
       {found === null ? (
         <p class="nothing" aria-busy="true">
-          {problem === '' ? words.value.connecting : ''}
+          {problem === '' ? messages.value.connecting : ''}
         </p>
       ) : (
         <Page found={found} filtered={filter !== ''} />
       )}
       {found === null || (pages.length === 1 && found.nextPageToken === '') ? null : (
-        <Turn
-          back={pages.length === 1 ? null : () => turn(pages.slice(0, -1))}
-          on={found.nextPageToken === '' ? null : () => turn([...pages, found.nextPageToken])}
+        <Pager
+          back={pages.length === 1 ? null : () => setPages(pages.slice(0, -1))}
+          on={found.nextPageToken === '' ? null : () => setPages([...pages, found.nextPageToken])}
         />
       )}
     </>
   )
 }
 
-/** Null: there is no such page. */
-export function Turn({ back, on }: { back: (() => void) | null; on: (() => void) | null }) {
-  const w = clusterWords.value
+/** Previous and next buttons. A null handler disables its button. */
+export function Pager({ back, on }: { back: (() => void) | null; on: (() => void) | null }) {
+  const w = clusterMessages.value
   return (
     <div class="actions">
       <button type="button" disabled={back === null} onClick={() => back?.()}>
@@ -90,22 +90,22 @@ export function Turn({ back, on }: { back: (() => void) | null; on: (() => void)
   )
 }
 
-/** A page of the list, looked at again and again; the last one stays until there is another. */
+/** Polls one page of the list. The previous result stays visible until a new one arrives. */
 function usePage(order: Order, filter: string, pageToken: string) {
-  const [found, show] = useState<ListedSwarms | null>(null)
-  const [problem, complain] = useState('')
+  const [found, setFound] = useState<ListedSwarms | null>(null)
+  const [problem, setProblem] = useState('')
   useEffect(() => {
     let timer = 0
     let ended = false
-    const look = async (): Promise<void> => {
-      const asked = { pageSize: PAGE, order: ORDERS[order], filter, pageToken }
-      const said = await listSwarms(asked).catch((error: Error) => error)
+    const poll = async (): Promise<void> => {
+      const request = { pageSize: PAGE_SIZE, order: ORDERS[order], filter, pageToken }
+      const result = await listSwarms(request).catch((error: Error) => error)
       if (ended) return
-      complain(said instanceof Error ? said.message : '')
-      if (!(said instanceof Error)) show(said)
-      timer = window.setTimeout(look, PERIOD_MS)
+      setProblem(result instanceof Error ? result.message : '')
+      if (!(result instanceof Error)) setFound(result)
+      timer = window.setTimeout(poll, PERIOD_MS)
     }
-    void look()
+    void poll()
     return () => {
       ended = true
       clearTimeout(timer)
@@ -115,8 +115,9 @@ function usePage(order: Order, filter: string, pageToken: string) {
 }
 
 function Page({ found, filtered }: { found: ListedSwarms; filtered: boolean }) {
-  const w = clusterWords.value
-  if (found.totalCount === 0) return <p class="nothing">{filtered ? words.value.nothingFound : w.noSwarms}</p>
+  const w = clusterMessages.value
+  if (found.totalCount === 0)
+    return <p class="nothing">{filtered ? messages.value.nothingFound : w.noSwarms}</p>
   return (
     <>
       <p class="facts">{w.swarmsFound(number(found.totalCount))}</p>

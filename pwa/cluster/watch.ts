@@ -1,45 +1,45 @@
-// Asks all replicas once a second how they are, as long as somebody looks. Refuses: to give up with the
-// replica that was asked first: any that answers knows the others.
+// Polls the status of all replicas once per second while the cluster screen is visible. Any replica that
+// responds supplies the member list.
 
 import { batch, signal } from '@preact/signals'
 import { type Instance, instancesOf, type Status, upgraded } from '../model/cluster.ts'
-import { type ClusterEvent, reignsOf } from '../model/elections.ts'
+import { type ClusterEvent, leaderTermsOf } from '../model/elections.ts'
 import { type Sample, withSample } from '../model/history.ts'
-import { NOTHING_SEEN, watched } from '../model/promises.ts'
-import { CallError, call, eventsSince, PATIENCE_MS } from './calls.ts'
+import { checkInvariants, INITIAL_INVARIANT_STATE } from '../model/promises.ts'
+import { CALL_TIMEOUT_MS, CallError, call, eventsSince } from './calls.ts'
 
-/** Between two questions, milliseconds. */
+/** Polling interval in milliseconds. */
 const PERIOD_MS = 1000
-const LOST_PATIENCE_MS = 800
+const UNREACHABLE_TIMEOUT_MS = 800
 
 export const instances = signal<readonly Instance[]>([])
-/** As each replica that answers has seen them. */
+/** Each responding replica's event log, by name. */
 export const events = signal<ReadonlyMap<string, readonly ClusterEvent[]>>(new Map())
-/** What they did, a look after the other. */
+/** Metric samples, one per poll. */
 export const samples = signal<readonly Sample[]>([])
-export const promises = signal(NOTHING_SEEN)
+export const promises = signal(INITIAL_INVARIANT_STATE)
 let last: { readonly atMs: number; readonly instances: readonly Instance[] } | null = null
-/** The token opens nothing, or no more. */
-export const refused = signal(false)
-/** Why nothing is seen; empty: all is well. */
-export const trouble = signal('')
+/** True if the cluster rejected the token. */
+export const tokenRejected = signal(false)
+/** The error of the last poll, or empty. */
+export const pollError = signal('')
 
-/** Until the function is called that it returns. */
+/** Starts polling. Returns a function that stops it. */
 export function watch(): () => void {
   let timer = 0
   let ended = false
-  const look = async (): Promise<void> => {
-    if (document.visibilityState === 'visible') await ask()
-    if (!ended) timer = window.setTimeout(look, PERIOD_MS)
+  const tick = async (): Promise<void> => {
+    if (document.visibilityState === 'visible') await poll()
+    if (!ended) timer = window.setTimeout(tick, PERIOD_MS)
   }
-  void look()
+  void tick()
   return () => {
     ended = true
     clearTimeout(timer)
   }
 }
 
-async function ask(): Promise<void> {
+async function poll(): Promise<void> {
   try {
     const first = upgraded(await call<Status>('Status'))
     const own = first.name ?? ''
@@ -52,10 +52,12 @@ async function ask(): Promise<void> {
     )
     const told = await Promise.all(
       others.map(async ({ name, connection }) => {
-        // Whom the others do not reach may answer us all the same, but nobody waits long where it did not.
-        const answers = instances.value.some((one) => one.name === name && one.status !== null)
-        const patienceMs = answers || connection === 'connected' ? PATIENCE_MS : LOST_PATIENCE_MS
-        return [name, await call<Status>('Status', {}, name, patienceMs).then(upgraded, () => null)] as const
+        // A replica that its peers cannot reach may still respond to us. Use a short timeout if it did not
+        // last time.
+        const wasResponding = instances.value.some((one) => one.name === name && one.status !== null)
+        const timeoutMs =
+          wasResponding || connection === 'connected' ? CALL_TIMEOUT_MS : UNREACHABLE_TIMEOUT_MS
+        return [name, await call<Status>('Status', {}, name, timeoutMs).then(upgraded, () => null)] as const
       }),
     )
     const all = new Map([[own, first] as const, ...told])
@@ -63,29 +65,32 @@ async function ask(): Promise<void> {
     const seen = await Promise.all(
       [...all]
         .filter(([, status]) => status !== null)
-        .map(async ([name]) => [name, await newsOf(name)] as const),
+        .map(async ([name]) => [name, await fetchEvents(name)] as const),
     )
     batch(() => {
-      trouble.value = ''
-      refused.value = false
+      pollError.value = ''
+      tokenRejected.value = false
       samples.value = withSample(samples.value, last, now)
       instances.value = now.instances
       events.value = new Map(seen)
-      promises.value = watched(
+      promises.value = checkInvariants(
         promises.value,
         now.instances,
-        seen.map(([, told]) => reignsOf(told)),
+        seen.map(([, told]) => leaderTermsOf(told)),
       )
       last = now
     })
   } catch (error) {
-    refused.value = error instanceof CallError && error.code === 'unauthenticated'
-    trouble.value = error instanceof CallError ? error.message : String((error as Error).message)
+    tokenRejected.value = error instanceof CallError && error.code === 'unauthenticated'
+    pollError.value = error instanceof CallError ? error.message : String((error as Error).message)
   }
 }
 
-/** Its events with those that are new. Whoever was lost is asked for all: it may have begun again. */
-async function newsOf(name: string): Promise<readonly ClusterEvent[]> {
+/**
+ * Returns a replica's event log with new events appended. The log of an unreachable replica is dropped and
+ * fetched in full later, since it may have restarted.
+ */
+async function fetchEvents(name: string): Promise<readonly ClusterEvent[]> {
   const known = events.value.get(name) ?? []
   const more = await eventsSince(Number(known.at(-1)?.number ?? 0), name).catch(() => [])
   return more.length === 0 ? known : [...known, ...more]

@@ -1,6 +1,6 @@
-// npm run bench:page: five thousand torrents of which two hundred change each second, in a real Chromium.
-// Prints from its own trace how long scripts and layout take for a frame, and how long tasks are; then an
-// hour's worth of patches, replayed quickly, must leave the heap as it was.
+// Web UI benchmark in Chromium, with 5,000 torrents of which 200 change per second. It prints script and
+// layout time per frame and task durations from a trace. It then replays an hour of patches at full speed and
+// prints the heap size before and after.
 
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -9,7 +9,7 @@ import { CONTROL_PATH, PROTOCOL } from '@skep/wire/control-socket.ts'
 import { type CDPSession, chromium, type Page } from 'playwright-core'
 import { type WebSocket, WebSocketServer } from 'ws'
 import { chromium as installed } from '../../e2e/services/install.ts'
-import { PageFiles } from '../files.ts'
+import { WebUiFiles } from '../files.ts'
 import { median, type Span, tasksOf } from './trace.ts'
 import { PHONE } from './world.ts'
 
@@ -17,9 +17,9 @@ const TORRENTS = 5000
 const CHANGED = 50
 const PATCH_MS = 250
 const TRACED_MS = 10_000
-const PATCHES_AN_HOUR = 14_400
-/** Sent and not read yet, at most: a browser that is behind is waited for. Bytes. */
-const UNREAD_MOST = 1 << 20
+const PATCHES_PER_HOUR = 14_400
+/** Replay pauses while more than this many bytes are buffered for the browser. */
+const MAX_BUFFERED_BYTES = 1 << 20
 const MB = 1_000_000
 
 const agent = {
@@ -63,7 +63,7 @@ const rowOf = (i: number): TorrentRow => ({
   folder: '/downloads',
 })
 
-/** What an agent says: the same numbers for everybody who runs this. */
+/** A fake agent that sends deterministic data. */
 class Feed {
   private number = 0
   private socket: WebSocket | null = null
@@ -73,7 +73,7 @@ class Feed {
     if (command === 'subscribe') {
       this.socket = socket
       this.number = 1
-      this.say({
+      this.send({
         kind: 'state',
         number: 1,
         agent,
@@ -83,7 +83,7 @@ class Feed {
     socket.send(JSON.stringify({ kind: 'reply', id, result: null }))
   }
 
-  /** `name`: of the newest torrent from now on. */
+  /** Sends one patch. If `name` is given, it renames the newest torrent. */
   patch(name?: string): void {
     const number = ++this.number
     const torrents = Array.from({ length: CHANGED }, (_, i) => {
@@ -98,17 +98,18 @@ class Feed {
       agent: { downBytesPerSecond: number },
       torrents: [...torrents, ...last],
     }
-    this.say(patch)
+    this.send(patch)
   }
 
   async replay(patches: number): Promise<void> {
     for (let i = 0; i < patches; i++) {
       this.patch()
-      while (this.socket!.bufferedAmount > UNREAD_MOST) await new Promise((resolve) => setTimeout(resolve, 5))
+      while (this.socket!.bufferedAmount > MAX_BUFFERED_BYTES)
+        await new Promise((resolve) => setTimeout(resolve, 5))
     }
   }
 
-  private say(message: FromAgent): void {
+  private send(message: FromAgent): void {
     this.socket?.send(JSON.stringify(message))
   }
 }
@@ -132,7 +133,7 @@ async function heapMegabytes(session: CDPSession): Promise<number> {
   return (await session.send('Runtime.getHeapUsage')).usedSize / MB
 }
 
-const files = new PageFiles()
+const files = new WebUiFiles()
 const feed = new Feed()
 const server = createServer(({ url }, response) => {
   const answer = files.answer(url!.split('?')[0]!, { encoding: 'gzip', etag: '' })
@@ -165,7 +166,7 @@ try {
   await page.getByRole('combobox').selectOption('added')
   const before = await heapMegabytes(session)
   const from = performance.now()
-  await feed.replay(PATCHES_AN_HOUR)
+  await feed.replay(PATCHES_PER_HOUR)
   feed.patch('All was replayed')
   await page.getByText('All was replayed').waitFor({ timeout: 300_000 })
   const after = await heapMegabytes(session)

@@ -1,5 +1,5 @@
-// A cluster as people start it, with the agent beside it whose page shows it: its leader is killed, and the
-// page has to tell who leads now, and how long nobody did.
+// Web UI scenarios for the cluster screens, such as showing the new leader and the failover time after the
+// leader is killed.
 
 import { execFile } from 'node:child_process'
 import { mkdirSync, readFileSync } from 'node:fs'
@@ -7,20 +7,20 @@ import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { freePorts, startProgram, until } from '../../e2e/processes.ts'
 import { environment, startTracker, trackerReady } from '../../e2e/tracker-process.ts'
-import { everyScreenIsHeard } from './heard.ts'
-import { type Agent, PHONE, type Scenario, tellAgent, type World } from './world.ts'
+import { checkAccessibility } from './heard.ts'
+import { type Agent, PHONE, runAgentCommand, type Scenario, type World } from './world.ts'
 
 const SKEP = resolve(import.meta.dirname, '../../skep.ts')
 const READY_MS = 170_000
 const ANY_PORTS = ['udp', 'http', 'control', 'health', 'proxied-udp'].map((name) => `--${name}-port=0`)
 
 type Started = Pick<Agent, 'address' | 'downloads' | 'peers' | 'tell'> & {
-  /** Of its replicas, by name: processes, and HTTP ports. */
+  /** The replicas' process IDs, by name. */
   readonly pids: ReadonlyMap<string, number>
   readonly http: ReadonlyMap<string, number>
 }
 
-/** `skep start --replicas 3`. `pids`, `http`: of its replicas, and their ports, by name. */
+/** Runs `skep start --replicas 3`. `pids` and `http` map replica names to process IDs and HTTP ports. */
 export async function startCluster(world: World, env: Record<string, string> = {}): Promise<Started> {
   const dataDir = join(world.folder, 'cluster')
   mkdirSync(dataDir, { recursive: true })
@@ -38,14 +38,14 @@ export async function startCluster(world: World, env: Record<string, string> = {
   world.ends.push(() => program.stop())
   const text = await until('the agent runs beside the cluster', READY_MS, async () => {
     if (program.ended() !== undefined) throw new Error(`skep start ended: ${readFileSync(log, 'utf8')}`)
-    const said = readFileSync(log, 'utf8')
-    return /The peer agent runs/.test(said) ? said : undefined
+    const output = readFileSync(log, 'utf8')
+    return /The peer agent runs/.test(output) ? output : undefined
   })
   const rows = [...text.matchAll(/^ +(r\d) +\d +(\d+) +\d+ +(\d+) +\d+ /gm)]
   const token = readFileSync(join(dataDir, 'agent/control-token'), 'utf8').trim()
   return {
     ...{ downloads: join(dataDir, 'downloads'), peers: peers! },
-    tell: (...words) => tellAgent(join(dataDir, 'agent'), words),
+    tell: (...words) => runAgentCommand(join(dataDir, 'agent'), words),
     address: `http://127.0.0.1:${control}/#token=${token}`,
     pids: new Map(rows.map(([, name, pid]) => [name!, Number(pid)])),
     http: new Map(rows.map(([, name, , port]) => [name!, Number(port)])),
@@ -61,12 +61,12 @@ export const leaderKilled: Scenario = {
     const status = page.getByRole('status').filter({ hasText: /leads 3 replicas/ })
     await status.waitFor()
     await page.getByRole('list', { name: 'Replicas' }).getByRole('listitem').nth(2).waitFor()
-    const led = /^r\d/.exec((await status.textContent()) ?? '')![0]
+    const oldLeader = /^r\d/.exec((await status.textContent()) ?? '')![0]
     const from = performance.now()
-    process.kill(pids.get(led)!, 'SIGKILL')
+    process.kill(pids.get(oldLeader)!, 'SIGKILL')
     await page
       .getByRole('status')
-      .filter({ hasNotText: new RegExp(`^${led} `) })
+      .filter({ hasNotText: new RegExp(`^${oldLeader} `) })
       .filter({ hasText: /leads 3 replicas/ })
       .waitFor()
     const seconds = ((performance.now() - from) / 1000).toFixed(1)
@@ -75,18 +75,18 @@ export const leaderKilled: Scenario = {
       .getByText(/after .* without a leader/)
       .first()
       .textContent()
-    const heard = await everyScreenIsHeard(
+    const accessibility = await checkAccessibility(
       world,
       { address },
       async (fresh) => {
         await fresh.getByRole('link', { name: 'Cluster' }).click()
         const names = fresh.getByRole('list', { name: 'Replicas' }).getByRole('link')
-        const another = await names.filter({ hasNotText: led }).first().getAttribute('href')
+        const another = await names.filter({ hasNotText: oldLeader }).first().getAttribute('href')
         return ['#/cluster', '#/cluster/swarms', another!]
       },
       true,
     )
-    return `${led} killed; the page showed another leader ${seconds} s later: "${change}"; ${heard}`
+    return `${oldLeader} killed; the page showed another leader ${seconds} s later: "${change}"; ${accessibility}`
   },
 }
 
@@ -109,12 +109,12 @@ export const trackerPage: Scenario = {
     world.ends.push(() => tracker.program.stop())
     await trackerReady(tracker)
     const words = ['ctl', 'token', 'add', 'anna', '--role', 'reader', '--json', '--data-dir', dataDir]
-    const made = await promisify(execFile)(
+    const created = await promisify(execFile)(
       process.execPath,
       [SKEP, ...words, '--control-port', String(control)],
       { env: environment() },
     )
-    const { token } = JSON.parse(made.stdout) as { token: string }
+    const { token } = JSON.parse(created.stdout) as { token: string }
     const page = await (await world.context(PHONE)).newPage()
     await page.goto(`http://127.0.0.1:${http}/`)
     await page.getByRole('link', { name: 'Cluster' }).click()
@@ -126,19 +126,19 @@ export const trackerPage: Scenario = {
     await page.getByText('Invalid token.').waitFor()
     await enter(token)
     await page.getByText(/is the only replica/).waitFor()
-    // A reader looks: the tracker refuses the rest.
+    // The reader role may only view, so the tracker rejects the action.
     await page.getByRole('list', { name: 'Replicas' }).getByRole('link').click()
     await page.getByRole('button', { name: 'Stop' }).click()
     await page.getByRole('dialog').getByRole('button', { name: 'Stop' }).click()
-    // It is shown for a while only.
+    // The message disappears after a while, so read it now.
     const refused = await page.getByText(/needs the role admin/).textContent()
     const address = `http://127.0.0.1:${http}/app`
-    const heard = await everyScreenIsHeard(world, { address }, async (fresh) => {
+    const accessibility = await checkAccessibility(world, { address }, async (fresh) => {
       await fresh.getByLabel('Token').fill(token)
       await fresh.getByRole('button', { name: 'Connect' }).click()
       await fresh.getByText(/is the only replica/).waitFor()
       return ['#/cluster', '#/cluster/swarms', '#/cluster/replicas/r0']
     })
-    return `"${refused}"; ${heard}`
+    return `"${refused}"; ${accessibility}`
   },
 }

@@ -1,27 +1,27 @@
-// Stands between a browser and an agent: the page comes from another folder, all else from the agent. So a
-// newer page can arrive while the agent and its address stay.
+// A reverse proxy between browser and agent that serves the web UI from another directory. Tests use it to
+// deploy a new UI version without restarting the agent.
 
 import { createServer, request, type Server } from 'node:http'
 import { type AddressInfo, connect } from 'node:net'
-import { PageFiles } from '../files.ts'
+import { WebUiFiles } from '../files.ts'
 
-export class Door {
-  private files = new PageFiles()
+export class UiProxy {
+  private files = new WebUiFiles()
   private readonly server: Server
 
-  /** `agent`: its control port's address. */
+  /** `agent` is the URL of the agent's control port. */
   constructor(agent: string) {
     const { hostname: host, port } = new URL(agent)
-    this.server = createServer((asked, response) => {
-      const { method, headers, url = '' } = asked
+    this.server = createServer((incoming, response) => {
+      const { method, headers, url = '' } = incoming
       const page = this.files.answer(url.split('?')[0]!, { encoding: '', etag: '' })
       if (page !== null) return response.writeHead(page.code, page.headers).end(page.body)
-      const handed = request({ host, port, method, headers, path: url }, (answer) => {
-        response.writeHead(answer.statusCode!, answer.headers)
-        answer.pipe(response)
+      const forwarded = request({ host, port, method, headers, path: url }, (upstream) => {
+        response.writeHead(upstream.statusCode!, upstream.headers)
+        upstream.pipe(response)
       })
-      asked.pipe(handed)
-      return handed.on('error', () => response.destroy())
+      incoming.pipe(forwarded)
+      return forwarded.on('error', () => response.destroy())
     })
     this.server.on('upgrade', ({ headers, url }, socket) => {
       const lines = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`)
@@ -33,14 +33,14 @@ export class Door {
     })
   }
 
-  /** Returns where the page is to be had. */
+  /** Starts the proxy and returns its origin. */
   async open(): Promise<string> {
     await new Promise<void>((resolve) => this.server.listen(0, '127.0.0.1', resolve))
     return `http://127.0.0.1:${(this.server.address() as AddressInfo).port}`
   }
 
   serve(folder: string): void {
-    this.files = new PageFiles(folder)
+    this.files = new WebUiFiles(folder)
   }
 
   close(): void {

@@ -1,28 +1,28 @@
-// What screen readers are told, and whether a page fits: axe-core on one screen after the other, on phone and
-// desktop, by day and by night.
+// Accessibility and layout checks. Runs axe-core on each screen, for phone and desktop, in light and dark
+// themes.
 
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import type { Page } from 'playwright-core'
 import { type Agent, DESKTOP, PHONE, type World } from './world.ts'
 
-/** Of one screen, as it opens: Chromium's own measure, and what it calls good. */
-const SHIFT_MOST = 0.1
+/** Maximum cumulative layout shift of a screen. 0.1 is the Web Vitals threshold for "good". */
+const MAX_LAYOUT_SHIFT = 0.1
 const TAGS = ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa', 'best-practice']
 
 /**
- * `screens`: their addresses, once the page has come that far. `isLive`: what happens there meanwhile may
- * move them. Returns how many there were, for people.
+ * Checks all screens and returns a summary. `screens` prepares the browser page and returns the routes.
+ * `isLive` skips the layout shift check, for screens with live data.
  */
-export async function everyScreenIsHeard(
+export async function checkAccessibility(
   world: World,
   agent: Pick<Agent, 'address'>,
   screens: (page: Page) => Promise<readonly string[]>,
   isLive = false,
 ): Promise<string> {
   const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
-  const faults: string[] = []
-  let looked = 0
+  const violations: string[] = []
+  let checked = 0
   for (const kind of [PHONE, DESKTOP])
     for (const colorScheme of ['light', 'dark'] as const) {
       const reducedMotion = colorScheme === 'dark' ? 'reduce' : 'no-preference'
@@ -35,22 +35,22 @@ export async function everyScreenIsHeard(
           `axe.run({ runOnly: ${JSON.stringify(TAGS)} })`,
         )
         for (const { id, nodes } of found.violations)
-          faults.push(`${screen} ${colorScheme}: ${id}: ${nodes[0]!.html.slice(0, 120)}`)
-        await fits(page)
+          violations.push(`${screen} ${colorScheme}: ${id}: ${nodes[0]!.html.slice(0, 120)}`)
+        await assertNoOverflow(page)
         if (reducedMotion === 'reduce') {
-          await rests(page)
-          // Where text is made larger on purpose, that moves everything.
-          if (!isLive) await stays(page, screen)
-        } else await grows(page, kind)
-        looked++
+          await assertNoMotion(page)
+          // Check shifts only in this pass, because the zoom check of the other pass moves everything.
+          if (!isLive) await assertNoLayoutShift(page, screen)
+        } else await assertFitsZoomed(page, kind)
+        checked++
       }
       await page.context().close()
     }
-  if (faults.length > 0) throw new Error(faults.join('\n'))
-  return `${looked} screens, no violation`
+  if (violations.length > 0) throw new Error(violations.join('\n'))
+  return `${checked} screens, no violation`
 }
 
-/** From here on, what moves by itself is counted anew. */
+/** Navigates to a screen and restarts the layout shift measurement. */
 const open = (page: Page, screen: string): Promise<void> =>
   page.evaluate(`{
     const shifts = (window.shifts = [])
@@ -59,14 +59,14 @@ const open = (page: Page, screen: string): Promise<void> =>
     location.hash = ${JSON.stringify(screen)}
   }`)
 
-/** All parts of the screen are there, those that are fetched when they are opened, too. */
+/** Waits until the screen has loaded, including its lazy parts. */
 export async function settled(page: Page): Promise<void> {
   await page.getByRole('heading', { level: 1 }).waitFor({ state: 'attached' })
   await page.locator('[aria-busy=true]').first().waitFor({ state: 'detached' })
 }
 
-/** Nothing moves by itself for who does not want that. */
-async function rests(page: Page): Promise<void> {
+/** Asserts that nothing animates when reduced motion is requested. */
+async function assertNoMotion(page: Page): Promise<void> {
   const moving = await page.evaluate<number>(
     `[...document.querySelectorAll('*')].map((each) => getComputedStyle(each))
       .filter((style) => style.transitionDuration !== '0s' || style.animationName !== 'none').length`,
@@ -74,23 +74,29 @@ async function rests(page: Page): Promise<void> {
   if (moving > 0) throw new Error(`${moving} elements move, though less motion is wanted`)
 }
 
-/** Twice as large, all of it fits, too (WCAG 1.4.4): phones make the text larger, desktops the page. */
-async function grows(page: Page, { viewport, ...kind }: typeof PHONE | typeof DESKTOP): Promise<void> {
+/**
+ * Asserts that the layout fits at 200 % (WCAG 1.4.4), by enlarging the text on phones and zooming on
+ * desktops.
+ */
+async function assertFitsZoomed(
+  page: Page,
+  { viewport, ...kind }: typeof PHONE | typeof DESKTOP,
+): Promise<void> {
   const size = (text: string) => page.evaluate(`document.documentElement.style.fontSize = '${text}'`)
   if ('isMobile' in kind) await size('200%')
   else await page.setViewportSize({ width: viewport.width / 2, height: viewport.height / 2 })
-  await fits(page)
+  await assertNoOverflow(page)
   if ('isMobile' in kind) await size('')
   else await page.setViewportSize(viewport)
 }
 
-/** What was there stays where it is when more arrives. */
-async function stays(page: Page, screen: string): Promise<void> {
+/** Asserts that the layout did not shift while the screen loaded. */
+async function assertNoLayoutShift(page: Page, screen: string): Promise<void> {
   const shifted = await page.evaluate<number>('shifts.reduce((sum, value) => sum + value, 0)')
-  if (shifted > SHIFT_MOST) throw new Error(`${screen} shifted by ${shifted.toFixed(3)}`)
+  if (shifted > MAX_LAYOUT_SHIFT) throw new Error(`${screen} shifted by ${shifted.toFixed(3)}`)
 }
 
-export async function fits(page: Page): Promise<void> {
+export async function assertNoOverflow(page: Page): Promise<void> {
   const wide = await page.evaluate<number>('document.documentElement.scrollWidth - innerWidth')
   if (wide > 0) throw new Error(`the page is ${wide} pixels too wide`)
 }

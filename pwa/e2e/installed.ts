@@ -1,5 +1,4 @@
-// The page as an app: what a system does with one that is installed, asked for through Chromium's own
-// protocol.
+// Scenarios for the installed PWA, driven through the Chrome DevTools Protocol.
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -8,7 +7,7 @@ import { until } from '../../e2e/processes.ts'
 import { chromium as installed } from '../../e2e/services/install.ts'
 import { type Agent, DESKTOP, PHONE, published, type Scenario, type World } from './world.ts'
 
-/** Apps belong to a profile: pages of `world.page` have none. */
+/** Opens the web UI in a persistent browser profile, which installing an app requires. */
 async function profile(world: World, agent: Agent): Promise<{ context: BrowserContext; page: Page }> {
   const context = await chromium.launchPersistentContext(join(world.folder, 'profile'), {
     ...DESKTOP,
@@ -22,14 +21,14 @@ async function profile(world: World, agent: Agent): Promise<{ context: BrowserCo
   return { context, page }
 }
 
-/** A .torrent file of the agent's making. */
+/** Has the agent create a .torrent file and returns its path. */
 async function torrentFile(world: World, agent: Agent): Promise<string> {
   const path = join(agent.downloads, 'letter.txt')
   writeFileSync(path, 'Dear bees')
-  const said = await agent.tell('publish', path, '--json')
-  const made = JSON.parse(said) as { torrent: string }
+  const output = await agent.tell('publish', path, '--json')
+  const created = JSON.parse(output) as { torrent: string }
   const copy = join(world.folder, 'letter.torrent')
-  writeFileSync(copy, readFileSync(made.torrent))
+  writeFileSync(copy, readFileSync(created.torrent))
   return copy
 }
 
@@ -62,7 +61,7 @@ export const launched: Scenario = {
   },
 }
 
-export const handedOut: Scenario = {
+export const mediaPlayedAndSaved: Scenario = {
   name: 'a song is opened in a player and saved by the agent’s own address, which the page’s worker leaves alone',
   async play(world) {
     const agent = await world.agent('songs')
@@ -83,7 +82,7 @@ export const handedOut: Scenario = {
     if (!readFileSync(await (await saved).path()).equals(readFileSync(join(agent.downloads, 'song.wav'))))
       throw new Error('another file was saved')
     await page.getByRole('button', { name: 'Close' }).click()
-    // An agent reads nothing of a torrent that rests.
+    // The agent cannot serve files of a paused torrent.
     await page.getByRole('button', { name: 'Pause' }).click()
     await page.getByRole('button', { name: 'Play: song.wav' }).waitFor({ state: 'detached' })
     return type

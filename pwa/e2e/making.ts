@@ -1,13 +1,13 @@
-// Torrents of one's own, and what comes to the page by hand.
+// Scenarios for creating torrents, alternative speed limits, moving files, and paste and drop.
 
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import { encode } from '../../wire/bencode.ts'
-import { fits } from './heard.ts'
+import { assertNoOverflow } from './heard.ts'
 import { PHONE, published, type Scenario, type World } from './world.ts'
 
-export const made: Scenario = {
+export const torrentCreated: Scenario = {
   name: 'a file of the agent is published, privately, with trackers and a size of pieces of one’s own',
   async play(world: World) {
     const agent = await world.agent('made')
@@ -22,7 +22,7 @@ export const made: Scenario = {
     await page.getByLabel('Piece size').selectOption('1 MiB')
     if ((await page.getByLabel('Format').inputValue()) !== 'v1') throw new Error('the default is not v1')
     await page.getByLabel('Format').selectOption('hybrid')
-    await fits(page)
+    await assertNoOverflow(page)
     await page.getByRole('button', { name: 'Publish' }).click()
     await page.getByRole('heading', { name: 'mine.txt' }).waitFor()
     await page.getByRole('link', { name: 'Trackers' }).click()
@@ -50,7 +50,7 @@ export const slowed: Scenario = {
     await page.getByRole('button', { name: 'Use alternative limits' }).click()
     const dialog = page.getByRole('dialog')
     await dialog.getByLabel('Download speed').selectOption('500000')
-    await fits(page)
+    await assertNoOverflow(page)
     await dialog.getByRole('button', { name: 'Use alternative limits' }).click()
     await page.getByRole('button', { name: 'Use alternative limits', pressed: true }).waitFor()
     const active = (await agent.tell('limit')).split('\n').at(-1)!
@@ -79,7 +79,7 @@ export const moved: Scenario = {
     await page.getByRole('link', { name: 'Log' }).click()
     await page.getByText(/^Moved to .*music$/).waitFor()
     const path = join(agent.downloads, 'music/song.bin')
-    // Half of it is no longer what it was.
+    // Corrupt the second half of the file.
     writeFileSync(path, Buffer.concat([readFileSync(path).subarray(0, 1 << 17), Buffer.alloc(1 << 17)]))
     await page.getByRole('button', { name: 'Verify' }).click()
     await page.getByText('50 % of 262 kB').waitFor()
@@ -87,7 +87,7 @@ export const moved: Scenario = {
   },
 }
 
-export const handed: Scenario = {
+export const pastedOrDropped: Scenario = {
   name: 'what is pasted or dropped on any screen waits to be added; the list is where it was left',
   async play(world: World) {
     const agent = await world.agent('handed')

@@ -1,5 +1,5 @@
-// What the agent tells a device that is not looking, and what people sort and save: notifications from a real
-// agent through a push service on this machine into the page's worker, labels, and the data saver.
+// Scenarios for push notifications (from a real agent through a local push service to the service worker),
+// labels and the data saver.
 
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,11 +7,13 @@ import type { BrowserContext, Page } from 'playwright-core'
 import { until } from '../../e2e/processes.ts'
 import { pushService } from '../../e2e/push-service.ts'
 import { startCluster } from './cluster.ts'
-import { PHONE, published, type Scenario, tellAgent, type World } from './world.ts'
+import { PHONE, published, runAgentCommand, type Scenario, type World } from './world.ts'
 
-/** Chromium asks a push service on the Internet for a place: this is what that would say. */
-const subscribing = (place: object): string => `
-  const place = ${JSON.stringify(place)}
+/**
+ * Returns a script that stubs `PushManager`, because Chromium would contact a push service on the Internet.
+ */
+const pushManagerStub = (subscription: object): string => `
+  const place = ${JSON.stringify(subscription)}
   let subscription = null
   PushManager.prototype.subscribe = async (options) => {
     if (options.applicationServerKey.length !== 65) throw new TypeError('no key')
@@ -19,7 +21,7 @@ const subscribing = (place: object): string => `
   }
   PushManager.prototype.getSubscription = async () => subscription`
 
-/** Chromium does not emulate it: the page takes itself for an app that is installed. */
+/** Makes the web UI detect itself as an installed app, which Chromium cannot emulate. */
 const AS_APP = `{
   const real = matchMedia
   window.matchMedia = (query) => (query.includes('display-mode') ? { matches: true } : real(query))
@@ -34,7 +36,7 @@ async function installedPage(world: World, address: string, script: string): Pro
   return page
 }
 
-/** Hands a push message to the worker, as the browser does it. */
+/** Returns a function that delivers a push message to the service worker. */
 async function deliverer(context: BrowserContext, page: Page): Promise<(data: string) => Promise<void>> {
   const session = await context.newCDPSession(page)
   const origin = new URL(page.url()).origin
@@ -65,7 +67,7 @@ export const notified: Scenario = {
     const { endpoint } = service.place('localhost')
     const options = ['--ca', join(world.folder, 'ca.crt'), '--push-services', new URL(endpoint).origin]
     const here = await world.agent('here', options)
-    const page = await installedPage(world, here.address, subscribing(service.place('localhost')))
+    const page = await installedPage(world, here.address, pushManagerStub(service.place('localhost')))
     const deliver = await deliverer(page.context(), page)
     await page.getByRole('link', { name: 'Settings' }).click()
     await page.getByLabel('Enable notifications on this device').check()
@@ -83,31 +85,31 @@ export const notified: Scenario = {
       new NotificationEvent('notificationclick', { notification: all.find((each) => each.body === 'film.bin') })))`)
     await page.getByRole('heading', { name: 'film.bin' }).waitFor()
 
-    // The browser has let go of it: the agent forgets its place.
+    // The push service reports that the subscription is gone, so the agent must delete it.
     service.answers.status = 410
     await here.tell('add', await published(there, 'song.bin', 1 << 18))
     await service.message(2)
     await until('the browser is forgotten', 10_000, async () => {
-      const kept = readFileSync(join(here.folder, 'data/push.json'), 'utf8')
-      return kept.includes(endpoint) ? undefined : true
+      const stored = readFileSync(join(here.folder, 'data/push.json'), 'utf8')
+      return stored.includes(endpoint) ? undefined : true
     })
     return 'encrypted, delivered, shown, tapped; forgotten after 410'
   },
 }
 
-export const clusterTells: Scenario = {
+export const clusterNotifications: Scenario = {
   name: 'every replica of the cluster knows which swarms a device wants to hear of',
   async play(world) {
     const { address } = await startCluster(world)
-    const place = {
+    const subscription = {
       endpoint: 'https://push.example/1',
       keys: { p256dh: 'p'.repeat(87), auth: 'a'.repeat(22) },
     }
-    const page = await installedPage(world, address, subscribing(place))
+    const page = await installedPage(world, address, pushManagerStub(subscription))
     const dataDir = join(world.folder, 'cluster')
     const song = join(dataDir, 'downloads/choir.flac')
     writeFileSync(song, 'la la')
-    await tellAgent(join(dataDir, 'agent'), ['publish', song])
+    await runAgentCommand(join(dataDir, 'agent'), ['publish', song])
     await page.getByText('choir.flac').waitFor()
     await page.getByRole('link', { name: 'Settings' }).click()
     await page.getByLabel('Enable notifications on this device').check()
@@ -162,13 +164,15 @@ export const saved: Scenario = {
     await page.getByRole('link', { name: 'Transfers' }).click()
     await published(agent, 'two.bin', 1 << 16)
     await page.getByText('two.bin').waitFor()
-    const asked = (): string =>
+    const subscriptions = (): string =>
       frames
         .filter((frame) => frame.includes('"subscribe"'))
         .map((frame) => (frame.includes('"sparing":true') ? 'few' : 'all'))
         .join()
     await page.reload()
-    await until('few news are asked for', 10_000, async () => (asked() === 'all,few,few' ? true : undefined))
+    await until('few news are asked for', 10_000, async () =>
+      subscriptions() === 'all,few,few' ? true : undefined,
+    )
     return 'also after it was opened anew'
   },
 }

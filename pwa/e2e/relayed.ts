@@ -1,4 +1,4 @@
-// Agents that nobody can call, reached through the replicas of a tracker cluster that they have dialled.
+// Scenario for agents without an open port, which are reached through a tracker cluster's relay.
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -6,7 +6,7 @@ import { startCluster } from './cluster.ts'
 import { uploadLarge } from './making.ts'
 import { type Agent, PHONE, type Scenario } from './world.ts'
 
-/** More than one stretch of it. */
+/** Large enough that the file takes more than one `read` chunk. */
 const LINES = 20_000
 
 async function publish(agent: Agent, name: string): Promise<void> {
@@ -28,12 +28,12 @@ export const relayed: Scenario = {
     )
     await Promise.all([publish(home!, 'one.bin'), publish(work!, 'two.bin')])
     const page = await (await world.context(PHONE)).newPage()
-    // By the address that a QR code has, at another replica than the one that the agents have dialled.
+    // Pair by the QR code's URL, through a different replica than the one the agents are connected to.
     await page.goto((await offerOf(home!)).relayed.replace(`:${first}/`, `:${second}/`))
     await page.getByText('one.bin').waitFor()
     await uploadLarge(page, home!.downloads)
     await page.evaluate("location.hash = '#/'")
-    // By the code alone: first a wrong one.
+    // Pair by code alone, trying a wrong one first.
     await page.getByRole('link', { name: 'Settings' }).click()
     const { code } = await offerOf(work!)
     const enter = async (text: string): Promise<void> => {
@@ -44,13 +44,13 @@ export const relayed: Scenario = {
     await page.getByRole('alert').getByText('Invalid code').waitFor()
     await enter(code)
     await page.getByText('two.bin').waitFor()
-    // Both in one list, each with whose it is.
+    // The combined list shows each torrent with its agent.
     await page.getByRole('link', { name: 'work' }).click()
     const row = (name: string, agent: string) =>
       page.getByRole('listitem').filter({ hasText: name }).filter({ hasText: agent })
     await row('one.bin', 'home').waitFor()
     await row('two.bin', 'work').waitFor()
-    // A file comes the same way, whole.
+    // Files are downloaded through the relay too.
     await row('two.bin', 'work').getByRole('link').click()
     await page.getByRole('button', { name: 'Save: two.bin' }).click()
     const saved = page.waitForEvent('download')
@@ -69,7 +69,7 @@ export const relayed: Scenario = {
     await page.getByRole('button', { name: 'Resume: three.bin, home' }).waitFor()
     await row('three.bin', 'home').getByRole('link').click()
     await page.getByRole('heading', { name: 'three.bin' }).waitFor()
-    // The agent beside the cluster hands its own page on to them.
+    // The cluster's local agent proxies its web UI to the relayed agents.
     const beside = await world.page({ address }, PHONE)
     await beside.getByRole('link', { name: 'Settings' }).click()
     await beside.getByLabel('Agent URL').fill((await offerOf(work!)).relayed)

@@ -1,5 +1,4 @@
-// npm run e2e:pwa: the page in a real Chromium, with real agents behind it. Refuses: to pass where the page's
-// packages or the browser could not be had, unless nobody may install one here.
+// Runs the web UI's end-to-end scenarios in Chromium against real agents.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -9,7 +8,7 @@ import { parseArgs } from 'node:util'
 import { SCENARIOS } from './scenarios.ts'
 import { World } from './world.ts'
 
-/** For one scenario, and for the end of its processes. */
+/** Timeouts for one scenario and for stopping its processes. */
 const SCENARIO_MS = 180_000
 const END_MS = 30_000
 
@@ -58,7 +57,7 @@ else {
   process.exit(failed === 0 ? 0 : 1)
 }
 
-/** Rejects when a scenario waits for what does not come. */
+/** Rejects after the given timeout. */
 async function tooLong(milliseconds: number): Promise<never> {
   await sleep(milliseconds, undefined, { ref: false })
   throw new Error(`it was not done after ${milliseconds / 1000} s`)

@@ -1,13 +1,14 @@
-// What people do with the page, as they do it: by names and roles that can be seen or heard.
+// End-to-end scenarios for the web UI. Elements are located by accessible name and role, as a user would find
+// them.
 
 import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { until } from '../../e2e/processes.ts'
 import { leaderKilled, trackerPage } from './cluster.ts'
-import { everyScreenIsHeard, fits } from './heard.ts'
-import { handedOut, launched, shared } from './installed.ts'
-import { handed, large, made, moved, slowed } from './making.ts'
-import { clusterTells, notified, saved, sorted } from './notices.ts'
+import { assertNoOverflow, checkAccessibility } from './heard.ts'
+import { launched, mediaPlayedAndSaved, shared } from './installed.ts'
+import { large, moved, pastedOrDropped, slowed, torrentCreated } from './making.ts'
+import { clusterNotifications, notified, saved, sorted } from './notices.ts'
 import { relayed } from './relayed.ts'
 import { replicaStopped } from './setup.ts'
 import { crossed, frozen, gap, renewed, twoTabs } from './steady.ts'
@@ -55,7 +56,7 @@ const pasted: Scenario = {
   },
 }
 
-const tunnel: Scenario = {
+const offline: Scenario = {
   name: 'without the agent the last state is shown, and what was tapped takes effect once it is back',
   async play(world) {
     const agent = await world.agent('tunnel')
@@ -72,7 +73,7 @@ const tunnel: Scenario = {
     await page.getByText('No connection to the agent').waitFor()
     await pause.click()
     await page.getByText('Waiting for the agent').waitFor()
-    // Opened again in the tunnel: the page comes from the worker, the command from the outbox.
+    // Reload while offline: the service worker serves the app, and the outbox restores the command.
     await page.reload()
     await page.getByText('song.bin').waitFor()
     await page.getByText(/Last updated/).waitFor()
@@ -97,17 +98,17 @@ const names: Scenario = {
     const page = await world.page(agent, PHONE)
     await page.getByText('<img src=x onerror=alert(1)>').waitFor()
     if ((await page.locator('main img, main script').count()) > 0) throw new Error('a name became an element')
-    await fits(page)
+    await assertNoOverflow(page)
     return `${evil.length} names`
   },
 }
 
-const heard: Scenario = {
+const accessible: Scenario = {
   name: 'every screen passes axe (WCAG 2.2 AA), in both themes, on phone and desktop',
   async play(world) {
     const agent = await world.agent('heard')
     await published(agent, 'one.mp3', 1 << 20)
-    return await everyScreenIsHeard(world, agent, async (page) => {
+    return await checkAccessibility(world, agent, async (page) => {
       await page.getByText('one.mp3').waitFor()
       const torrent = await page.getByRole('link', { name: /one.mp3/ }).getAttribute('href')
       const parts = ['peers', 'trackers', 'log', 'options'].map((part) => `${torrent}/${part}`)
@@ -126,7 +127,7 @@ const devices: Scenario = {
     await phone.goto(offer.address)
     await phone.getByText('mine.bin').waitFor()
     if (phone.url().includes(offer.code)) throw new Error('the address keeps the code')
-    // The same address elsewhere, and then another code by hand.
+    // Reuse the same URL in another browser, and then type in a new code.
     const other = await (await world.context(DESKTOP)).newPage()
     await other.goto(offer.address)
     await other.getByRole('alert').getByText('already been used').waitFor()
@@ -170,7 +171,7 @@ const refused: Scenario = {
     const agent = await world.agent('refused')
     const path = join(agent.folder, 'data/settings.json')
     rmSync(path, { force: true })
-    // No file can take its place.
+    // A directory at this path makes saving fail.
     mkdirSync(path)
     const page = await world.page(agent, PHONE)
     await page.getByRole('link', { name: 'Settings' }).click()
@@ -257,12 +258,12 @@ export const SCENARIOS: readonly Scenario[] = [
   pasted,
   devices,
   another,
-  tunnel,
-  made,
+  offline,
+  torrentCreated,
   large,
   slowed,
   moved,
-  handed,
+  pastedOrDropped,
   twoTabs,
   gap,
   frozen,
@@ -274,11 +275,11 @@ export const SCENARIOS: readonly Scenario[] = [
   refused,
   several,
   notified,
-  clusterTells,
+  clusterNotifications,
   sorted,
   saved,
   launched,
   shared,
-  handedOut,
-  heard,
+  mediaPlayedAndSaved,
+  accessible,
 ]

@@ -12,12 +12,12 @@ import { startCluster } from './cluster.ts'
 import { settled } from './heard.ts'
 import { type Agent, DESKTOP, PHONE, World } from './world.ts'
 
-/** All pictures together, bytes. */
-const WEIGHT_MOST = 4 << 20
+/** Budget for all screenshots together, in bytes. */
+const MAX_TOTAL_BYTES = 4 << 20
 const QUALITY = 82
-/** Pictures may take their time, milliseconds. */
-const PATIENCE_MS = 120_000
-/** Until lines are to be seen in plots, milliseconds. */
+/** Playwright timeout in milliseconds. */
+const TIMEOUT_MS = 120_000
+/** Time to collect data for the charts, in milliseconds. */
 const PLOTTED_MS = 15_000
 const MB = 1_000_000
 
@@ -28,7 +28,7 @@ const { out, only } = parseArgs({
   },
 }).values
 
-/** `[name, megabytes]`: names as people have them, long ones and ones from right to left, too. */
+/** `[name, megabytes]`, including long and right-to-left names. */
 const SEEDED = [
   ['debian-13.2.0-amd64-netinst.iso', 62],
   ['Archive of the village choir, all concerts since 1987, recorded from the gallery.flac', 48],
@@ -41,7 +41,7 @@ const ARRIVING = [
   ['Lectures on beekeeping.mp4', 74],
 ] as const
 
-/** A sparse file: it weighs nothing here. */
+/** Creates a sparse file. */
 function file(folder: string, name: string, megabytes: number): string {
   const path = join(folder, name)
   writeFileSync(path, '')
@@ -49,15 +49,15 @@ function file(folder: string, name: string, megabytes: number): string {
   return path
 }
 
-type Told = Pick<Agent, 'downloads' | 'peers' | 'tell'>
+type AgentHandle = Pick<Agent, 'downloads' | 'peers' | 'tell'>
 
-async function publish(agent: Told, path: string): Promise<string> {
-  const said = await agent.tell('publish', path)
-  return `${/^magnet:.*$/m.exec(said)![0]}&x.pe=127.0.0.1:${agent.peers}`
+async function publish(agent: AgentHandle, path: string): Promise<string> {
+  const output = await agent.tell('publish', path)
+  return `${/^magnet:.*$/m.exec(output)![0]}&x.pe=127.0.0.1:${agent.peers}`
 }
 
-/** Some torrents that are here, some that arrive slowly, some that rest, and one that nobody has. */
-async function furnish(here: Told, there: Told): Promise<void> {
+/** Adds torrents that are seeding, downloading slowly, paused and without peers. */
+async function addSampleTorrents(here: AgentHandle, there: AgentHandle): Promise<void> {
   await there.tell('limit', '--up', '900kB')
   for (const [name, megabytes] of SEEDED) await publish(here, file(here.downloads, name, megabytes))
   const photos = join(there.downloads, 'Photographs of the summer')
@@ -73,8 +73,8 @@ async function furnish(here: Told, there: Told): Promise<void> {
   await here.tell('pause', 'Observaciones del cometa.tar')
 }
 
-/** Peers that come and go, so that the cluster has something to do. Returns what ends them. */
-function crowd(ports: readonly number[], infoHashes: readonly string[]): () => Promise<void> {
+/** Generates announce traffic for the cluster. Returns a function that stops it. */
+function generateAnnounces(ports: readonly number[], infoHashes: readonly string[]): () => Promise<void> {
   let ended = false
   const come = async (): Promise<void> => {
     for (let i = 0; !ended; i++) {
@@ -94,7 +94,7 @@ function crowd(ports: readonly number[], infoHashes: readonly string[]): () => P
   }
 }
 
-/** Each by its address; of a torrent and a swarm, what follows theirs. */
+/** Routes by screen name. The torrent and swarm routes are completed at run time. */
 const SCREENS = {
   transfers: '#/transfers',
   select: '#/transfers/',
@@ -129,7 +129,7 @@ async function open(page: Page, screen: Screen): Promise<void> {
   }
   if (screen === 'plots') await page.evaluate("document.querySelector('#elections').scrollIntoView()")
   if (screen === 'plots') await sleep(PLOTTED_MS)
-  // Rates and details come with the next patches.
+  // Wait for the next patches, which bring rates and details.
   await page.waitForTimeout(700)
 }
 
@@ -141,31 +141,31 @@ async function picture(page: Page, name: string): Promise<number> {
   return bytes.length
 }
 
-/** A leader that stands still for a while, so that there was an election. */
+/** Suspends the leader until another is elected, so that the timeline shows an election. */
 async function elect(pids: ReadonlyMap<string, number>, page: Page): Promise<void> {
   const status = page.getByRole('status').filter({ hasText: / leads \d/ })
   await status.waitFor()
-  const led = (await status.textContent())!.split(' ')[0]!
-  process.kill(pids.get(led)!, 'SIGSTOP')
-  await status.filter({ hasNotText: led }).waitFor()
-  process.kill(pids.get(led)!, 'SIGCONT')
+  const oldLeader = (await status.textContent())!.split(' ')[0]!
+  process.kill(pids.get(oldLeader)!, 'SIGSTOP')
+  await status.filter({ hasNotText: oldLeader }).waitFor()
+  process.kill(pids.get(oldLeader)!, 'SIGCONT')
 }
 
 const folder = mkdtempSync(join(tmpdir(), 'skep-'))
 const world = new World(folder)
-let weight = 0
+let totalBytes = 0
 try {
   mkdirSync(out, { recursive: true })
   const [here, there] = await Promise.all([startCluster(world), world.agent('there')])
-  await furnish(here, there)
+  await addSampleTorrents(here, there)
   const rows = JSON.parse(await here.tell('list', '--json')) as { infoHash: string; name: string }[]
-  const leave = crowd(
+  const leave = generateAnnounces(
     [...here.http.values()],
     rows.map(({ infoHash }) => infoHash),
   )
   world.ends.push(leave)
   const first = await world.page(here, DESKTOP)
-  first.setDefaultTimeout(PATIENCE_MS)
+  first.setDefaultTimeout(TIMEOUT_MS)
   await first.getByRole('link', { name: 'Cluster' }).click()
   await elect(here.pids, first)
   await first.context().close()
@@ -175,7 +175,7 @@ try {
   ] as const)
     for (const colorScheme of ['light', 'dark'] as const) {
       const page = await world.page(here, shape, { colorScheme, deviceScaleFactor: kind === 'phone' ? 2 : 1 })
-      page.setDefaultTimeout(PATIENCE_MS)
+      page.setDefaultTimeout(TIMEOUT_MS)
       const torrent = page.getByRole('link', { name: /Photographs/ })
       await torrent.waitFor()
       const [swarm] = rows
@@ -183,7 +183,7 @@ try {
       await page.evaluate(`window.swarm = ${JSON.stringify(swarm!.infoHash)}`)
       for (const screen of (Object.keys(SCREENS) as Screen[]).filter((each) => each.includes(only))) {
         await open(page, screen)
-        weight += await picture(page, `${screen}-${kind}-${colorScheme}`)
+        totalBytes += await picture(page, `${screen}-${kind}-${colorScheme}`)
         if (screen === 'select') await page.getByRole('button', { name: 'Close' }).click()
       }
       await page.context().close()
@@ -192,5 +192,5 @@ try {
   await world.end()
   rmSync(folder, { recursive: true, force: true })
 }
-console.log(`${out}: ${(weight / MB).toFixed(1)} MB`)
-process.exitCode = weight <= WEIGHT_MOST ? 0 : 1
+console.log(`${out}: ${(totalBytes / MB).toFixed(1)} MB`)
+process.exitCode = totalBytes <= MAX_TOTAL_BYTES ? 0 : 1

@@ -1,4 +1,4 @@
-// What goes wrong between a page and its agent: words that are lost or late, two windows, a newer page.
+// Resilience scenarios: lost or delayed messages, two tabs, and a web UI upgrade.
 
 import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -6,7 +6,7 @@ import type { FromAgent } from '@skep/wire/control.ts'
 import { CONTROL_PATH } from '@skep/wire/control-socket.ts'
 import type { Page, WebSocketRoute } from 'playwright-core'
 import { until } from '../../e2e/processes.ts'
-import { Door } from './door.ts'
+import { UiProxy } from './door.ts'
 import { type Agent, DESKTOP, PHONE, published, type Scenario, type World } from './world.ts'
 
 const PATCHES = new RegExp(`${CONTROL_PATH}$`)
@@ -54,16 +54,16 @@ export const frozen: Scenario = {
     await published(agent, 'song.bin', 1 << 16)
     const page = await (await world.context(PHONE)).newPage()
     await page.clock.install()
-    const late: { server: WebSocketRoute; text: string | Buffer }[] = []
+    const delayed: { server: WebSocketRoute; text: string | Buffer }[] = []
     let isFrozen = false
     let sockets = 0
     await page.routeWebSocket(PATCHES, (socket) => {
       const isFirst = ++sockets === 1
       const server = socket.connectToServer()
       const hold = (): boolean => isFirst && isFrozen
-      socket.onMessage((text) => void (hold() ? late.push({ server, text }) : server.send(text)))
+      socket.onMessage((text) => void (hold() ? delayed.push({ server, text }) : server.send(text)))
       server.onMessage((text) => void (hold() || socket.send(text)))
-      // The network tells neither side of the other's end.
+      // A frozen connection does not propagate the close either.
       socket.onClose(
         (code, reason) => void (hold() || server.close({ code: code ?? 1000, reason: reason ?? '' })),
       )
@@ -78,11 +78,11 @@ export const frozen: Scenario = {
     await resume.waitFor()
     await resume.click()
     await pause.waitFor()
-    // Now the first socket's words arrive: the pause was done already, and undone.
-    for (const { server, text } of late) server.send(text)
+    // Now deliver the first socket's delayed messages. The pause has already been applied and reverted.
+    for (const { server, text } of delayed) server.send(text)
     await agent.tell('list')
     if ((await stateOf(agent)) !== 'seeding') throw new Error('a late word paused it again')
-    return `${late.length} late words, ${sockets} sockets`
+    return `${delayed.length} late words, ${sockets} sockets`
   },
 }
 
@@ -134,15 +134,15 @@ export const renewed: Scenario = {
   async play(world) {
     const agent = await world.agent('renewed')
     await published(agent, 'long.bin', 1 << 16)
-    const door = new Door(agent.control)
-    world.ends.push(async () => door.close())
-    const origin = await door.open()
+    const proxy = new UiProxy(agent.control)
+    world.ends.push(async () => proxy.close())
+    const origin = await proxy.open()
     const page = await world.page({ address: agent.address.replace(agent.control, origin) }, PHONE)
     await page.getByRole('link', { name: /long.bin/ }).click()
     await page.evaluate('navigator.serviceWorker.ready.then(() => true)')
     await page.reload()
     await page.getByRole('link', { name: 'Peers' }).click()
-    door.serve(newer(world))
+    proxy.serve(newer(world))
     await page.evaluate('navigator.serviceWorker.ready.then((it) => it.update()).then(() => true)')
     await until('the newer page waits', 20_000, async () =>
       (await page.evaluate('navigator.serviceWorker.ready.then((it) => it.waiting !== null)'))
@@ -152,7 +152,7 @@ export const renewed: Scenario = {
     await page.getByRole('link', { name: 'Options' }).click()
     await page.getByText('Folder').waitFor()
     if ((await page.title()) !== 'Skep') throw new Error('it came while somebody looked')
-    await look(page, 'hidden')
+    await setVisibility(page, 'hidden')
     await until('the newer page is there', 20_000, async () =>
       (await page.title().catch(() => '')) === 'Skep, newer' ? true : undefined,
     )
@@ -161,13 +161,13 @@ export const renewed: Scenario = {
   },
 }
 
-const look = (page: Page, state: 'hidden' | 'visible'): Promise<void> =>
+const setVisibility = (page: Page, state: 'hidden' | 'visible'): Promise<void> =>
   page.evaluate(`{
     Object.defineProperty(document, 'visibilityState', { value: '${state}', configurable: true })
     document.dispatchEvent(new Event('visibilitychange'))
   }`)
 
-/** The page with another title, as a newer version of it. */
+/** Copies the built web UI with a different title, to simulate a new version. */
 function newer(world: World): string {
   const folder = join(world.folder, 'newer')
   cpSync(join(import.meta.dirname, '../built'), folder, { recursive: true })

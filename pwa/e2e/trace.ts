@@ -1,10 +1,9 @@
-// Reads a trace of Chromium: which tasks its page's main thread had, and how much of each was script and
-// layout.
+// Parses a Chromium trace into the renderer's main-thread tasks, with their script and layout time.
 
-/** One task of the main thread, milliseconds. `working`: of it, in scripts, styles and layout. */
+/** One main-thread task, in milliseconds. `working` is the part spent in script, style and layout. */
 export type Span = { readonly ms: number; readonly working: number }
 
-/** Trace Event Format: complete events (`X`), start and duration in microseconds; names of threads. */
+/** An event in Trace Event Format. Complete events (`X`) have a start and duration in microseconds. */
 type Event = {
   readonly name: string
   readonly ph: string
@@ -18,7 +17,7 @@ type Event = {
 const TASK = /RunTask$/
 const WORK = new Set(['FunctionCall', 'RunMicrotasks', 'EvaluateScript', 'UpdateLayoutTree', 'Layout'])
 
-/** Of the renderer that did most: a browser has others that only wait. */
+/** Returns the tasks of the busiest renderer. The browser's other renderers are idle. */
 export function tasksOf(trace: readonly object[]): Span[] {
   const events = trace as readonly Event[]
   const mains = events.filter((each) => each.name === 'thread_name' && each.args?.name === 'CrRendererMain')
@@ -41,7 +40,7 @@ function spans(events: readonly Event[]): Span[] {
       taskEnd = ts + dur
       found.push({ ms: dur / 1000, working: 0 })
     } else if (ts >= workEnd && found.length > 0) {
-      // Work within work is counted once.
+      // Nested work is counted once.
       workEnd = ts + dur
       found.at(-1)!.working += dur / 1000
     }

@@ -1,5 +1,5 @@
-// What the page's tests need of the world: real agents on this machine, and a real Chromium that looks like a
-// phone or a desktop. Refuses: pages that throw, or say an error on their console: that fails the test.
+// Fixtures for the web UI's end-to-end tests: real agents, and Chromium emulating a phone or a desktop. An
+// uncaught exception or console error fails the test.
 
 import { randomBytes } from 'node:crypto'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -15,7 +15,7 @@ const READY_MS = 60_000
 export const PHONE = { viewport: { width: 390, height: 844 }, isMobile: true, hasTouch: true } as const
 export const DESKTOP = { viewport: { width: 1280, height: 800 } } as const
 
-/** An agent without DHT and LSD: what it knows of others, the test tells it. */
+/** An agent process with DHT and LSD disabled, so that it knows only the peers that the test gives it. */
 export class Agent {
   readonly folder: string
   readonly downloads: string
@@ -24,7 +24,7 @@ export class Agent {
   private readonly more: readonly string[]
   private program: Program | null = null
 
-  /** `more`: further options. */
+  /** `more` holds extra command-line options. */
   constructor(folder: string, control: number, peers: number, more: readonly string[]) {
     this.more = more
     this.folder = folder
@@ -34,22 +34,22 @@ export class Agent {
     mkdirSync(this.downloads, { recursive: true })
   }
 
-  /** The address that a person opens first. */
+  /** The web UI's URL, including the token. */
   get address(): string {
     return `${this.control}/#token=${readFileSync(join(this.folder, 'data/control-token'), 'utf8').trim()}`
   }
 
   async start(): Promise<void> {
     const port = new URL(this.control).port
-    const places = ['--data-dir', join(this.folder, 'data'), '--download-dir', this.downloads]
+    const pathFlags = ['--data-dir', join(this.folder, 'data'), '--download-dir', this.downloads]
     const ports = ['--control-port', port, '--listen-port', String(this.peers)]
     this.program = startProgram(
-      [process.execPath, SKEP, 'agent', ...places, ...ports, '--dht', 'off', '--lsd', 'off', ...this.more],
+      [process.execPath, SKEP, 'agent', ...pathFlags, ...ports, '--dht', 'off', '--lsd', 'off', ...this.more],
       { log: join(this.folder, 'log'), env: environment() },
     )
     await until('the agent is ready', READY_MS, async () => {
-      const answer = await fetch(`${this.control}/readyz`).catch(() => undefined)
-      return answer?.ok === true ? true : undefined
+      const response = await fetch(`${this.control}/readyz`).catch(() => undefined)
+      return response?.ok === true ? true : undefined
     })
   }
 
@@ -61,21 +61,21 @@ export class Agent {
     await this.program?.stop()
   }
 
-  /** What `skep agent WORDS` prints. */
-  tell(...words: readonly string[]): Promise<string> {
-    return tellAgent(join(this.folder, 'data'), words)
+  /** Runs `skep agent ARGS` against this agent and returns its output. */
+  tell(...args: readonly string[]): Promise<string> {
+    return runAgentCommand(join(this.folder, 'data'), args)
   }
 }
 
-/** The same of an agent that somebody else has started. */
-export async function tellAgent(dataDir: string, words: readonly string[]): Promise<string> {
+/** Runs `skep agent ARGS` against the agent with the given data directory and returns its output. */
+export async function runAgentCommand(dataDir: string, args: readonly string[]): Promise<string> {
   const { execFile } = await import('node:child_process')
   const { promisify } = await import('node:util')
-  const command = [SKEP, 'agent', ...words, '--data-dir', dataDir]
+  const command = [SKEP, 'agent', ...args, '--data-dir', dataDir]
   return (await promisify(execFile)(process.execPath, command, { env: environment() })).stdout.trim()
 }
 
-/** A file of this agent's own, as a magnet link that leads to it. */
+/** Publishes a random file. Returns a magnet link that includes this agent as a peer. */
 export async function published(agent: Agent, name: string, bytes = 4 << 20): Promise<string> {
   writeFileSync(join(agent.downloads, name), randomBytes(bytes))
   const [magnet] = (await agent.tell('publish', join(agent.downloads, name)))
@@ -86,10 +86,10 @@ export async function published(agent: Agent, name: string, bytes = 4 << 20): Pr
 
 export class World {
   readonly folder: string
-  /** What is to be stopped afterwards. */
+  /** Cleanup functions. */
   readonly ends: (() => Promise<void>)[] = []
   private browser: Browser | null = null
-  private readonly faults: string[] = []
+  private readonly errors: string[] = []
 
   constructor(folder: string) {
     this.folder = folder
@@ -107,16 +107,16 @@ export class World {
     this.browser ??= await chromium.launch({ executablePath: installed(), args: ['--disable-gpu'] })
     const context = await this.browser.newContext({ ...kind, ...more })
     context.setDefaultTimeout(30_000)
-    context.on('weberror', (error) => this.faults.push(String(error.error())))
+    context.on('weberror', (error) => this.errors.push(String(error.error())))
     context.on('console', (message) => {
-      // What cannot be reached is said by the browser, whatever the page does.
+      // The browser logs network errors regardless of how the app handles them.
       if (
         message.type() === 'error' &&
         !/WebSocket|ERR_CONNECTION|ERR_INTERNET_DISCONNECTED|status of (400|401|403|503|504)/.test(
           message.text(),
         )
       )
-        this.faults.push(message.text())
+        this.errors.push(message.text())
     })
     return context
   }
@@ -131,9 +131,9 @@ export class World {
     return page
   }
 
-  /** What pages complained of since the last question. */
+  /** Returns and clears the browser errors collected so far. */
   complaints(): string[] {
-    return this.faults.splice(0)
+    return this.errors.splice(0)
   }
 
   async end(): Promise<void> {
@@ -144,6 +144,6 @@ export class World {
 
 export type Scenario = {
   readonly name: string
-  /** Returns what it has seen, for people. */
+  /** Runs the scenario and returns a summary for the log. */
   readonly play: (world: World) => Promise<string>
 }

@@ -1,16 +1,16 @@
-// A cluster put together from what its replicas say, and its elections from their events.
+// Tests building the cluster view from replica statuses, and leadership terms from their events.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { instancesOf, memberAt, type Status } from './cluster.ts'
-import { type ClusterEvent, mergedReigns, reignAt, reignsOf } from './elections.ts'
+import { type ClusterEvent, leaderTermAt, leaderTermsOf, mergeLeaderTerms } from './elections.ts'
 
 const member = (i: number, more: object = {}) => ({
   ...{ id: `${i}00`, name: `r${i}`, number: i + 1, voter: true },
   ...more,
 })
 
-test('a replica that does not answer is lost; how far it is behind only the leader knows', () => {
+test('marks an unresponsive replica as lost and takes lag from the leader', () => {
   const r0: Status = {
     raft: { role: 'ROLE_FOLLOWER', term: '7', members: [member(0, { self: true }), member(1), member(2)] },
   }
@@ -24,13 +24,19 @@ test('a replica that does not answer is lost; how far it is behind only the lead
       ],
     },
   }
-  const told = new Map([
+  const statuses = new Map([
     ['r0', r0],
     ['r1', r1],
     ['r2', null],
   ])
   assert.deepEqual(
-    instancesOf(told).map(({ name, role, term, lag, heardSeconds }) => [name, role, term, lag, heardSeconds]),
+    instancesOf(statuses).map(({ name, role, term, lag, heardSeconds }) => [
+      name,
+      role,
+      term,
+      lag,
+      heardSeconds,
+    ]),
     [
       ['r0', 'follower', 7, 0, null],
       ['r1', 'leader', 7, null, null],
@@ -39,7 +45,7 @@ test('a replica that does not answer is lost; how far it is behind only the lead
   )
 })
 
-test('who answered is named by address and port; where several fit, by none', () => {
+test('identifies a member by address and port, and returns null if that is ambiguous', () => {
   const at = (name: string, udpPort: number, host: string): Status => ({
     name,
     udpPort,
@@ -72,8 +78,8 @@ const event = (
   },
 })
 
-test('a gap counts from the last word of the leader that was lost', () => {
-  const reigns = reignsOf([
+test("measures a leaderless gap from the lost leader's last message", () => {
+  const terms = leaderTermsOf([
     event(1, 'started', 'r1', 0),
     event(2, 'leader', 'r0', 1),
     event(60, 'leader lost', 'r0', 1, 'silent for 900 ms'),
@@ -82,33 +88,33 @@ test('a gap counts from the last word of the leader that was lost', () => {
     event(90, 'leader', 'r2', 3),
   ])
   assert.deepEqual(
-    reigns.map(({ leader, gapMs }) => [leader, gapMs]),
+    terms.map(({ leader, gapMs }) => [leader, gapMs]),
     [
       ['r0', null],
       ['r1', 1400],
       ['r2', null],
     ],
   )
-  assert.equal(reignAt(reigns, 59_000)?.leader, 'r0')
-  assert.equal(reignAt(reigns, 60_000), null)
-  assert.equal(reignAt(reigns, 95_000)?.leader, 'r2')
+  assert.equal(leaderTermAt(terms, 59_000)?.leader, 'r0')
+  assert.equal(leaderTermAt(terms, 60_000), null)
+  assert.equal(leaderTermAt(terms, 95_000)?.leader, 'r2')
 })
 
-test('who was cut off and leads again does not make a long gap of a short one', () => {
-  const others = reignsOf([
+test("a partitioned former leader's late view does not lengthen the gap", () => {
+  const others = leaderTermsOf([
     event(2, 'leader', 'r2', 1),
     event(61, 'leader lost', 'r2', 1, 'silent for 1000 ms'),
     event(61.5, 'elected', 'r1', 2),
     event(92, 'leader', 'r2', 3),
   ])
-  const cutOff = reignsOf([
+  const cutOff = leaderTermsOf([
     event(2, 'elected', 'r2', 1),
     event(62, 'leader lost', 'r2', 1, 'silent for 0 ms'),
     event(90, 'leader', 'r1', 2),
     event(92, 'elected', 'r2', 3),
   ])
   assert.deepEqual(
-    mergedReigns([cutOff, others]).map(({ leader, from, to, gapMs }) => [leader, from, to, gapMs]),
+    mergeLeaderTerms([cutOff, others]).map(({ leader, from, to, gapMs }) => [leader, from, to, gapMs]),
     [
       ['r2', 2000, 60_000, null],
       ['r1', 61_500, 92_000, 1500],

@@ -1,7 +1,10 @@
-// A cluster as its replicas tell it, put together: each knows most of itself, and only the leader how far the
-// others are behind. Refuses: to call a replica lost that somebody heard a moment ago.
+// Combines the replicas' status responses into one cluster view. Each replica is the best source for its own
+// state, and only the leader knows replication lag.
 
-/** The calls' JSON, as far as it is shown: 64-bit numbers are texts, and what is 0 or empty is absent. */
+/**
+ * The displayed fields of a `Status` response in protobuf JSON: 64-bit integers are strings, and zero values
+ * are omitted.
+ */
 export type Status = {
   readonly name?: string
   readonly version?: string
@@ -61,35 +64,35 @@ export type Role = 'starting' | 'stopped' | 'leader' | 'follower' | 'candidate' 
 export type Instance = {
   readonly name: string
   readonly id: string
-  /** By which people call it; 0: not known yet. */
+  /** The replica's short numeric ID, or 0 if unknown. */
   readonly number: number
   readonly role: Role
-  /** Null: it does not answer. */
+  /** Null if the replica did not respond. */
   readonly status: Status | null
   readonly term: number | null
-  /** Since any other member heard of it; null: none did. */
+  /** Seconds since another member last heard from it, or null if none has. */
   readonly heardSeconds: number | null
-  /** Log entries that it lacks; null: only a leader knows, and none answers. */
+  /** Number of log entries that it is behind, or null if no leader reports it. */
   readonly lag: number | null
   readonly version: string
   readonly diskBytes: number | null
 }
 
-/** `told`: by name, whoever answered; null: it did not. By number, as they are called. */
-export function instancesOf(told: ReadonlyMap<string, Status | null>): Instance[] {
-  const all = [...told.values()].filter((status) => status !== null)
-  const running = all.filter(({ state }) => !RESTS.test(state ?? ''))
-  // Whoever is stopped tells of the others as they were then.
+/** Returns the replicas, sorted by number. `statuses` maps names to responses, with null for no response. */
+export function instancesOf(statuses: ReadonlyMap<string, Status | null>): Instance[] {
+  const all = [...statuses.values()].filter((status) => status !== null)
+  const running = all.filter(({ state }) => !INACTIVE_STATES.test(state ?? ''))
+  // A stopped replica's view of the others is stale.
   const views = running.length > 0 ? running : all
   const leader = leaderOf(views)
   const members = new Map<string, Member>()
   for (const view of views) for (const member of view.raft?.members ?? []) members.set(member.name, member)
   for (const member of leader?.raft?.members ?? []) members.set(member.name, member)
-  for (const [name, status] of told)
+  for (const [name, status] of statuses)
     if (status !== null && !members.has(name)) members.set(name, { id: name, name })
   return [...members.values()]
     .map((member) => {
-      const status = told.get(member.name) ?? null
+      const status = statuses.get(member.name) ?? null
       const heard = views
         .flatMap(({ raft }) => raft?.members ?? [])
         .filter(({ name, self, heardMsAgo }) => name === member.name && !self && heardMsAgo !== undefined)
@@ -99,8 +102,8 @@ export function instancesOf(told: ReadonlyMap<string, Status | null>): Instance[
         role:
           status === null
             ? 'lost'
-            : RESTS.test(status.state ?? '')
-              ? restOf(status)
+            : INACTIVE_STATES.test(status.state ?? '')
+              ? inactiveRole(status)
               : !member.voter
                 ? 'learner'
                 : status === leader
@@ -116,25 +119,27 @@ export function instancesOf(told: ReadonlyMap<string, Status | null>): Instance[
     .sort((a, b) => a.number - b.number || a.name.localeCompare(b.name))
 }
 
-const ALL = ['0.0.0.0', '::']
+const WILDCARD_HOSTS = ['0.0.0.0', '::']
 
-/** Which member announces at `ADDRESS:PORT` reach; null: none that is known, or several. */
-export function memberAt(place: string, views: Iterable<Status | null>): string | null {
-  const [, address, port] = /^\[?(.*?)\]?:(\d+)$/.exec(place) ?? []
+/** Returns the member that serves announces at `ADDRESS:PORT`, or null if there is none or more than one. */
+export function memberAt(endpoint: string, views: Iterable<Status | null>): string | null {
+  const [, address, port] = /^\[?(.*?)\]?:(\d+)$/.exec(endpoint) ?? []
   const found = [...views].filter(
     (view) => view !== null && [view.udpPort, view.httpPort].includes(Number(port)),
   )
   const exact = found.filter((view) => view?.hosts?.includes(address!))
   const [one, another] =
-    exact.length > 0 ? exact : found.filter((view) => view?.hosts?.some((host) => ALL.includes(host)))
+    exact.length > 0
+      ? exact
+      : found.filter((view) => view?.hosts?.some((host) => WILDCARD_HOSTS.includes(host)))
   return another === undefined ? (one?.name ?? null) : null
 }
 
-/** No member, or not yet. */
-const RESTS = /^STATE_(STOPPED|STARTING)$/
-const restOf = ({ state }: Status): Role => (state === 'STATE_STOPPED' ? 'stopped' : 'starting')
+/** States in which a replica does not take part in Raft. */
+const INACTIVE_STATES = /^STATE_(STOPPED|STARTING)$/
+const inactiveRole = ({ state }: Status): Role => (state === 'STATE_STOPPED' ? 'stopped' : 'starting')
 
-/** Whoever was cut off may believe for a moment that it still leads: the latest term counts. */
+/** A partitioned leader may still claim leadership briefly, so use the highest term. */
 const leaderOf = (views: readonly Status[]): Status | undefined =>
   views
     .filter(({ raft }) => raft?.role === 'ROLE_LEADER')

@@ -1,4 +1,4 @@
-// What a browser is called among an agent's devices, by what it says of itself: the same in every language.
+// Derives a default device name from the user agent string. It is not translated.
 
 const SYSTEMS = [
   [/iPhone/, 'iPhone'],
@@ -9,7 +9,7 @@ const SYSTEMS = [
   [/Macintosh/, 'Mac'],
   [/Linux/, 'Linux'],
 ] as const
-/** Most of them name those below them, too. */
+/** Order matters: most user agents also contain the names further down. */
 const BROWSERS = [
   [/Edg/, 'Edge'],
   [/OPR/, 'Opera'],
@@ -19,6 +19,6 @@ const BROWSERS = [
   [/Safari/, 'Safari'],
 ] as const
 
-/** Empty where it says nothing that is known. */
+/** Returns the OS and browser, or an empty string if neither is recognized. */
 export const deviceName = (userAgent: string): string =>
   [SYSTEMS, BROWSERS].flatMap((names) => names.find(([sign]) => sign.test(userAgent))?.[1] ?? []).join(', ')

@@ -1,7 +1,7 @@
-// Who led a cluster when, from the events of one of its replicas, and how long nobody did. Refuses: clocks:
-// all times are those of the replica that tells.
+// Derives leadership terms and leaderless gaps from a replica's event log. All times are on the reporting
+// replica's clock.
 
-/** As the call `Events` has it in JSON. */
+/** An event of the `Events` call, in JSON. */
 export type ClusterEvent = {
   readonly number: string
   /** RFC 3339. */
@@ -12,64 +12,66 @@ export type ClusterEvent = {
   readonly detail?: string
 }
 
-/** Somebody began to lead. Times in milliseconds since 1970. */
-export type Reign = {
+/** One leader's term. Times are in Unix milliseconds. */
+export type LeaderTerm = {
   readonly leader: string
   readonly term: number
   readonly from: number
-  /** Last word of it; null: it leads. */
+  /** Time when the leader was last heard from, or null if it still leads. */
   readonly to: number | null
-  /** Between the last word of the leader before and this one's election, milliseconds; null: handed over. */
+  /**
+   * Milliseconds from the previous leader's last message to this election, or null for a leadership transfer.
+   */
   readonly gapMs: number | null
 }
 
-/** A shorter silence is none: leadership was handed over. Milliseconds. */
-const SILENCE_LEAST_MS = 100
+/** A gap shorter than this many milliseconds counts as a leadership transfer. */
+const MIN_GAP_MS = 100
 
-export function reignsOf(events: readonly ClusterEvent[]): Reign[] {
-  const reigns: Reign[] = []
-  /** When the leader that is missing said its last word; null: none is missing. */
+export function leaderTermsOf(events: readonly ClusterEvent[]): LeaderTerm[] {
+  const terms: LeaderTerm[] = []
+  /** Time of the lost leader's last message, or null if no leader is missing. */
   let silentSince: number | null = null
   for (const { at, kind, term = '0', memberName: leader = '', detail = '' } of events) {
     const now = Date.parse(at)
-    const last = reigns.at(-1)
+    const last = terms.at(-1)
     if (kind === 'leader lost') {
       const silentMs = Number(/^silent for (\d+) ms$/.exec(detail)?.[1] ?? 0)
       silentSince = Math.max(now - silentMs, last?.from ?? 0)
-      if (last?.to === null) reigns[reigns.length - 1] = { ...last, to: silentSince }
+      if (last?.to === null) terms[terms.length - 1] = { ...last, to: silentSince }
     } else if (kind === 'elected' || kind === 'leader') {
-      if (last?.to === null) reigns[reigns.length - 1] = { ...last, to: now }
+      if (last?.to === null) terms[terms.length - 1] = { ...last, to: now }
       const gapMs = silentSince === null || last === undefined ? 0 : now - silentSince
-      const wasLost = gapMs >= SILENCE_LEAST_MS
-      reigns.push({ leader, term: Number(term), from: now, to: null, gapMs: wasLost ? gapMs : null })
+      const wasLost = gapMs >= MIN_GAP_MS
+      terms.push({ leader, term: Number(term), from: now, to: null, gapMs: wasLost ? gapMs : null })
       silentSince = null
     }
   }
-  return reigns
+  return terms
 }
 
 /**
- * One story of what several replicas saw: whoever was cut off learns late who leads, so that the first to see
- * a term counts.
+ * Merges the terms that several replicas observed. The earliest observation of a term wins, because a
+ * partitioned replica learns of it late.
  */
-export function mergedReigns(seen: readonly (readonly Reign[])[]): Reign[] {
-  const byTerm = new Map<number, Reign>()
-  for (const reign of seen.flat()) {
-    const known = byTerm.get(reign.term)
-    const first = known === undefined || reign.from < known.from ? reign : known
-    const isOpen = reign.to === null || known?.to === null
-    byTerm.set(reign.term, { ...first, to: isOpen ? null : Math.max(reign.to, known?.to ?? 0) })
+export function mergeLeaderTerms(seen: readonly (readonly LeaderTerm[])[]): LeaderTerm[] {
+  const byTerm = new Map<number, LeaderTerm>()
+  for (const leaderTerm of seen.flat()) {
+    const known = byTerm.get(leaderTerm.term)
+    const first = known === undefined || leaderTerm.from < known.from ? leaderTerm : known
+    const isOpen = leaderTerm.to === null || known?.to === null
+    byTerm.set(leaderTerm.term, { ...first, to: isOpen ? null : Math.max(leaderTerm.to, known?.to ?? 0) })
   }
-  const reigns = [...byTerm.values()].sort((a, b) => a.term - b.term)
-  // Nobody leads longer than until the next one does, whatever those believe who were cut off.
-  return reigns.map((reign, i) => {
-    const next = reigns[i + 1]
-    if (next === undefined) return reign
+  const terms = [...byTerm.values()].sort((a, b) => a.term - b.term)
+  // A term ends when the next one begins at the latest, whatever partitioned replicas report.
+  return terms.map((leaderTerm, i) => {
+    const next = terms[i + 1]
+    if (next === undefined) return leaderTerm
     const ended = next.from - (next.gapMs ?? 0)
-    return { ...reign, to: Math.max(reign.from, Math.min(reign.to ?? ended, ended)) }
+    return { ...leaderTerm, to: Math.max(leaderTerm.from, Math.min(leaderTerm.to ?? ended, ended)) }
   })
 }
 
-/** Null: nobody led then, as far as is known. */
-export const reignAt = (reigns: readonly Reign[], ms: number): Reign | null =>
-  reigns.findLast(({ from, to }) => from <= ms && (to === null || ms < to)) ?? null
+/** Returns the term that covers the given time, or null if no leader is known for it. */
+export const leaderTermAt = (terms: readonly LeaderTerm[], ms: number): LeaderTerm | null =>
+  terms.findLast(({ from, to }) => from <= ms && (to === null || ms < to)) ?? null

@@ -1,19 +1,18 @@
-// The torrents of several agents as one list, each with whose it is. Refuses: to mix up the same torrent at
-// two agents.
+// Merges the torrents of several agents into one list, with one row per torrent and agent.
 
 import type { TorrentRow } from '@skep/wire/control.ts'
 import { type Selection, select } from './selection.ts'
 
-/** `agent`: as this browser names it. */
-export type Owned = { readonly agent: string; readonly row: TorrentRow }
+/** `agent` is the agent's ID in this browser. */
+export type AgentTorrent = { readonly agent: string; readonly row: TorrentRow }
 
-/** In the order of `selection`, those of one agent after the other where it is the same. */
-export function everybodys(
+/** Filters and sorts the rows by `selection`. */
+export function selectAcrossAgents(
   agents: ReadonlyMap<string, ReadonlyMap<string, TorrentRow>>,
   selection: Selection,
-): Owned[] {
-  // Each row under a name of its own: an info_hash may be here several times.
-  const owned = new Map<string, Owned>()
+): AgentTorrent[] {
+  // Give each row a unique key, since several agents may have the same infohash.
+  const owned = new Map<string, AgentTorrent>()
   const rows: TorrentRow[] = []
   for (const [agent, torrents] of agents)
     for (const row of torrents.values()) {

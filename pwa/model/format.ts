@@ -1,8 +1,8 @@
-// Amounts as people read them, in their language. Refuses: more digits than anybody compares.
+// Locale-aware formatting of sizes, rates, percentages and durations.
 
 const UNITS = ['B', 'kB', 'MB', 'GB', 'TB', 'PB'] as const
 
-/** `1.4 GB`: powers of 1000, as disks and networks are sold. */
+/** Formats a size in decimal units, such as `1.40 GB`. */
 export function bytes(amount: number, language?: string): string {
   const power = amount < 1000 ? 0 : Math.min(UNITS.length - 1, Math.floor(Math.log10(amount) / 3))
   const value = amount / 1000 ** power
@@ -13,13 +13,13 @@ export function bytes(amount: number, language?: string): string {
 export const rate = (bytesPerSecond: number, language?: string): string =>
   `${bytes(bytesPerSecond, language)}/s`
 
-/** Never 100 % before the end: who sees that closes the lid. */
+/** Formats a fraction as a percentage. It rounds down, so an incomplete torrent never shows 100 %. */
 export function percent(share: number, language?: string): string {
   const shown = share >= 1 ? 100 : Math.min(99.9, Math.floor(share * 1000) / 10)
   return `${number(shown, shown < 10 && shown > 0 ? 1 : 0, language)} %`
 }
 
-/** `3 min`, `2 h 5 min`, `4 d`: two parts at most. */
+/** Formats a duration with at most two units: `3 min`, `2 h 5 min`, `4 d`. */
 export function duration(seconds: number): string {
   const parts = [
     [Math.floor(seconds / 86_400), 'd'],

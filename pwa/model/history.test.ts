@@ -1,13 +1,13 @@
-// Lines over time, and what a cluster must never do, from what replicas say one look after the other.
+// Tests the time series and invariant checks that are derived from successive status polls.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { instancesOf, type Status } from './cluster.ts'
-import { reignsOf } from './elections.ts'
+import { leaderTermsOf } from './elections.ts'
 import { marksOf, type Sample, withSample } from './history.ts'
-import { NOTHING_SEEN, watched } from './promises.ts'
+import { checkInvariants, INITIAL_INVARIANT_STATE } from './promises.ts'
 
-type Said = {
+type StatusFields = {
   readonly up?: number
   readonly commit?: number
   readonly applied?: number
@@ -20,22 +20,22 @@ type Said = {
 
 const MEMBERS = [0, 1].map((i) => ({ id: `${i}00`, name: `r${i}`, number: i + 1, voter: true, lag: '5' }))
 
-const statusOf = (name: string, said: Said): Status => ({
-  ...{ name, uptimeSeconds: said.up ?? 10, state: said.state ?? 'STATE_SERVING' },
+const statusOf = (name: string, fields: StatusFields): Status => ({
+  ...{ name, uptimeSeconds: fields.up ?? 10, state: fields.state ?? 'STATE_SERVING' },
   raft: {
-    ...{ role: said.leads ? 'ROLE_LEADER' : 'ROLE_FOLLOWER', term: '7', members: MEMBERS },
-    commitIndex: String(said.commit ?? 1),
-    appliedIndex: String(said.applied ?? 1),
+    ...{ role: fields.leads ? 'ROLE_LEADER' : 'ROLE_FOLLOWER', term: '7', members: MEMBERS },
+    commitIndex: String(fields.commit ?? 1),
+    appliedIndex: String(fields.applied ?? 1),
   },
-  table: { torrents: '1', peers: String(said.peers ?? 3) },
+  table: { torrents: '1', peers: String(fields.peers ?? 3) },
   load: {
-    announces: String(said.announces ?? 0),
-    committedBatches: String(said.waited?.[0] ?? 0),
-    commitWaitSeconds: said.waited?.[1] ?? 0,
+    announces: String(fields.announces ?? 0),
+    committedBatches: String(fields.waited?.[0] ?? 0),
+    commitWaitSeconds: fields.waited?.[1] ?? 0,
   },
 })
 
-const look = (r0: Said, r1: Said | null) =>
+const poll = (r0: StatusFields, r1: StatusFields | null) =>
   instancesOf(
     new Map([
       ['r0', statusOf('r0', r0)],
@@ -43,20 +43,20 @@ const look = (r0: Said, r1: Said | null) =>
     ]),
   )
 
-test('rates are differences; whoever was away, or began anew, has a gap', () => {
-  const first = look({ leads: true, announces: 100 }, { announces: 50 })
-  const next = look(
+test('computes rates from counter differences and leaves a gap after a restart', () => {
+  const first = poll({ leads: true, announces: 100 }, { announces: 50 })
+  const next = poll(
     { leads: true, up: 12, announces: 140, waited: [4, 0.02] },
     { up: 1, announces: 3, waited: [1, 9] },
   )
-  const begun: Sample[] = withSample([], null, { atMs: 1000, instances: first })
-  const samples = withSample(begun, { atMs: 1000, instances: first }, { atMs: 3000, instances: next })
+  const initial: Sample[] = withSample([], null, { atMs: 1000, instances: first })
+  const samples = withSample(initial, { atMs: 1000, instances: first }, { atMs: 3000, instances: next })
   assert.deepEqual(samples.at(-1)!.points.get('r0'), { announces: 20, answerMs: 5, lag: 0 })
   assert.deepEqual(samples.at(-1)!.points.get('r1'), { announces: null, answerMs: null, lag: 5 })
   assert.equal(samples[0]!.points.get('r0')!.announces, null)
 })
 
-test('times without a leader are marked, and failures on purpose', () => {
+test('marks leaderless periods and injected faults', () => {
   const at = (second: number) => new Date(second * 1000).toISOString()
   const events = [
     { number: '1', at: at(1), kind: 'leader', term: '2', memberName: 'r0' },
@@ -65,33 +65,37 @@ test('times without a leader are marked, and failures on purpose', () => {
     { number: '4', at: at(8), kind: 'leader lost', detail: 'silent for 2000 ms' },
     { number: '5', at: at(9), kind: 'leader', term: '3', memberName: 'r1' },
   ]
-  assert.deepEqual(marksOf(reignsOf(events), events), [
+  assert.deepEqual(marksOf(leaderTermsOf(events), events), [
     { fromMs: 6000, toMs: 9000 },
     { fromMs: 5000, toMs: 5000 },
   ])
 })
 
-test('two leaders in a term, a commit index that falls, and unequal tables are noticed, and stay told', () => {
-  const well = watched(NOTHING_SEEN, look({ leads: true, commit: 9 }, { commit: 9 }), [])
+test('detects two leaders in a term, a decreasing commit index and diverging tables, and keeps the verdict', () => {
+  const well = checkInvariants(INITIAL_INVARIANT_STATE, poll({ leads: true, commit: 9 }, { commit: 9 }), [])
   assert.deepEqual(well.verdicts, { oneLeader: 'kept', forward: 'unknown', sameTable: 'unknown' })
-  const still = watched(well, look({ leads: true, commit: 9, up: 11 }, { commit: 9, up: 11 }), [])
+  const still = checkInvariants(well, poll({ leads: true, commit: 9, up: 11 }, { commit: 9, up: 11 }), [])
   assert.deepEqual(still.verdicts, { oneLeader: 'kept', forward: 'kept', sameTable: 'kept' })
-  // After a start it reads its log again, and may be behind where it was.
-  const anew = watched(still, look({ leads: true, commit: 9, up: 12 }, { commit: 2, up: 1 }), [])
-  assert.equal(anew.verdicts.forward, 'kept')
+  // After a restart, a replica replays its log and may report a lower commit index.
+  const restarted = checkInvariants(still, poll({ leads: true, commit: 9, up: 12 }, { commit: 2, up: 1 }), [])
+  assert.equal(restarted.verdicts.forward, 'kept')
 
-  const both = watched(still, look({ leads: true, up: 12 }, { leads: true, up: 12 }), [])
+  const both = checkInvariants(still, poll({ leads: true, up: 12 }, { leads: true, up: 12 }), [])
   assert.equal(both.verdicts.oneLeader, 'broken')
-  const fell = watched(still, look({ leads: true, commit: 9, up: 12 }, { commit: 8, up: 12 }), [])
+  const fell = checkInvariants(still, poll({ leads: true, commit: 9, up: 12 }, { commit: 8, up: 12 }), [])
   assert.equal(fell.verdicts.forward, 'broken')
-  const other = watched(still, look({ leads: true, commit: 9, up: 12 }, { commit: 9, up: 12, peers: 4 }), [])
+  const other = checkInvariants(
+    still,
+    poll({ leads: true, commit: 9, up: 12 }, { commit: 9, up: 12, peers: 4 }),
+    [],
+  )
   assert.equal(other.verdicts.sameTable, 'broken')
-  const after = watched(other, look({ leads: true, commit: 9, up: 13 }, { commit: 9, up: 13 }), [])
+  const after = checkInvariants(other, poll({ leads: true, commit: 9, up: 13 }, { commit: 9, up: 13 }), [])
   assert.equal(after.verdicts.sameTable, 'broken')
 })
 
-test('whoever is stopped is said to be, also alone, and the others tell who there is', () => {
-  const all = look({ leads: true }, { state: 'STATE_STOPPED' })
+test('shows a stopped replica as stopped, even if it is the only one', () => {
+  const all = poll({ leads: true }, { state: 'STATE_STOPPED' })
   assert.deepEqual(
     all.map(({ role }) => role),
     ['leader', 'stopped'],

@@ -1,38 +1,39 @@
-// What replicas did lately, as lines over time: rates from what they have counted since their start. Refuses:
-// a point where a replica was away or began anew between two looks: the line has a gap there.
+// Time series of replica metrics, with rates computed from cumulative counters. A series has a gap where a
+// replica was unreachable or restarted between two polls.
 
 import type { Instance } from './cluster.ts'
-import type { ClusterEvent, Reign } from './elections.ts'
+import type { ClusterEvent, LeaderTerm } from './elections.ts'
 
-/** Of one replica, at one look. */
+/** One replica's values at one poll. */
 export type Point = {
-  /** A second. */
+  /** Announces per second. */
   readonly announces: number | null
-  /** That a new peer waited for its answer, milliseconds; null also where none came. */
+  /** Mean response latency for new peers in milliseconds, or null if there were none. */
   readonly answerMs: number | null
-  /** Log entries that it lacks. */
+  /** Number of log entries that it is behind. */
   readonly lag: number | null
 }
-/** By name. */
+/** The points of one poll, by replica name. */
 export type Sample = { readonly atMs: number; readonly points: ReadonlyMap<string, Point> }
-type Look = { readonly atMs: number; readonly instances: readonly Instance[] }
+type Poll = { readonly atMs: number; readonly instances: readonly Instance[] }
 
-/** Looks that are kept: one a second. */
-const SAMPLES_MOST = 600
+/** Number of samples kept, at one per second. */
+const MAX_SAMPLES = 600
 
-export function withSample(samples: readonly Sample[], before: Look | null, now: Look): Sample[] {
+export function withSample(samples: readonly Sample[], before: Poll | null, now: Poll): Sample[] {
   const points = now.instances.map((one) => {
     const was = before?.instances.find(({ name }) => name === one.name)
     return [one.name, pointOf(was, one, (now.atMs - (before?.atMs ?? 0)) / 1000)] as const
   })
-  return [...samples.slice(1 - SAMPLES_MOST), { atMs: now.atMs, points: new Map(points) }]
+  return [...samples.slice(1 - MAX_SAMPLES), { atMs: now.atMs, points: new Map(points) }]
 }
 
 function pointOf(was: Instance | undefined, { status, role, lag }: Instance, seconds: number): Point {
   const behind = role === 'leader' ? 0 : status === null || role === 'stopped' ? null : lag
   const [now, before] = [status?.load, was?.status?.load]
-  const goesOn = (status?.uptimeSeconds ?? 0) >= (was?.status?.uptimeSeconds ?? Number.POSITIVE_INFINITY)
-  if (now === undefined || before === undefined || !goesOn)
+  const notRestarted =
+    (status?.uptimeSeconds ?? 0) >= (was?.status?.uptimeSeconds ?? Number.POSITIVE_INFINITY)
+  if (now === undefined || before === undefined || !notRestarted)
     return { announces: null, answerMs: null, lag: behind }
   const announces = Number(now.announces ?? 0) - Number(before.announces ?? 0)
   const batches = Number(now.committedBatches ?? 0) - Number(before.committedBatches ?? 0)
@@ -44,12 +45,12 @@ function pointOf(was: Instance | undefined, { status, role, lag }: Instance, sec
   }
 }
 
-/** A time in which something failed, or the moment at which somebody caused it. */
+/** A period of failure, or the instant at which a fault was injected. */
 export type Mark = { readonly fromMs: number; readonly toMs: number }
 
-/** Times without a leader, and failures on purpose. */
-export const marksOf = (reigns: readonly Reign[], events: readonly ClusterEvent[]): Mark[] => [
-  ...reigns
+/** Returns marks for leaderless periods and for `InjectFault` and `Stop` calls. */
+export const marksOf = (terms: readonly LeaderTerm[], events: readonly ClusterEvent[]): Mark[] => [
+  ...terms
     .filter(({ gapMs }) => gapMs !== null)
     .map(({ from, gapMs }) => ({ fromMs: from - gapMs!, toMs: from })),
   ...events

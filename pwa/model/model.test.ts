@@ -1,4 +1,4 @@
-// What people see, paste and follow: amounts, sources of torrents, addresses of screens, rows in their order.
+// Tests formatting, link parsing, routes, list selection and the piece map.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -9,7 +9,7 @@ import { addressOf, type Route, routeOf } from './route.ts'
 import { counts, mayMove, select } from './selection.ts'
 import { sourcesOf } from './source.ts'
 
-test('amounts have the digits that people compare', () => {
+test('formats sizes and durations with sensible precision', () => {
   assert.deepEqual(
     [0, 999, 1000, 12_345, 999_999, 1.5e9].map((n) => bytes(n, 'en')),
     [...['0 B', '999 B', '1.00 kB', '12.3 kB', '999 kB', '1.50 GB']],
@@ -18,14 +18,14 @@ test('amounts have the digits that people compare', () => {
   assert.deepEqual([0, 59, 60, 3700, 90_000].map(duration), ['0 s', '59 s', '1 min', '1 h 1 min', '1 d 1 h'])
 })
 
-test('what is not complete never says 100 %', () => {
+test('never shows 100 % for an incomplete torrent', () => {
   assert.deepEqual(
     [0, 0.004, 0.5, 0.99999, 1].map((n) => percent(n, 'en')),
     ['0 %', '0.4 %', '50 %', '99 %', '100 %'],
   )
 })
 
-test('a torrent is found in what people share, with words around it', () => {
+test('finds a torrent link inside shared text', () => {
   const hash = 'c12fe1c06bba254a9dc9f519b335aa7c1367a88a'
   const magnet = `magnet:?xt=urn:btih:${hash}`
   assert.deepEqual(sourcesOf(`Look at this: ${magnet}\nGreat!`), [{ kind: 'magnet', magnet }])
@@ -40,7 +40,7 @@ test('a torrent is found in what people share, with words around it', () => {
     assert.deepEqual(sourcesOf(text), [])
 })
 
-test('every pasted link is found', () => {
+test('finds every pasted link', () => {
   const hash = 'ab'.repeat(20)
   const magnet = `magnet:?xt=urn:btih:${hash}`
   const url = 'https://a.example/x.torrent'
@@ -54,7 +54,7 @@ test('every pasted link is found', () => {
   assert.deepEqual(links(`Try ${magnet} or ${magnet} from https://a.example/`), [magnet, magnet])
 })
 
-test('every screen has an address that leads back to it', () => {
+test('every route round-trips through its URL fragment', () => {
   const routes: Route[] = [
     { screen: 'transfers' },
     { screen: 'settings' },
@@ -70,7 +70,7 @@ test('every screen has an address that leads back to it', () => {
 const row = (infoHash: string, more: Partial<TorrentRow>): TorrentRow =>
   ({ infoHash, name: infoHash, state: 'seeding', problem: null, addedAt: 0, ...more }) as TorrentRow
 
-test('rows are filtered, sought and sorted; equal ones never change places', () => {
+test('filters, searches and sorts rows, with a stable order for ties', () => {
   const rows = [
     row('b', { name: 'Film 10', addedAt: 1 }),
     row('a', { name: 'film 9', addedAt: 1, state: 'paused' }),
@@ -82,7 +82,7 @@ test('rows are filtered, sought and sorted; equal ones never change places', () 
   assert.deepEqual(counts(rows), { all: 3, downloading: 0, seeding: 2, paused: 1, troubled: 1 })
 })
 
-test('the list is sorted again only where somebody may have moved', () => {
+test('re-sorts the list only if a change can affect the order', () => {
   const before = row('a', { progress: 0.5, downBytesPerSecond: 1, upBytesPerSecond: 0 })
   const faster = { ...before, downBytesPerSecond: 9 }
   assert.equal(mayMove(before, faster, 'name'), false)
@@ -91,7 +91,7 @@ test('the list is sorted again only where somebody may have moved', () => {
   assert.equal(mayMove(before, { ...before, problem: 'the disk is full' }, 'added'), true)
 })
 
-test('pieces share columns, or fill several', () => {
+test('maps pieces to fewer or more columns', () => {
   const have = btoa(String.fromCharCode(0b11000000))
   const map = { count: 4, lengthBytes: 1, have, begun: [2], peers: btoa(String.fromCharCode(9, 9, 3, 1)) }
   assert.deepEqual(columns(map, 2), [

@@ -1,33 +1,33 @@
-// A notification as a person reads it, and where a tap on it leads. Refuses: to fail on what it does not
-// know: a newer sender may tell of more.
+// Turns a push notification into display text and a click target. Unknown kinds from a newer sender are
+// ignored.
 
 import type { Notice } from '@skep/wire/notice.ts'
 import { addressOf } from './route.ts'
 
-export type Shown = {
+export type DisplayedNotification = {
   readonly title: string
   readonly body: string
-  /** Of several with the same, only the last is shown. */
+  /** A notification replaces an earlier one with the same tag. */
   readonly tag: string
-  /** Fragment of the page's address. */
+  /** URL fragment to open on click. */
   readonly address: string
 }
 
-type Said = { readonly title: string; readonly body: string }
+type NotificationText = { readonly title: string; readonly body: string }
 
-/** In one language. */
-export type NoticeWords = {
-  done(name: string): Said
-  failed(name: string, problem: string): Said
-  dying(name: string, minutes: number): Said
-  test(): Said
+/** The notification messages of one language. */
+export type NotificationMessages = {
+  done(name: string): NotificationText
+  failed(name: string, problem: string): NotificationText
+  dying(name: string, minutes: number): NotificationText
+  test(): NotificationText
 }
 
-/** Null: nobody here knows what it means. */
-export function textOf(notice: Notice, words: NoticeWords): Shown | null {
-  const said = saidOf(notice, words)
-  if (said === null) return null
-  const { title, body } = said
+/** Returns what to display, or null for an unknown kind. */
+export function textOf(notice: Notice, messages: NotificationMessages): DisplayedNotification | null {
+  const text = messageFor(notice, messages)
+  if (text === null) return null
+  const { title, body } = text
   const { from } = notice
   return {
     title: from === undefined ? title : `${title} · ${from}`,
@@ -40,16 +40,16 @@ export function textOf(notice: Notice, words: NoticeWords): Shown | null {
   }
 }
 
-function saidOf(notice: Notice, words: NoticeWords): Said | null {
+function messageFor(notice: Notice, messages: NotificationMessages): NotificationText | null {
   switch (notice.kind) {
     case 'test':
-      return words.test()
+      return messages.test()
     case 'done':
-      return words.done(notice.name)
+      return messages.done(notice.name)
     case 'failed':
-      return words.failed(notice.name, notice.problem)
+      return messages.failed(notice.name, notice.problem)
     case 'dying':
-      return words.dying(notice.name, notice.minutes)
+      return messages.dying(notice.name, notice.minutes)
     default:
       return null
   }

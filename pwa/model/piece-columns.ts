@@ -1,13 +1,13 @@
-// A torrent's pieces as columns of a drawing: several pieces share one where there are more pieces than
-// columns, and one fills several where there are fewer.
+// Maps a torrent's pieces to the columns of the piece map. A column may cover several pieces, or a piece
+// several columns.
 
 import type { PieceMap } from '@skep/wire/control.ts'
 
 export type Column = {
-  /** Share of its pieces that is here, 0 to 1. */
+  /** Fraction of the column's pieces that are complete. */
   readonly have: number
   readonly begun: boolean
-  /** Connected peers that have its rarest missing piece. */
+  /** Number of connected peers that have the column's rarest missing piece. */
   readonly peers: number
 }
 
@@ -19,15 +19,15 @@ export function columns({ count, have, begun, peers }: PieceMap, width: number):
   return Array.from({ length: width }, (_, x) => {
     const from = Math.floor((x * count) / width)
     const to = Math.max(from + 1, Math.floor(((x + 1) * count) / width))
-    let here = 0
-    let comes = false
+    let complete = 0
+    let inProgress = false
     let rarest = 255
     for (let piece = from; piece < to; piece++) {
-      if (has(piece)) here++
+      if (has(piece)) complete++
       else rarest = Math.min(rarest, seen?.[piece] ?? 0)
-      comes ||= arriving.has(piece)
+      inProgress ||= arriving.has(piece)
     }
-    return { have: here / (to - from), begun: comes, peers: here === to - from ? 0 : rarest }
+    return { have: complete / (to - from), begun: inProgress, peers: complete === to - from ? 0 : rarest }
   })
 }
 

@@ -1,52 +1,53 @@
-// What a cluster must never do, watched from outside: two leaders in a term, a commit index that falls,
-// tables that differ after the same entries. Refuses: to call anything kept that could not be compared.
+// Checks Raft safety invariants from the outside: one leader per term, a commit index that never decreases,
+// and equal table sizes at the same applied index. An invariant stays `unknown` until there is data to
+// compare.
 
 import type { Instance } from './cluster.ts'
-import type { Reign } from './elections.ts'
+import type { LeaderTerm } from './elections.ts'
 
-export const PROMISES = ['oneLeader', 'forward', 'sameTable'] as const
-export type PromiseName = (typeof PROMISES)[number]
-/** Once broken it stays so. */
+export const INVARIANTS = ['oneLeader', 'forward', 'sameTable'] as const
+export type InvariantName = (typeof INVARIANTS)[number]
+/** A `broken` verdict is permanent. */
 export type Verdict = 'kept' | 'broken' | 'unknown'
 
-/** What was seen so far. */
-export type Watched = {
-  readonly verdicts: Readonly<Record<PromiseName, Verdict>>
+/** The verdicts so far and the last poll. */
+export type InvariantState = {
+  readonly verdicts: Readonly<Record<InvariantName, Verdict>>
   readonly instances: readonly Instance[]
 }
 
-export const NOTHING_SEEN: Watched = {
+export const INITIAL_INVARIANT_STATE: InvariantState = {
   verdicts: { oneLeader: 'unknown', forward: 'unknown', sameTable: 'unknown' },
   instances: [],
 }
 
-/** `reigns`: as each replica saw them. */
-export function watched(
-  { verdicts, instances: before }: Watched,
+/** Updates the verdicts with a new poll. `terms` holds each replica's view of the leadership terms. */
+export function checkInvariants(
+  { verdicts, instances: before }: InvariantState,
   instances: readonly Instance[],
-  reigns: readonly (readonly Reign[])[],
-): Watched {
+  terms: readonly (readonly LeaderTerm[])[],
+): InvariantState {
   const now = {
-    oneLeader: oneLeader(instances, reigns),
+    oneLeader: oneLeader(instances, terms),
     forward: forward(before, instances),
     sameTable: sameTable(before, instances),
   }
-  const next = PROMISES.map((name) => {
+  const next = INVARIANTS.map((name) => {
     const [was, is] = [verdicts[name], now[name]]
     return [name, was === 'broken' ? was : is === 'unknown' ? was : is] as const
   })
-  return { verdicts: Object.fromEntries(next) as Watched['verdicts'], instances }
+  return { verdicts: Object.fromEntries(next) as InvariantState['verdicts'], instances }
 }
 
-function oneLeader(instances: readonly Instance[], reigns: readonly (readonly Reign[])[]): Verdict {
+function oneLeader(instances: readonly Instance[], terms: readonly (readonly LeaderTerm[])[]): Verdict {
   const leaders = new Map<number, string>()
-  const said = [
-    ...reigns.flat().map(({ term, leader }) => [term, leader] as const),
+  const claims = [
+    ...terms.flat().map(({ term, leader }) => [term, leader] as const),
     ...instances
       .filter(({ status }) => status?.raft?.role === 'ROLE_LEADER')
       .map(({ term, name }) => [term!, name] as const),
   ].filter(([, name]) => name !== '')
-  for (const [term, name] of said) {
+  for (const [term, name] of claims) {
     if ((leaders.get(term) ?? name) !== name) return 'broken'
     leaders.set(term, name)
   }
@@ -56,7 +57,7 @@ function oneLeader(instances: readonly Instance[], reigns: readonly (readonly Re
 const indexOf = ({ status }: Instance, name: 'commitIndex' | 'appliedIndex'): number =>
   Number(status?.raft?.[name] ?? 0)
 
-/** The same replica at the last look, if it has run since. */
+/** Returns the same replica from the previous poll, unless it has restarted since. */
 const before = (all: readonly Instance[], one: Instance): Instance | undefined =>
   all.find(
     ({ name, status }) =>
@@ -76,7 +77,10 @@ function forward(last: readonly Instance[], instances: readonly Instance[]): Ver
     : 'broken'
 }
 
-/** Only who stood still since the last look: a table that is being written is counted in between. */
+/**
+ * Compares only replicas whose applied index has not changed since the last poll, because a table under
+ * writes is counted mid-update.
+ */
 function sameTable(last: readonly Instance[], instances: readonly Instance[]): Verdict {
   const tables = new Map<number, string>()
   let compared = false

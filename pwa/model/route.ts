@@ -1,15 +1,14 @@
-// Where the page is, as the fragment of its address: so every screen has an address, the back key works, and
-// no server needs to know of it. Refuses: to fail on an address that means nothing, which leads to the
-// transfers.
+// Hash-based routing. Every screen has a URL and the back button works, without server support. An unknown
+// fragment leads to the transfers screen.
 
 export const TABS = ['files', 'peers', 'trackers', 'log', 'options'] as const
 export type Tab = (typeof TABS)[number]
 
 export type Route =
   | { readonly screen: 'transfers' | 'settings' | 'publish' | 'agents' }
-  /** `one`: the replica, or the info-hash of the swarm, that is looked at; empty: all of them. */
+  /** `one` is the selected replica's name or swarm's infohash, or empty for the list. */
   | { readonly screen: 'cluster'; readonly part: 'replicas' | 'swarms'; readonly one: string }
-  /** `given`: a magnet link or URL that came from outside. */
+  /** `given` is a magnet link or URL to prefill. */
   | { readonly screen: 'add'; readonly given: string }
   | { readonly screen: 'torrent'; readonly infoHash: string; readonly tab: Tab }
 
@@ -23,7 +22,10 @@ export function routeOf(fragment: string): Route {
   return { screen: 'transfers' }
 }
 
-/** The pairing code in an address such as `#pair=CODE` or `#pair=CODE.KEY`; null: there is none. */
+/**
+ * Returns the pairing code from `#pair=CODE` or `#pair=CODE.KEY`, with any key suffix, or null if there is
+ * none.
+ */
 export const codeIn = (fragment: string): string | null => /^#pair=([\w.-]+)$/.exec(fragment)?.[1] ?? null
 
 export function addressOf(route: Route): string {

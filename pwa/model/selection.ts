@@ -1,5 +1,5 @@
-// Which torrents a person sees, and in which order. Refuses: to sort by what changes all the time unless it
-// was asked for: rows that jump under a thumb are worse than rows in any order.
+// Filtering and sorting of the torrent list. Ties are broken by infohash, so rows do not jump around unless
+// the user sorts by a changing value.
 
 import type { TorrentRow } from '@skep/wire/control.ts'
 import { ratioOf } from '@skep/wire/seeding.ts'
@@ -13,13 +13,13 @@ export type Selection = {
   readonly filter: Filter
   readonly order: Order
   readonly search: string
-  /** Only those that have it; null: all. */
+  /** Shows only torrents with this label. Null shows all. */
   readonly label?: string | null
 }
 
-export const isTroubled = (row: TorrentRow): boolean => row.state === 'failed' || row.problem !== null
+export const hasProblem = (row: TorrentRow): boolean => row.state === 'failed' || row.problem !== null
 
-/** Of a magnet link, until a peer has told what is in it; not of a torrent of which nothing is wanted. */
+/** True for a magnet link whose metadata is still unknown. False for a torrent with no files selected. */
 export const isUnknown = ({ sizeBytes, progress }: TorrentRow): boolean => sizeBytes === 0 && progress === 0
 
 export function passes(row: TorrentRow, filter: Filter): boolean {
@@ -29,7 +29,7 @@ export function passes(row: TorrentRow, filter: Filter): boolean {
     case 'downloading':
       return row.state === 'downloading' || row.state === 'metadata' || row.state === 'checking'
     case 'troubled':
-      return isTroubled(row)
+      return hasProblem(row)
     default:
       return row.state === filter
   }
@@ -44,26 +44,26 @@ const KEYS: { readonly [order in Exclude<Order, 'name'>]: (row: TorrentRow) => n
   ratio: (row) => -ratioOf(row),
 }
 
-/** Whether a torrent that changed may now stand elsewhere in the list, or in another one. */
+/** True if a change may affect the torrent's position in the list or the filters that it passes. */
 export const mayMove = (before: TorrentRow, after: TorrentRow, order: Order): boolean =>
   before.name !== after.name ||
   before.state !== after.state ||
   String(before.labels) !== String(after.labels) ||
-  isTroubled(before) !== isTroubled(after) ||
+  hasProblem(before) !== hasProblem(after) ||
   (order !== 'name' && KEYS[order](before) !== KEYS[order](after))
 
-/** Info-hashes of what is shown. */
+/** Returns the infohashes of the visible torrents, in order. */
 export function select(
   torrents: Iterable<TorrentRow>,
   { filter, order, search, label = null }: Selection,
 ): string[] {
-  const sought = search.trim().toLocaleLowerCase()
+  const query = search.trim().toLocaleLowerCase()
   const found: TorrentRow[] = []
   for (const row of torrents)
     if (
       passes(row, filter) &&
       (label === null || row.labels?.includes(label)) &&
-      (sought === '' || isSought(row, sought))
+      (query === '' || matchesQuery(row, query))
     )
       found.push(row)
   const byHash = (a: TorrentRow, b: TorrentRow): number => (a.infoHash < b.infoHash ? -1 : 1)
@@ -75,20 +75,20 @@ export function select(
     .map(({ row }) => row.infoHash)
 }
 
-const isSought = (row: TorrentRow, sought: string): boolean =>
-  row.name.toLocaleLowerCase().includes(sought) || row.infoHash.startsWith(sought)
+const matchesQuery = (row: TorrentRow, query: string): boolean =>
+  row.name.toLocaleLowerCase().includes(query) || row.infoHash.startsWith(query)
 
-/** How many each filter would show. */
+/** Returns the number of torrents that pass each filter. */
 export function counts(torrents: Iterable<TorrentRow>): Record<Filter, number> {
   const found = { all: 0, downloading: 0, seeding: 0, paused: 0, troubled: 0 }
   for (const row of torrents) for (const filter of FILTERS) if (passes(row, filter)) found[filter]++
   return found
 }
 
-/** Of all torrents, in the order of the alphabet. */
+/** Returns all labels in use, sorted alphabetically. */
 export function labelsOf(torrents: Iterable<TorrentRow>): string[] {
   const found = new Set<string>()
-  // What was remembered before there were labels has none.
+  // Rows cached by an older version have no `labels`.
   for (const { labels } of torrents) for (const label of labels ?? []) found.add(label)
   return [...found].sort(names.compare)
 }

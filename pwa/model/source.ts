@@ -6,7 +6,10 @@ import { isLink, splitLinks } from '@skep/wire/links.ts'
 export type Source = Extract<CommandInput, { command: 'add' }>['source']
 export type LinkSource = Exclude<Source, { kind: 'torrent' }>
 
-/** Returns every magnet link, info-hash and URL in order. Phones share links with a sentence around them. */
+/**
+ * Returns every magnet link, infohash and URL, in order. Text shared from a phone often has a sentence around
+ * the link.
+ */
 export function sourcesOf(text: string): LinkSource[] {
   const hasMagnet = /magnet:\?/i.test(text)
   return text.split(/[\r\n]+/).flatMap((line) => {
@@ -16,7 +19,7 @@ export function sourcesOf(text: string): LinkSource[] {
       // Text after a space belongs to the link only if more parameters follow, as after an unescaped name.
       if (magnet !== undefined) return [{ kind: 'magnet', magnet: magnet.replace(/\s(?!.*&[\w.]+=).*/, '') }]
       const url = /https?:\/\/\S+/i.exec(entry)?.[0]
-      // Next to a magnet link, a URL inside a sentence is the page that the link came from.
+      // Next to a magnet link, a URL inside a sentence is the web page that the link came from.
       if (url !== undefined) return URL.canParse(url) && (isList || !hasMagnet) ? [{ kind: 'url', url }] : []
       return /^\w+$/.test(entry) && isLink(entry)
         ? [{ kind: 'magnet', magnet: `magnet:?xt=urn:btih:${entry}` }]

@@ -1,4 +1,4 @@
-// What the page knows stays what the agent has said: over patches, gaps and a start without the agent.
+// Tests that the client's state tracks the agent across patches, gaps and an offline start.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -9,33 +9,33 @@ const agent = { name: 'home', upLimit: null } as AgentRow
 const torrent = (infoHash: string, progress = 0): TorrentRow =>
   ({ infoHash, progress, name: infoHash }) as TorrentRow
 
-test('a patch changes what it names, and nothing else', () => {
-  const known = new Transfers()
-  known.take({ kind: 'state', number: 7, agent, torrents: [torrent('a'), torrent('b')] })
-  const taken = known.take({
+test('a patch changes only the fields and torrents that it names', () => {
+  const transfers = new Transfers()
+  transfers.take({ kind: 'state', number: 7, agent, torrents: [torrent('a'), torrent('b')] })
+  const changes = transfers.take({
     ...{ kind: 'patch', number: 8, agent: { upLimit: 1024 } },
     ...{ torrents: [{ infoHash: 'a', progress: 0.5 }], removed: ['b', 'never there'] },
   })
-  assert.deepEqual(taken, { changed: ['a'], removed: ['b'] })
-  assert.deepEqual([...known.torrents.values()], [torrent('a', 0.5)])
-  assert.deepEqual(known.agent, { name: 'home', upLimit: 1024 })
+  assert.deepEqual(changes, { changed: ['a'], removed: ['b'] })
+  assert.deepEqual([...transfers.torrents.values()], [torrent('a', 0.5)])
+  assert.deepEqual(transfers.agent, { name: 'home', upLimit: 1024 })
 })
 
-test('after a gap nothing is taken until the whole state comes', () => {
-  const known = new Transfers()
-  known.take({ kind: 'state', number: 7, agent, torrents: [torrent('a')] })
-  assert.equal(known.take({ kind: 'patch', number: 9, removed: ['a'] }), null)
-  assert.equal(known.take({ kind: 'patch', number: 10 }), null)
-  assert.equal(known.torrents.size, 1)
-  assert.deepEqual(known.take({ kind: 'state', number: 10, agent, torrents: [] }), {
+test('after a sequence gap, ignores patches until the next snapshot', () => {
+  const transfers = new Transfers()
+  transfers.take({ kind: 'state', number: 7, agent, torrents: [torrent('a')] })
+  assert.equal(transfers.take({ kind: 'patch', number: 9, removed: ['a'] }), null)
+  assert.equal(transfers.take({ kind: 'patch', number: 10 }), null)
+  assert.equal(transfers.torrents.size, 1)
+  assert.deepEqual(transfers.take({ kind: 'state', number: 10, agent, torrents: [] }), {
     changed: [],
     removed: ['a'],
   })
-  assert.notEqual(known.take({ kind: 'patch', number: 11 }), null)
+  assert.notEqual(transfers.take({ kind: 'patch', number: 11 }), null)
 })
 
-test('what is remembered from another day is shown, and never patched', () => {
-  const known = new Transfers()
-  assert.deepEqual(known.remember(agent, [torrent('a')]).changed, ['a'])
-  for (const number of [-1, 0, 1]) assert.equal(known.take({ kind: 'patch', number }), null)
+test('shows a cached state but never applies patches to it', () => {
+  const transfers = new Transfers()
+  assert.deepEqual(transfers.remember(agent, [torrent('a')]).changed, ['a'])
+  for (const number of [-1, 0, 1]) assert.equal(transfers.take({ kind: 'patch', number }), null)
 })

@@ -1,11 +1,11 @@
-// What the page knows of an agent's torrents, kept by the agent's own messages: the whole state once, then
-// numbered patches. Refuses: to go on after a gap in the numbers; whoever asks then has to subscribe again.
+// The client's copy of an agent's torrents, built from a snapshot followed by numbered patches. After a gap
+// in the numbers, the caller must subscribe again.
 
 import type { AgentRow, Patch, State, TorrentRow } from '@skep/wire/control.ts'
 
-/** What a message changed, so that only that is drawn anew. */
-export type Taken = {
-  /** Info-hashes of torrents that are new, or otherwise than before. */
+/** The torrents that a message changed, so that only those are re-rendered. */
+export type TransferChanges = {
+  /** Infohashes of new or changed torrents. */
   readonly changed: readonly string[]
   readonly removed: readonly string[]
 }
@@ -15,8 +15,8 @@ export class Transfers {
   readonly torrents = new Map<string, TorrentRow>()
   private number = -1
 
-  /** Null: messages are missing, and this one was not taken. */
-  take(message: State | Patch): Taken | null {
+  /** Applies a snapshot or patch. Returns null, without applying it, if a patch is out of sequence. */
+  take(message: State | Patch): TransferChanges | null {
     if (message.kind === 'state') return this.replace(message)
     if (this.agent === null || message.number !== this.number + 1) return null
     this.number = message.number
@@ -30,12 +30,14 @@ export class Transfers {
     return { changed, removed }
   }
 
-  /** As it was when the page was open last: shown until the agent speaks, and not to be patched. */
-  remember(agent: AgentRow, torrents: readonly TorrentRow[]): Taken {
+  /**
+   * Loads the cached state of an earlier session. It accepts no patches and is replaced by the next snapshot.
+   */
+  remember(agent: AgentRow, torrents: readonly TorrentRow[]): TransferChanges {
     return this.replace({ kind: 'state', number: Number.NaN, agent, torrents })
   }
 
-  private replace({ number, agent, torrents }: State): Taken {
+  private replace({ number, agent, torrents }: State): TransferChanges {
     const gone = new Set(this.torrents.keys())
     this.number = number
     this.agent = agent

@@ -1,6 +1,6 @@
-// Something that can be done to torrents, as a button.
+// A button that runs a command on torrents.
 
-import { complain, send } from '../commands.ts'
+import { send, showCommandError } from '../commands.ts'
 import { Icon } from './icon.tsx'
 
 type Props = {
@@ -9,11 +9,11 @@ type Props = {
   readonly torrents: readonly string[]
 }
 
-export const Act = ({ name, command, torrents }: Props) => (
+export const ActionButton = ({ name, command, torrents }: Props) => (
   <button
     type="button"
     disabled={torrents.length === 0}
-    onClick={() => void send({ command, torrents: [...torrents] }).catch(complain)}
+    onClick={() => void send({ command, torrents: [...torrents] }).catch(showCommandError)}
   >
     <Icon name={command} /> {name}
   </button>

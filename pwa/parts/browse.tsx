@@ -1,5 +1,4 @@
-// A place on the agent's machine, found by going through its folders. Refuses: to know paths; the agent tells
-// which folders it lets anybody see.
+// A file and folder picker for the agent's machine. The agent decides which folders can be browsed.
 
 import type { Folder } from '@skep/wire/control.ts'
 import { useEffect, useState } from 'preact/hooks'
@@ -9,21 +8,21 @@ import { language } from '../preferences.ts'
 import { Icon } from './icon.tsx'
 
 type Props = {
-  /** What it is for, until a folder is open. */
+  /** Description shown until a folder is opened. */
   readonly about: string
-  /** Of the button that chooses. */
+  /** Label of the select button. */
   readonly name: string
-  /** Files can be chosen, too. */
+  /** True if files can be selected as well as folders. */
   readonly files: boolean
   readonly choose: (path: string) => void
   readonly complain: (problem: string) => void
 }
 
 export function Browse({ about, name, files, choose, complain }: Props) {
-  const [folder, open] = useState<Folder | null>(null)
+  const [folder, setFolder] = useState<Folder | null>(null)
   const browse = (path?: string): void => {
     send({ command: 'browse', ...(path === undefined ? {} : { path }) }).then(
-      (found) => open(found as Folder),
+      (found) => setFolder(found as Folder),
       (error: Error) => complain(error.message),
     )
   }

@@ -1,5 +1,5 @@
-// The page's icons: strokes on a grid of 24, in the colour of the text around them. Refuses: to be the only
-// name of anything; who shows one says beside it, or by `aria-label`, what it does.
+// Stroke icons on a 24x24 grid, in the current text color. They are hidden from screen readers, so each use
+// needs a text label or `aria-label`.
 
 const SHAPES = {
   transfers: 'M8 4v13m0 0-4-4m4 4 4-4M16 20V7m0 0-4 4m4-4 4 4',

@@ -3,12 +3,12 @@
 import type { KeptFiles } from '@skep/wire/control.ts'
 import { useEffect, useRef } from 'preact/hooks'
 import { keptFiles } from '../notice.ts'
-import { words } from '../preferences.ts'
+import { messages } from '../preferences.ts'
 import '../styles/screens.css'
-import { laterWords } from '../words/later.ts'
+import { lazyMessages } from '../words/later.ts'
 
 export function KeptFilesDialog({ kept, keptCount }: KeptFiles) {
-  const w = laterWords.value
+  const w = lazyMessages.value
   const dialog = useRef<HTMLDialogElement>(null)
   useEffect(() => dialog.current?.showModal(), [])
   const close = (): void => {
@@ -38,7 +38,7 @@ export function KeptFilesDialog({ kept, keptCount }: KeptFiles) {
         </div>
         <div class="actions">
           <button type="submit" class="main" autofocus>
-            {words.value.close}
+            {messages.value.close}
           </button>
         </div>
       </form>

@@ -1,22 +1,22 @@
-// Labels of torrents: those they have, and room for one more.
+// An editor for the labels of one or more torrents.
 
 import { useId, useState } from 'preact/hooks'
 import { send } from '../commands.ts'
 import { allLabels } from '../store.ts'
-import { laterWords } from '../words/later.ts'
+import { lazyMessages } from '../words/later.ts'
 import { Icon } from './icon.tsx'
 
 type Props = { readonly torrents: readonly string[]; readonly labels: readonly string[] }
 
 export function Labels({ torrents, labels }: Props) {
-  const w = laterWords.value
-  const [text, write] = useState('')
-  const [problem, complain] = useState('')
-  const known = useId()
-  const change = (wish: { add?: string[]; remove?: string[] }): void => {
-    complain('')
-    send({ command: 'label', torrents: [...torrents], ...wish }).catch((error: Error) =>
-      complain(error.message),
+  const w = lazyMessages.value
+  const [text, setText] = useState('')
+  const [problem, setProblem] = useState('')
+  const datalistId = useId()
+  const change = (edit: { add?: string[]; remove?: string[] }): void => {
+    setProblem('')
+    send({ command: 'label', torrents: [...torrents], ...edit }).catch((error: Error) =>
+      setProblem(error.message),
     )
   }
   return (
@@ -26,7 +26,7 @@ export function Labels({ torrents, labels }: Props) {
         event.preventDefault()
         if (text.trim() === '') return
         change({ add: [text.trim()] })
-        write('')
+        setText('')
       }}
     >
       <span>{w.labels}</span>
@@ -43,15 +43,15 @@ export function Labels({ torrents, labels }: Props) {
       <span class="typed">
         <input
           value={text}
-          list={known}
+          list={datalistId}
           maxLength={50}
           placeholder={w.newLabel}
           aria-label={w.newLabel}
-          onInput={({ currentTarget }) => write(currentTarget.value)}
+          onInput={({ currentTarget }) => setText(currentTarget.value)}
         />
         <button type="submit">{w.addLabel}</button>
       </span>
-      <datalist id={known}>
+      <datalist id={datalistId}>
         {allLabels.value
           .filter((label) => !labels.includes(label))
           .map((label) => (

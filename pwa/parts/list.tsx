@@ -1,16 +1,16 @@
-// A list of any length of which only what can be seen is drawn: rows of one height. Screen readers are told
-// how long it is, and where in it a row stands. Refuses: rows of unequal height.
+// A virtualized list with rows of fixed height. ARIA attributes give screen readers its length and each row's
+// position.
 
 import type { ComponentChildren } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { left } from '../left.ts'
 
-/** Rows drawn beyond each edge. */
-const MARGIN = 4
+/** Number of extra rows rendered beyond each edge. */
+const OVERSCAN = 4
 
 type Props = {
   readonly keys: readonly string[]
-  /** As in `--row` of the styles: times the size of the page's text. */
+  /** Row height in rem. It must match `--row` in the styles. */
   readonly rem: number
   readonly label: string
   readonly row: (key: string) => ComponentChildren
@@ -19,25 +19,25 @@ type Props = {
 export function List({ keys, rem, label, row }: Props) {
   const height = rem * Number.parseFloat(getComputedStyle(document.documentElement).fontSize)
   const list = useRef<HTMLUListElement>(null)
-  const [seen, see] = useState({ from: 0, to: 20 })
+  const [range, setRange] = useState({ from: 0, to: 20 })
   useLayoutEffect(() => {
     const { current } = list
     const scroller = current?.closest('.scrolls')
     if (!current || !scroller) return
     scroller.scrollTop = left.top
-    const look = (): void => {
+    const update = (): void => {
       left.top = scroller.scrollTop
       const top = scroller.scrollTop - current.offsetTop
-      const from = Math.max(0, Math.floor(top / height) - MARGIN)
-      const to = Math.ceil((top + scroller.clientHeight) / height) + MARGIN
-      see((before) => (before.from === from && before.to === to ? before : { from, to }))
+      const from = Math.max(0, Math.floor(top / height) - OVERSCAN)
+      const to = Math.ceil((top + scroller.clientHeight) / height) + OVERSCAN
+      setRange((before) => (before.from === from && before.to === to ? before : { from, to }))
     }
-    look()
-    scroller.addEventListener('scroll', look, { passive: true })
-    const watch = new ResizeObserver(look)
+    update()
+    scroller.addEventListener('scroll', update, { passive: true })
+    const watch = new ResizeObserver(update)
     watch.observe(scroller)
     return () => {
-      scroller.removeEventListener('scroll', look)
+      scroller.removeEventListener('scroll', update)
       watch.disconnect()
     }
   }, [height])
@@ -46,15 +46,15 @@ export function List({ keys, rem, label, row }: Props) {
       ref={list}
       class="list"
       aria-label={label}
-      onKeyDown={walk}
+      onKeyDown={moveFocus}
       style={{ height: `${keys.length * height}px` }}
     >
-      {keys.slice(seen.from, seen.to).map((key, i) => (
+      {keys.slice(range.from, range.to).map((key, i) => (
         <li
           key={key}
           aria-setsize={keys.length}
-          aria-posinset={seen.from + i + 1}
-          style={{ transform: `translateY(${(seen.from + i) * height}px)` }}
+          aria-posinset={range.from + i + 1}
+          style={{ transform: `translateY(${(range.from + i) * height}px)` }}
         >
           {row(key)}
         </li>
@@ -63,8 +63,8 @@ export function List({ keys, rem, label, row }: Props) {
   )
 }
 
-/** Arrow keys go from row to row. */
-function walk(event: KeyboardEvent): void {
+/** Moves the focus between rows with the arrow keys. */
+function moveFocus(event: KeyboardEvent): void {
   const row = (event.target as Element).closest('li')
   const next =
     event.key === 'ArrowDown'

@@ -1,10 +1,10 @@
-// Where notices are read; screen readers hear them, too.
+// Displays the current toast in a live region, which screen readers announce.
 
-import { notice } from '../notice.ts'
-import { words } from '../preferences.ts'
+import { toast } from '../notice.ts'
+import { messages } from '../preferences.ts'
 
-export const NoticeBar = () => {
-  const now = notice.value
+export const ToastBar = () => {
+  const now = toast.value
   return (
     <div class="notice" role="status" data-open={now !== null}>
       {now === null ? null : (
@@ -15,10 +15,10 @@ export const NoticeBar = () => {
               type="button"
               onClick={() => {
                 now.undo?.()
-                notice.value = null
+                toast.value = null
               }}
             >
-              {words.value.undo}
+              {messages.value.undo}
             </button>
           )}
         </>

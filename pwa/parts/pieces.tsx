@@ -1,5 +1,5 @@
-// The pieces of a torrent as one band: what is here, what arrives, and how many peers have the rest. Drawn by
-// the pixel, so that a torrent of fifty thousand pieces costs as much as one of fifty.
+// The piece map: completed pieces, pieces in progress and the availability of the rest. It draws one canvas
+// column per pixel, so drawing does not grow with the piece count.
 
 import type { PieceMap } from '@skep/wire/control.ts'
 import { useLayoutEffect, useRef } from 'preact/hooks'

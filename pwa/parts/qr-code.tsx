@@ -1,15 +1,15 @@
-// A QR code, dark on light in both themes. What draws it is fetched when the first one is shown.
+// A QR code, dark on light in both themes. The encoder loads on first use.
 
 import { useEffect, useState } from 'preact/hooks'
 
-/** `name`: for who cannot see it. */
+/** `name` is the accessible label. */
 export function QrCode({ text, name }: { text: string; name: string }) {
-  const [code, draw] = useState({ size: 1, path: '' })
+  const [code, setCode] = useState({ size: 1, path: '' })
   useEffect(() => {
     void import('uqr').then(({ encode }) => {
       const { data, size } = encode(text, { border: 2 })
       const dark = data.flatMap((row, y) => row.map((each, x) => (each ? `M${x} ${y}h1v1h-1z` : '')))
-      draw({ size, path: dark.join('') })
+      setCode({ size, path: dark.join('') })
     })
   }, [text])
   return (

@@ -1,14 +1,14 @@
-// A limit of speed, chosen among round ones; another one that somebody set elsewhere is shown, too.
+// A rate limit selector with preset values. A custom value set elsewhere is listed too.
 
 import { bytes } from '../model/format.ts'
-import { language, words } from '../preferences.ts'
+import { language, messages } from '../preferences.ts'
 
-/** Bytes a second that can be chosen; null: no limit. */
+/** The presets in bytes per second. Null means no limit. */
 const RATES = [null, 50_000, 100_000, 250_000, 500_000, 1e6, 2e6, 5e6, 10e6, 25e6, 50e6, 100e6] as const
 
 type Choice = {
   readonly name: string
-  /** Undefined: several, of several torrents. */
+  /** Undefined if the selected torrents have different limits. */
   readonly value: number | null | undefined
   readonly choose: (value: number | null) => void
 }
@@ -29,7 +29,7 @@ export function Rate({ name, value, choose }: Choice) {
             {each === undefined
               ? '…'
               : each === null
-                ? words.value.noLimit
+                ? messages.value.noLimit
                 : `${bytes(each, language.value)}/s`}
           </option>
         ))}

@@ -1,13 +1,13 @@
-// Torrents leave the agent: asked for once, and to be taken back for a while.
+// A button that removes torrents after confirmation, with a short undo period.
 
 import { useId, useRef, useState } from 'preact/hooks'
-import { complain, send, takeBack } from '../commands.ts'
-import { NOTICE_MS, tell } from '../notice.ts'
-import { words } from '../preferences.ts'
-import { laterWords } from '../words/later.ts'
+import { send, showCommandError, undoLastCommand } from '../commands.ts'
+import { showToast, TOAST_MS } from '../notice.ts'
+import { messages } from '../preferences.ts'
+import { lazyMessages } from '../words/later.ts'
 import { Icon } from './icon.tsx'
 
-/** `name`: of what is removed, for people. */
+/** `name` is the display name of what is removed. */
 type Props = { readonly torrents: readonly string[]; readonly name: string; readonly done: () => void }
 
 export function Remove({ torrents, name, done }: Props) {
@@ -15,11 +15,11 @@ export function Remove({ torrents, name, done }: Props) {
   const [data, setData] = useState(false)
   const [adopted, setAdopted] = useState(false)
   const question = useId()
-  const w = words.value
+  const w = messages.value
   const remove = (): void => {
-    const wish = { torrents: [...torrents], data, adopted: data && adopted }
-    void send({ command: 'remove', ...wish }, NOTICE_MS).catch(complain)
-    tell({ text: w.removed(name), undo: takeBack })
+    const options = { torrents: [...torrents], data, adopted: data && adopted }
+    void send({ command: 'remove', ...options }, TOAST_MS).catch(showCommandError)
+    showToast({ text: w.removed(name), undo: undoLastCommand })
     done()
   }
   const open = (): void => {
@@ -48,7 +48,7 @@ export function Remove({ torrents, name, done }: Props) {
               disabled={!data}
               onChange={() => setAdopted(!adopted)}
             />{' '}
-            {laterWords.value.removeAdopted}
+            {lazyMessages.value.removeAdopted}
           </label>
           <div class="actions">
             <button type="submit">{w.cancel}</button>

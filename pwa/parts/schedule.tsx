@@ -1,7 +1,7 @@
-// When the agent slows down by itself: hours of the day, on the days that are chosen.
+// An editor for the schedule of the alternative rate limits: a time range and weekdays.
 
 import type { Settings } from '@skep/wire/control.ts'
-import { language, words } from '../preferences.ts'
+import { language, messages } from '../preferences.ts'
 import { Switch } from './switch.tsx'
 
 type Times = NonNullable<Settings['alternative']['schedule']>
@@ -10,14 +10,14 @@ type Props = { readonly times: Times | null; readonly choose: (times: Times | nu
 const WORKDAYS: Times = { fromMinute: 8 * 60, toMinute: 18 * 60, days: [1, 2, 3, 4, 5] }
 /** Monday first. */
 const DAYS = [1, 2, 3, 4, 5, 6, 0]
-/** A Sunday, for the names of days. */
+/** An arbitrary Sunday, used to format weekday names. */
 const SUNDAY = Date.UTC(2023, 0, 1)
 
 const clock = (minute: number): string =>
   [Math.floor(minute / 60), minute % 60].map((part) => String(part).padStart(2, '0')).join(':')
 
 export function Schedule({ times, choose }: Props) {
-  const w = words.value
+  const w = messages.value
   const day = (style: 'short' | 'long', day: number): string =>
     new Date(SUNDAY + day * 86_400_000).toLocaleDateString(language.value, {
       weekday: style,

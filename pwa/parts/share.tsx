@@ -1,34 +1,34 @@
-// A magnet link for others: by the system's share sheet, copied, or as a QR code that another phone reads.
+// Shares a magnet link by the system's share dialog, as text to copy, or as a QR code.
 
 import type { Exported } from '@skep/wire/control.ts'
 import { useRef, useState } from 'preact/hooks'
-import { complain, send } from '../commands.ts'
-import { words } from '../preferences.ts'
-import { laterWords } from '../words/later.ts'
+import { send, showCommandError } from '../commands.ts'
+import { messages } from '../preferences.ts'
+import { lazyMessages } from '../words/later.ts'
 import { Icon } from './icon.tsx'
 import { QrCode } from './qr-code.tsx'
 import { Switch } from './switch.tsx'
 
 export function Share({ infoHash, name }: { infoHash: string; name: string }) {
-  const w = words.value
+  const w = messages.value
   const dialog = useRef<HTMLDialogElement>(null)
-  const [{ magnet, ticketsLeftOut, tickets }, know] = useState({
+  const [{ magnet, ticketsLeftOut, tickets }, setExport] = useState({
     magnet: '',
     ticketsLeftOut: 0,
     tickets: false,
   })
   const load = async (tickets: boolean): Promise<void> => {
     const exported = (await send({ command: 'export', torrent: infoHash, tickets })) as Exported
-    know({ ...exported, tickets })
+    setExport({ ...exported, tickets })
   }
   const open = async (): Promise<void> => {
     await load(false)
     dialog.current?.showModal()
   }
-  const later = laterWords.value
+  const later = lazyMessages.value
   return (
     <>
-      <button type="button" onClick={() => void open().catch(complain)}>
+      <button type="button" onClick={() => void open().catch(showCommandError)}>
         <Icon name="share" /> {w.share}
       </button>
       <dialog ref={dialog} aria-labelledby="shared">
@@ -46,7 +46,11 @@ export function Share({ infoHash, name }: { infoHash: string; name: string }) {
           />
           {(tickets || ticketsLeftOut > 0) && (
             <>
-              <Switch name={later.withPasskeys} on={tickets} turn={(on) => void load(on).catch(complain)} />
+              <Switch
+                name={later.withPasskeys}
+                on={tickets}
+                turn={(on) => void load(on).catch(showCommandError)}
+              />
               <p class="hint">{tickets ? later.passkeysIncluded : later.trackersLeftOut(ticketsLeftOut)}</p>
             </>
           )}

@@ -2,28 +2,30 @@
 
 import type { Settings } from '@skep/wire/control.ts'
 import { useEffect, useRef, useState } from 'preact/hooks'
-import { complain, send } from '../commands.ts'
-import { words } from '../preferences.ts'
+import { send, showCommandError } from '../commands.ts'
+import { messages } from '../preferences.ts'
 import '../styles/screens.css'
-import { laterWords } from '../words/later.ts'
+import { lazyMessages } from '../words/later.ts'
 import { Rate } from './rate.tsx'
 
 type Props = { readonly alternative: Settings['alternative']; readonly close: () => void }
 
 export function SlowDown({ alternative, close }: Props) {
-  const w = words.value
+  const w = messages.value
   const dialog = useRef<HTMLDialogElement>(null)
   const [down, setDown] = useState<number | null>(null)
   const [up, setUp] = useState<number | null>(null)
   useEffect(() => dialog.current?.showModal(), [])
   const apply = (): void =>
-    void send({ command: 'settings', alternative: { ...alternative, down, up, on: true } }).catch(complain)
+    void send({ command: 'settings', alternative: { ...alternative, down, up, on: true } }).catch(
+      showCommandError,
+    )
   return (
     <dialog ref={dialog} aria-labelledby="slow-down" onClose={close}>
       <form method="dialog">
         <h2 id="slow-down">{w.slower}</h2>
         <p class="hint">
-          {laterWords.value.chooseLimit} {laterWords.value.lowerLimit}
+          {lazyMessages.value.chooseLimit} {lazyMessages.value.lowerLimit}
         </p>
         <Rate name={w.down} value={down} choose={setDown} />
         <Rate name={w.up} value={up} choose={setUp} />

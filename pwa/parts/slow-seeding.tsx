@@ -1,8 +1,9 @@
-// From when on torrents that have given enough go on slowly, instead of resting.
+// An editor for the rule that limits a torrent's upload rate, instead of pausing it, once it reaches a share
+// ratio.
 
 import type { Settings } from '@skep/wire/control.ts'
 import { language } from '../preferences.ts'
-import { laterWords } from '../words/later.ts'
+import { lazyMessages } from '../words/later.ts'
 import { Rate } from './rate.tsx'
 import { Switch } from './switch.tsx'
 
@@ -10,13 +11,13 @@ type Rule = Settings['slowSeeding']
 type Props = { readonly rule: Rule; readonly choose: (rule: Rule) => void }
 
 const RATIOS = [1, 1.5, 2, 3, 5, 10]
-const FIRST = { ratio: 2, up: 50_000 }
+const DEFAULT_RULE = { ratio: 2, up: 50_000 }
 
 export function SlowSeeding({ rule, choose }: Props) {
-  const w = laterWords.value
+  const w = lazyMessages.value
   return (
     <>
-      <Switch name={w.slowAfter} on={rule !== null} turn={(on) => choose(on ? FIRST : null)} />
+      <Switch name={w.slowAfter} on={rule !== null} turn={(on) => choose(on ? DEFAULT_RULE : null)} />
       <p class="hint">{w.slowText}</p>
       {rule === null ? null : (
         <>

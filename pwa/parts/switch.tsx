@@ -1,4 +1,4 @@
-// Something that is on or off, with a name that can be tapped.
+// A checkbox with a clickable label.
 
 type Props = { readonly name: string; readonly on: boolean; readonly turn: (on: boolean) => void }
 

@@ -1,24 +1,24 @@
-// One torrent among many: what it is, how far it is, and the one thing that a thumb wants to do with it.
+// A row of the torrent list: name, progress and a pause/resume button.
 
-import { complain, pending, send } from '../commands.ts'
+import { pending, send, showCommandError } from '../commands.ts'
 import { bytes, duration, percent, rate } from '../model/format.ts'
-import { isTroubled, isUnknown } from '../model/selection.ts'
+import { hasProblem, isUnknown } from '../model/selection.ts'
 import { pick, picked } from '../picked.ts'
-import { language, words } from '../preferences.ts'
+import { language, messages } from '../preferences.ts'
 import { route, rowOf } from '../store.ts'
 import { Icon } from './icon.tsx'
 
 export function TransferRow({ infoHash }: { infoHash: string }) {
   const row = rowOf(infoHash)?.value
   if (row === undefined) return null
-  const w = words.value
-  const rests = row.state === 'paused' || row.state === 'failed'
-  const waits = pending.value.has(infoHash)
+  const w = messages.value
+  const isStopped = row.state === 'paused' || row.state === 'failed'
+  const isPending = pending.value.has(infoHash)
   const name = row.name || infoHash
   const marks = picked.value
   const at = route.value
   return (
-    <div class={`transfer ${row.state}`} data-trouble={isTroubled(row)} data-pending={waits}>
+    <div class={`transfer ${row.state}`} data-trouble={hasProblem(row)} data-pending={isPending}>
       {marks === null ? null : (
         <label class="round">
           <input
@@ -33,12 +33,12 @@ export function TransferRow({ infoHash }: { infoHash: string }) {
         type="button"
         class="round"
         hidden={marks !== null}
-        aria-label={`${rests ? w.resume : w.pause}: ${name}`}
+        aria-label={`${isStopped ? w.resume : w.pause}: ${name}`}
         onClick={() =>
-          void send({ command: rests ? 'resume' : 'pause', torrents: [infoHash] }).catch(complain)
+          void send({ command: isStopped ? 'resume' : 'pause', torrents: [infoHash] }).catch(showCommandError)
         }
       >
-        <Icon name={rests ? 'resume' : row.state === 'seeding' ? 'up' : 'pause'} />
+        <Icon name={isStopped ? 'resume' : row.state === 'seeding' ? 'up' : 'pause'} />
       </button>
       <a
         href={`#/torrent/${infoHash}`}
@@ -61,19 +61,19 @@ export function TransferRow({ infoHash }: { infoHash: string }) {
 
 function Facts({ infoHash }: { infoHash: string }) {
   const row = rowOf(infoHash)!.value
-  const w = words.value
-  const tongue = language.value
+  const w = messages.value
+  const locale = language.value
   if (pending.value.has(infoHash)) return <span>{w.waiting}</span>
   if (row.problem !== null) return <span class="problem">{row.problem}</span>
   if (row.state === 'metadata') return <span>{w.state.metadata}</span>
   if (isUnknown(row)) return [w.state[row.state], w.sizeUnknown].map((fact) => <span key={fact}>{fact}</span>)
-  const size = bytes(row.sizeBytes, tongue)
+  const size = bytes(row.sizeBytes, locale)
   const facts =
     row.progress >= 1
       ? [w.state[row.state], size, w.peers(row.peers)]
-      : [row.state === 'downloading' ? '' : w.state[row.state], w.of(percent(row.progress, tongue), size)]
-  if (row.downBytesPerSecond > 0) facts.push(`↓ ${rate(row.downBytesPerSecond, tongue)}`)
-  if (row.upBytesPerSecond > 0) facts.push(`↑ ${rate(row.upBytesPerSecond, tongue)}`)
+      : [row.state === 'downloading' ? '' : w.state[row.state], w.of(percent(row.progress, locale), size)]
+  if (row.downBytesPerSecond > 0) facts.push(`↓ ${rate(row.downBytesPerSecond, locale)}`)
+  if (row.upBytesPerSecond > 0) facts.push(`↑ ${rate(row.upBytesPerSecond, locale)}`)
   if (row.secondsLeft !== null && row.progress < 1) facts.push(w.left(duration(row.secondsLeft)))
   return facts.filter((fact) => fact !== '').map((fact) => <span key={fact}>{fact}</span>)
 }

@@ -1,5 +1,5 @@
-// A new torrent: from a link, a file, or what another app shared. Refuses: to start what a person wanted to
-// look at first.
+// The screen for adding torrents from links, files or another app's share. Nothing starts until the user
+// confirms.
 
 import type { Added } from '@skep/wire/control.ts'
 import { linkLabel } from '@skep/wire/links.ts'
@@ -10,7 +10,7 @@ import { addressOf } from '../model/route.ts'
 import { type LinkSource, type Source, sourcesOf } from '../model/source.ts'
 import { Icon } from '../parts/icon.tsx'
 import { Switch } from '../parts/switch.tsx'
-import { words } from '../preferences.ts'
+import { messages } from '../preferences.ts'
 import '../styles/screens.css'
 
 /** The agent's limit for a .torrent file. */
@@ -18,12 +18,12 @@ const MAX_TORRENT_MIB = 32
 
 export function Add({ given }: { given: string }) {
   const waiting = files.value
-  const w = words.value
-  const [text, write] = useState(given)
-  const [problem, complain] = useState('')
-  const [choose, wish] = useState(false)
+  const w = messages.value
+  const [text, setText] = useState(given)
+  const [problem, setProblem] = useState('')
+  const [choose, setChoose] = useState(false)
   const add = async (inputs: readonly Input[]): Promise<void> => {
-    complain('')
+    setProblem('')
     const { added, failed } = await addAll(inputs, choose ? 'metadata' : 'now')
     if (failed.length === 0) {
       location.hash = screenOf(added)
@@ -31,17 +31,17 @@ export function Add({ given }: { given: string }) {
     }
     // The links that failed stay in the field, to be corrected.
     const links = failed.flatMap(({ input }) => (input instanceof File ? [] : [linkOf(input)]))
-    if (added.length > 0 && links.length > 0) write(links.join('\n'))
+    if (added.length > 0 && links.length > 0) setText(links.join('\n'))
     const lines = failed.map(
       ({ input, reason }) => `${input instanceof File ? input.name : linkLabel(linkOf(input))}: ${reason}`,
     )
-    complain([...(added.length > 0 ? [w.addedSome(added.length, inputs.length)] : []), ...lines].join('\n'))
+    setProblem([...(added.length > 0 ? [w.addedSome(added.length, inputs.length)] : []), ...lines].join('\n'))
   }
   const submit = (event: Event): void => {
     event.preventDefault()
     if (waiting.length > 0) return void addFiles(waiting)
     const sources = sourcesOf(text)
-    if (sources.length === 0) complain(w.magnetOrUrl)
+    if (sources.length === 0) setProblem(w.magnetOrUrl)
     else void add(sources)
   }
   const addFiles = async (chosen: Iterable<File>): Promise<void> => {
@@ -61,13 +61,13 @@ export function Add({ given }: { given: string }) {
           autocomplete="off"
           aria-invalid={problem !== ''}
           aria-describedby="problem"
-          onInput={({ currentTarget }) => write(currentTarget.value)}
+          onInput={({ currentTarget }) => setText(currentTarget.value)}
         />
       </label>
       <p id="problem" class="problem" role="alert">
         {problem}
       </p>
-      <Switch name={w.chooseFiles} on={choose} turn={wish} />
+      <Switch name={w.chooseFiles} on={choose} turn={setChoose} />
       <button type="submit" class="main">
         <Icon name="down" /> {w.download}
       </button>
@@ -107,7 +107,7 @@ function screenOf([first, second]: readonly Added[]): string {
 function Pick({ take }: { take: (files: Iterable<File>) => unknown }) {
   return (
     <label class="pick">
-      <Icon name="file" /> {words.value.chooseFile}
+      <Icon name="file" /> {messages.value.chooseFile}
       <input
         type="file"
         multiple
@@ -120,7 +120,7 @@ function Pick({ take }: { take: (files: Iterable<File>) => unknown }) {
 
 async function torrentOf(file: File): Promise<Source> {
   // The agent would close the connection, and the outbox would send the command again forever.
-  if (file.size > MAX_TORRENT_MIB * 2 ** 20) throw new Error(words.value.torrentTooLarge(MAX_TORRENT_MIB))
+  if (file.size > MAX_TORRENT_MIB * 2 ** 20) throw new Error(messages.value.torrentTooLarge(MAX_TORRENT_MIB))
   const bytes = new Uint8Array(await file.arrayBuffer())
   let text = ''
   for (let at = 0; at < bytes.length; at += 8192)

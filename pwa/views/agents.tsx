@@ -1,42 +1,41 @@
-// The agents of this person: those that this page may command, one of which it shows, and those that have a
-// page of their own at another address, which browsers keep apart. Refuses: to keep codes.
+// Settings section that lists the user's agents: those paired on this origin, and links to agents that serve
+// their own web UI on another origin. Pairing codes are not stored.
 
 import { CONTROL_PORT } from '@skep/wire/control-socket.ts'
 import { readPairingCode } from '@skep/wire/pairing.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { codeIn } from '../model/route.ts'
 import { Icon } from '../parts/icon.tsx'
-import { words } from '../preferences.ts'
+import { messages } from '../preferences.ts'
 import { forget, type Paired, read, write } from '../saved.ts'
-import { agent, agents, choose, enter, isAway, nameOf, paired } from '../store.ts'
+import { agent, agents, choose, isServedByTracker, nameOf, paired, pairWithCode } from '../store.ts'
 
 export function Agents() {
-  const w = words.value
-  const [known, list] = useState<readonly Paired[]>([])
-  const [origins, know] = useState<readonly string[]>([])
-  const [said, type] = useState('')
-  const [problem, warn] = useState('')
-  const look = (): void => void agents().then(list)
-  useEffect(look, [])
-  useEffect(() => void read('preferences', 'agents').then((kept) => know((kept as string[]) ?? [])), [])
-  const keep = async (next: readonly string[]): Promise<void> => {
-    know(next)
+  const w = messages.value
+  const [known, setKnown] = useState<readonly Paired[]>([])
+  const [origins, setOrigins] = useState<readonly string[]>([])
+  const [said, setInput] = useState('')
+  const [problem, setProblem] = useState('')
+  const refresh = (): void => void agents().then(setKnown)
+  useEffect(refresh, [])
+  useEffect(() => void savedOrigins().then(setOrigins), [])
+  const saveOrigins = async (next: readonly string[]): Promise<void> => {
+    setOrigins(next)
     await write('preferences', 'agents', next)
   }
   const add = async (event: Event): Promise<void> => {
     event.preventDefault()
     const text = said.trim()
     const url = addressIn(text)
-    const code = url === null ? null : codeIn(url.hash)
-    // An agent that dialled out to a cluster is reached from here, if this page has one behind it.
-    const here = isAway && readPairingCode(text) !== null ? text : code?.includes('.') ? code : null
-    if (here !== null && (isAway || agent.value?.cluster)) {
-      const refused = await enter(here)
-      return warn(refused === null ? '' : w.pairProblems[refused])
+    const here = relayCodeIn(text, url)
+    // An agent behind a relay can be paired from here if this origin leads to a cluster.
+    if (here !== null && (isServedByTracker || agent.value?.cluster)) {
+      const refused = await pairWithCode(here)
+      return setProblem(refused === null ? '' : w.pairProblems[refused])
     }
-    if (url === null || url.origin === location.origin) return warn(w.noAgentAddress)
-    await keep([...new Set([...origins, url.origin])])
-    // With the code, if there is one: its page takes it from here.
+    if (url === null || url.origin === location.origin) return setProblem(w.noAgentAddress)
+    await saveOrigins([...new Set([...origins, url.origin])])
+    // Keep the fragment, so that the other agent's web UI receives the pairing code.
     location.href = `${url.origin}${url.pathname}${url.hash}`
   }
   return (
@@ -45,21 +44,21 @@ export function Agents() {
         <legend>{w.agents}</legend>
         <ul class="devices">
           {known.map((one) => (
-            <Known key={one.id} one={one} forgotten={look} />
+            <PairedAgentRow key={one.id} one={one} forgotten={refresh} />
           ))}
           {origins.map((origin) => (
-            <Elsewhere
+            <OtherOriginRow
               key={origin}
               origin={origin}
-              forget={() => void keep(origins.filter((each) => each !== origin))}
+              forget={() => void saveOrigins(origins.filter((each) => each !== origin))}
             />
           ))}
         </ul>
-        {known.length > 1 ? (
+        {known.length > 1 && (
           <p>
             <a href="#/agents">{w.allAgents}</a>
           </p>
-        ) : null}
+        )}
         <label>
           {w.agentAddress}
           <input
@@ -69,7 +68,7 @@ export function Agents() {
             autocomplete="off"
             autocapitalize="off"
             spellcheck={false}
-            onInput={({ currentTarget }) => type(currentTarget.value)}
+            onInput={({ currentTarget }) => setInput(currentTarget.value)}
           />
         </label>
         <p class="problem" role="alert">
@@ -81,9 +80,9 @@ export function Agents() {
   )
 }
 
-/** An agent that this page may command; one of them is shown. */
-function Known({ one, forgotten }: { one: Paired; forgotten: () => void }) {
-  const w = words.value
+/** An agent that is paired on this origin. */
+function PairedAgentRow({ one, forgotten }: { one: Paired; forgotten: () => void }) {
+  const w = messages.value
   const name = nameOf(one)
   const isShown = one.id === paired.value?.id
   return (
@@ -111,20 +110,32 @@ function Known({ one, forgotten }: { one: Paired; forgotten: () => void }) {
   )
 }
 
-/** An agent with a page of its own. */
-const Elsewhere = ({ origin, forget }: { origin: string; forget: () => void }) => (
+/** A link to an agent on another origin. */
+const OtherOriginRow = ({ origin, forget }: { origin: string; forget: () => void }) => (
   <li>
     <a href={origin}>{origin.replace(/^https?:\/\//, '')}</a>
-    <button type="button" class="round" aria-label={`${words.value.remove}: ${origin}`} onClick={forget}>
+    <button type="button" class="round" aria-label={`${messages.value.remove}: ${origin}`} onClick={forget}>
       <Icon name="remove" />
     </button>
   </li>
 )
 
-/** As people write it: `nas`, `192.168.1.5:5550`, or what `skep agent pair` prints. Null: it is none. */
+/**
+ * Parses `nas`, `192.168.1.5:5550` or the URL that `skep agent pair` prints. Returns null if the text is
+ * invalid.
+ */
 function addressIn(text: string): URL | null {
   const whole = /^https?:\/\//i.test(text)
   const url = URL.parse(whole ? text : `http://${text}`)
   if (url !== null && !whole && url.port === '') url.port = String(CONTROL_PORT)
   return url
+}
+
+const savedOrigins = async (): Promise<string[]> => ((await read('preferences', 'agents')) as string[]) ?? []
+
+/** Returns the pairing code of an agent behind a relay, from typed text or its URL, or null. */
+function relayCodeIn(text: string, url: URL | null): string | null {
+  if (isServedByTracker && readPairingCode(text) !== null) return text
+  const code = url === null ? null : codeIn(url.hash)
+  return code?.includes('.') ? code : null
 }

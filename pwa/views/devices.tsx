@@ -1,22 +1,22 @@
-// Who else may command this agent: the way in for another device, and the way out for one that was lost.
+// Settings section that lists the agent's paired devices, and pairs or revokes them.
 
 import type { DeviceRow, Devices as Listed, PairingOffer } from '@skep/wire/control.ts'
 import { AGENTS_PATH } from '@skep/wire/control-socket.ts'
-import { pairingAddress, relayedAddress, spokenCode } from '@skep/wire/pairing.ts'
+import { formatPairingCode, pairingAddress, relayedAddress } from '@skep/wire/pairing.ts'
 import { useEffect, useRef, useState } from 'preact/hooks'
-import { complain, send } from '../commands.ts'
+import { send, showCommandError } from '../commands.ts'
 import { QrCode } from '../parts/qr-code.tsx'
-import { language, words } from '../preferences.ts'
-import { isAway, paired } from '../store.ts'
+import { language, messages } from '../preferences.ts'
+import { isServedByTracker, paired } from '../store.ts'
 
 export function Devices() {
-  const w = words.value
+  const w = messages.value
   const [devices, know] = useState<readonly DeviceRow[]>([])
-  const look = (): void =>
+  const refresh = (): void =>
     void send({ command: 'devices' })
       .then((listed) => know((listed as Listed).devices))
-      .catch(complain)
-  useEffect(look, [])
+      .catch(showCommandError)
+  useEffect(refresh, [])
   return (
     <fieldset>
       <legend>{w.devices}</legend>
@@ -28,11 +28,11 @@ export function Devices() {
               {device.own ? ` (${w.thisDevice})` : ''}
               <small>{device.connected ? w.connected : w.seen(when(device.seenAt))}</small>
             </span>
-            <Revoke name={device.name} done={look} />
+            <Revoke name={device.name} done={refresh} />
           </li>
         ))}
       </ul>
-      <Another done={look} />
+      <PairDevice done={refresh} />
     </fieldset>
   )
 }
@@ -41,9 +41,9 @@ const when = (at: number): string =>
   new Date(at).toLocaleString(language.value, { dateStyle: 'medium', timeStyle: 'short' })
 
 function Revoke({ name, done }: { name: string; done: () => void }) {
-  const w = words.value
+  const w = messages.value
   const dialog = useRef<HTMLDialogElement>(null)
-  const revoke = (): void => void send({ command: 'revoke', device: name }).then(done).catch(complain)
+  const revoke = (): void => void send({ command: 'revoke', device: name }).then(done).catch(showCommandError)
   return (
     <>
       <button type="button" aria-label={`${w.revoke}: ${name}`} onClick={() => dialog.current?.showModal()}>
@@ -68,21 +68,21 @@ function Revoke({ name, done }: { name: string; done: () => void }) {
   )
 }
 
-/** Where this page came from another device can come from, too, unless that is this machine alone. */
+/** Returns the origin for another device: the current one, unless it is loopback. */
 const originFor = ({ origins }: PairingOffer): string =>
   /^(localhost|127\..*|\[::1\])$/.test(location.hostname) ? origins[0]! : location.origin
 
-const NOWHERE = { origin: '', address: '', isThere: false }
+const NO_PAIRING_URL = { origin: '', address: '', isThere: false }
 
-/** Where another device comes to this agent; `isThere`: it can. */
-function placeOf(offer: PairingOffer): typeof NOWHERE {
+/** Returns the pairing URL for another device. `isThere` is true if other devices can reach it. */
+function pairingUrlOf(offer: PairingOffer): typeof NO_PAIRING_URL {
   const { code, local, relay } = offer
   const origin = originFor(offer)
-  const isNear = !(local && origin === offer.origins[0])
-  // Whoever came through a cluster cannot tell whether others reach the agent itself.
-  if (relay === null || (isNear && paired.value?.key === undefined))
-    return { origin, address: pairingAddress(origin, code), isThere: isNear }
-  const cluster = isAway ? location.origin : relay.origin
+  const isDirectlyReachable = !(local && origin === offer.origins[0])
+  // A client connected through the relay cannot tell whether the agent is directly reachable.
+  if (relay === null || (isDirectlyReachable && paired.value?.key === undefined))
+    return { origin, address: pairingAddress(origin, code), isThere: isDirectlyReachable }
+  const cluster = isServedByTracker ? location.origin : relay.origin
   return {
     ...{
       origin: `${cluster}${AGENTS_PATH}`,
@@ -92,18 +92,18 @@ function placeOf(offer: PairingOffer): typeof NOWHERE {
   }
 }
 
-function Another({ done }: { done: () => void }) {
-  const w = words.value
+function PairDevice({ done }: { done: () => void }) {
+  const w = messages.value
   const dialog = useRef<HTMLDialogElement>(null)
   const [offer, know] = useState<PairingOffer | null>(null)
   const open = async (): Promise<void> => {
     know((await send({ command: 'pair' })) as PairingOffer)
     dialog.current?.showModal()
   }
-  const { origin, address, isThere } = offer === null ? NOWHERE : placeOf(offer)
+  const { origin, address, isThere } = offer === null ? NO_PAIRING_URL : pairingUrlOf(offer)
   return (
     <>
-      <button type="button" onClick={() => void open().catch(complain)}>
+      <button type="button" onClick={() => void open().catch(showCommandError)}>
         {w.pairAnother}
       </button>
       <dialog ref={dialog} aria-label={w.pairAnother} onClose={done}>
@@ -120,7 +120,7 @@ function Another({ done }: { done: () => void }) {
           )}
           {offer === null ? null : (
             <p class="spoken">
-              <span>{origin}</span> <strong>{spokenCode(offer.code)}</strong>
+              <span>{origin}</span> <strong>{formatPairingCode(offer.code)}</strong>
             </p>
           )}
           <div class="actions">

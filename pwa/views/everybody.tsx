@@ -1,38 +1,38 @@
-// The transfers of all agents that this browser may command, in one list that says whose each is. Whoever
-// opens one comes to its agent. Refuses: to keep commands for an agent that is not there; its own list does.
+// A combined list of the torrents of all paired agents. Opening a torrent switches to its agent. There is no
+// outbox here, so the buttons of a disconnected agent are disabled.
 
 import { signal } from '@preact/signals'
 import type { FromAgent, TorrentRow } from '@skep/wire/control.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { Link, type LinkState } from '../link.ts'
-import { everybodys } from '../model/everybody.ts'
+import { selectAcrossAgents } from '../model/everybody.ts'
 import { bytes, percent, rate } from '../model/format.ts'
-import { isTroubled } from '../model/selection.ts'
+import { hasProblem } from '../model/selection.ts'
 import { Transfers } from '../model/transfers.ts'
-import { tell } from '../notice.ts'
+import { showToast } from '../notice.ts'
 import { Icon } from '../parts/icon.tsx'
 import { List } from '../parts/list.tsx'
-import { language, words } from '../preferences.ts'
+import { language, messages } from '../preferences.ts'
 import { type Paired, read } from '../saved.ts'
 import { agents, choose, dialer, nameOf } from '../store.ts'
 import '../styles/screens.css'
 
 const ROW_REM = 5.25
-/** Ids of commands that change something, so that their answers are told from others. */
+/** ID for mutating commands, which distinguishes their replies from those to subscriptions. */
 const FIRST_ID = 1
 
-type Known = {
+type AgentConnection = {
   readonly paired: Paired
   readonly transfers: Transfers
   state: LinkState
   link: Link | null
 }
 
-/** Goes up with whatever was heard. */
+/** Incremented on every update, to trigger a render. */
 const version = signal(0)
 
-async function know(paired: Paired): Promise<Known> {
-  const known: Known = { paired, transfers: new Transfers(), state: 'connecting', link: null }
+async function connectAgent(paired: Paired): Promise<AgentConnection> {
+  const known: AgentConnection = { paired, transfers: new Transfers(), state: 'connecting', link: null }
   const last = await read('states', paired.id)
   if (last !== undefined) known.transfers.remember(last.agent, last.torrents)
   const heard = (message: FromAgent): void => {
@@ -40,7 +40,7 @@ async function know(paired: Paired): Promise<Known> {
     else if (message.kind === 'state' || message.kind === 'patch') {
       if (known.transfers.take(message) === null) known.link?.send({ id: 0, command: 'subscribe' })
       version.value++
-    } else if (message.kind === 'reply' && 'error' in message) tell({ text: message.error.message })
+    } else if (message.kind === 'reply' && 'error' in message) showToast({ text: message.error.message })
   }
   const changed = (state: LinkState): void => {
     known.state = state
@@ -50,15 +50,15 @@ async function know(paired: Paired): Promise<Known> {
   return known
 }
 
-export function Everybody() {
-  const w = words.value
-  const [all, set] = useState<readonly Known[]>([])
-  const [only, show] = useState('')
-  const [search, seek] = useState('')
+export function AllAgents() {
+  const w = messages.value
+  const [all, setAll] = useState<readonly AgentConnection[]>([])
+  const [only, setOnly] = useState('')
+  const [search, setSearch] = useState('')
   useEffect(() => {
     let isGone = false
-    const opening = agents().then((paired) => Promise.all(paired.map(know)))
-    void opening.then((opened) => isGone || set(opened))
+    const opening = agents().then((paired) => Promise.all(paired.map(connectAgent)))
+    void opening.then((opened) => isGone || setAll(opened))
     return () => {
       isGone = true
       void opening.then((opened) => {
@@ -68,9 +68,10 @@ export function Everybody() {
   }, [])
   version.value
   const shown = all.filter(({ paired }) => only === '' || paired.id === only)
-  const rows = everybodys(new Map(shown.map(({ paired, transfers }) => [paired.id, transfers.torrents])), {
-    ...{ filter: 'all', order: 'added', search },
-  })
+  const rows = selectAcrossAgents(
+    new Map(shown.map(({ paired, transfers }) => [paired.id, transfers.torrents])),
+    { filter: 'all', order: 'added', search },
+  )
   const byKey = new Map(rows.map((owned) => [`${owned.agent}/${owned.row.infoHash}`, owned]))
   return (
     <section aria-labelledby="title">
@@ -83,7 +84,7 @@ export function Everybody() {
             value={search}
             placeholder={w.search}
             aria-label={w.search}
-            onInput={({ currentTarget }) => seek(currentTarget.value)}
+            onInput={({ currentTarget }) => setSearch(currentTarget.value)}
           />
         </label>
         <fieldset class="chips" aria-label={w.agents}>
@@ -92,7 +93,7 @@ export function Everybody() {
               key={paired.id}
               type="button"
               aria-pressed={only === paired.id}
-              onClick={() => show(only === paired.id ? '' : paired.id)}
+              onClick={() => setOnly(only === paired.id ? '' : paired.id)}
             >
               <bdi>{nameOf(paired)}</bdi>{' '}
               <small>
@@ -119,32 +120,32 @@ export function Everybody() {
   )
 }
 
-function Row({ known, row }: { known: Known; row: TorrentRow }) {
-  const w = words.value
-  const tongue = language.value
+function Row({ known, row }: { known: AgentConnection; row: TorrentRow }) {
+  const w = messages.value
+  const locale = language.value
   const { paired, link, state } = known
-  const rests = row.state === 'paused' || row.state === 'failed'
+  const isStopped = row.state === 'paused' || row.state === 'failed'
   const name = row.name || row.infoHash
   const facts = [
     row.problem ?? w.state[row.state],
     row.progress < 1
-      ? w.of(percent(row.progress, tongue), bytes(row.sizeBytes, tongue))
-      : bytes(row.sizeBytes, tongue),
-    row.downBytesPerSecond > 0 ? `↓ ${rate(row.downBytesPerSecond, tongue)}` : '',
-    row.upBytesPerSecond > 0 ? `↑ ${rate(row.upBytesPerSecond, tongue)}` : '',
+      ? w.of(percent(row.progress, locale), bytes(row.sizeBytes, locale))
+      : bytes(row.sizeBytes, locale),
+    row.downBytesPerSecond > 0 ? `↓ ${rate(row.downBytesPerSecond, locale)}` : '',
+    row.upBytesPerSecond > 0 ? `↑ ${rate(row.upBytesPerSecond, locale)}` : '',
   ]
   return (
-    <div class={`transfer ${row.state}`} data-trouble={isTroubled(row)}>
+    <div class={`transfer ${row.state}`} data-trouble={hasProblem(row)}>
       <button
         type="button"
         class="round"
         disabled={state !== 'open'}
-        aria-label={`${rests ? w.resume : w.pause}: ${name}, ${nameOf(paired)}`}
+        aria-label={`${isStopped ? w.resume : w.pause}: ${name}, ${nameOf(paired)}`}
         onClick={() =>
-          link?.send({ id: FIRST_ID, command: rests ? 'resume' : 'pause', torrents: [row.infoHash] })
+          link?.send({ id: FIRST_ID, command: isStopped ? 'resume' : 'pause', torrents: [row.infoHash] })
         }
       >
-        <Icon name={rests ? 'resume' : row.state === 'seeding' ? 'up' : 'pause'} />
+        <Icon name={isStopped ? 'resume' : row.state === 'seeding' ? 'up' : 'pause'} />
       </button>
       <a
         href={`#/torrent/${row.infoHash}`}

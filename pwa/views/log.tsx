@@ -1,21 +1,21 @@
-// What happened to a torrent since its agent started, newest first.
+// A torrent's event log since the agent started, newest first.
 
 import { language } from '../preferences.ts'
 import { details } from '../store.ts'
-import { laterWords } from '../words/later.ts'
+import { lazyMessages } from '../words/later.ts'
 
 const DAY_MS = 86_400_000
 
 export function Log() {
   const lines = details.value?.log ?? []
-  if (lines.length === 0) return <p class="nothing">{laterWords.value.nothingHappened}</p>
+  if (lines.length === 0) return <p class="nothing">{lazyMessages.value.nothingHappened}</p>
   return (
     <ol class="log" reversed>
       {lines.toReversed().map(({ at, what, about }) => (
         <li key={`${at} ${what} ${about}`}>
           <time dateTime={new Date(at).toISOString()}>{timeOf(at)}</time>
           <span>
-            {laterWords.value.happened[what]} <bdi>{about}</bdi>
+            {lazyMessages.value.happened[what]} <bdi>{about}</bdi>
           </span>
         </li>
       ))}

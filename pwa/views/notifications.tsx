@@ -1,15 +1,15 @@
-// What this device is told, and by whom; the way to allow it, and to see that it arrives.
+// Settings section for enabling and testing notifications on this device.
 
 import { useEffect, useState } from 'preact/hooks'
-import { allow, end, offer, telling, test } from '../notices.ts'
+import { allow, end, installPrompt, notificationMode, test } from '../notices.ts'
 import { Switch } from '../parts/switch.tsx'
 import { agent } from '../store.ts'
-import { laterWords } from '../words/later.ts'
+import { lazyMessages } from '../words/later.ts'
 
 const asApp = matchMedia('not (display-mode: browser)')
 
 export function Notifications() {
-  const w = laterWords.value
+  const w = lazyMessages.value
   return (
     <fieldset class="notifications">
       <legend>{w.notifications}</legend>
@@ -25,8 +25,8 @@ export function Notifications() {
 }
 
 function Install() {
-  const w = laterWords.value
-  const offered = offer.value
+  const w = lazyMessages.value
+  const offered = installPrompt.value
   return (
     <>
       <p>{w.installFirst}</p>
@@ -40,27 +40,27 @@ function Install() {
 }
 
 function Choice() {
-  const w = laterWords.value
-  const [said, say] = useState('')
-  /** What was tapped, until the browser and the agent have agreed. */
-  const [wish, wishFor] = useState<boolean | null>(null)
-  const [blocked, block] = useState(Notification.permission === 'denied')
-  const how = telling.value
+  const w = lazyMessages.value
+  const [message, setMessage] = useState('')
+  /** The requested state of the switch while the change is in progress, otherwise null. */
+  const [requested, setRequested] = useState<boolean | null>(null)
+  const [blocked, setBlocked] = useState(Notification.permission === 'denied')
+  const how = notificationMode.value
   const turn = async (on: boolean): Promise<void> => {
-    say('')
-    wishFor(on)
+    setMessage('')
+    setRequested(on)
     try {
-      if (on) block(!(await allow()))
+      if (on) setBlocked(!(await allow()))
       else await end()
     } catch (error) {
-      say((error as Error).message)
+      setMessage((error as Error).message)
     }
-    wishFor(null)
+    setRequested(null)
   }
-  useEffect(() => say(''), [how])
+  useEffect(() => setMessage(''), [how])
   return (
     <>
-      <Switch name={w.tellMe} on={wish ?? how !== 'off'} turn={(on) => void turn(on)} />
+      <Switch name={w.tellMe} on={requested ?? how !== 'off'} turn={(on) => void turn(on)} />
       {blocked ? (
         <p class="problem">{w.blocked}</p>
       ) : (
@@ -73,18 +73,18 @@ function Choice() {
       {how === 'off' ? null : (
         <button
           type="button"
-          disabled={wish !== null}
+          disabled={requested !== null}
           onClick={() =>
             void test().then(
-              () => say(w.sent),
-              (error: Error) => say(error.message),
+              () => setMessage(w.sent),
+              (error: Error) => setMessage(error.message),
             )
           }
         >
           {w.sendTest}
         </button>
       )}
-      <p role="status">{said}</p>
+      <p role="status">{message}</p>
     </>
   )
 }

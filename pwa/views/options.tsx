@@ -1,4 +1,4 @@
-// What holds for one torrent alone: its limits, its order, and where its files lie.
+// A torrent's options tab: labels, rate limits, sequential download and folder.
 
 import { useState } from 'preact/hooks'
 import { send } from '../commands.ts'
@@ -6,23 +6,23 @@ import { Browse } from '../parts/browse.tsx'
 import { Labels } from '../parts/labels.tsx'
 import { Rate } from '../parts/rate.tsx'
 import { Switch } from '../parts/switch.tsx'
-import { words } from '../preferences.ts'
+import { messages } from '../preferences.ts'
 import { rowOf } from '../store.ts'
-import { laterWords } from '../words/later.ts'
+import { lazyMessages } from '../words/later.ts'
 
 export function Options({ infoHash }: { infoHash: string }) {
   const row = rowOf(infoHash)!.value
-  const w = words.value
-  const [moving, move] = useState(false)
-  const [problem, complain] = useState('')
+  const w = messages.value
+  const [moving, setMoving] = useState(false)
+  const [problem, setProblem] = useState('')
   const act = (promise: Promise<unknown>): void => {
-    complain('')
-    promise.catch((error: Error) => complain(error.message))
+    setProblem('')
+    promise.catch((error: Error) => setProblem(error.message))
   }
   const torrents = [infoHash]
   return (
     <div class="options">
-      {row.slowed ? <p class="note">{laterWords.value.slowed}</p> : null}
+      {row.slowed ? <p class="note">{lazyMessages.value.slowed}</p> : null}
       <Labels torrents={torrents} labels={row.labels} />
       <Rate
         name={w.down}
@@ -39,7 +39,7 @@ export function Options({ infoHash }: { infoHash: string }) {
         <span>
           {w.folder}: <bdi>{row.folder}</bdi>
         </span>
-        <button type="button" aria-expanded={moving} onClick={() => move(!moving)}>
+        <button type="button" aria-expanded={moving} onClick={() => setMoving(!moving)}>
           {w.move}
         </button>
       </div>
@@ -52,10 +52,10 @@ export function Options({ infoHash }: { infoHash: string }) {
           name={w.moveHere}
           files={false}
           choose={(folder) => {
-            move(false)
+            setMoving(false)
             act(send({ command: 'move', torrent: infoHash, folder }))
           }}
-          complain={complain}
+          complain={setProblem}
         />
       ) : null}
     </div>

@@ -1,24 +1,24 @@
-// Who has not said whose transfers these are, says it here.
+// The screen for pairing this browser with an agent, by code or token.
 
 import { readPairingCode } from '@skep/wire/pairing.ts'
 import { useState } from 'preact/hooks'
-import { words } from '../preferences.ts'
-import { enter, pair, refusal, triedCode } from '../store.ts'
+import { messages } from '../preferences.ts'
+import { pair, pairWithCode, refusal, triedCode } from '../store.ts'
 import '../styles/screens.css'
 
-/** Programs' tokens are longer than any code. */
+/** Matches an access token, which is longer than any pairing code. */
 const TOKEN = /^[\w-]{32,}$/
 
 export function Pairing() {
-  const w = words.value
-  const [said, write] = useState(refusal.value === 'unreachable' ? triedCode.value : '')
+  const w = messages.value
+  const [said, setInput] = useState(refusal.value === 'unreachable' ? triedCode.value : '')
   const submit = (event: Event): void => {
     event.preventDefault()
     const text = said.trim()
     refusal.value = null
     if (TOKEN.test(text)) void pair({ id: 'own', name: '', token: text })
     else if (readPairingCode(text) === null) refusal.value = 'wrong'
-    else void enter(text)
+    else void pairWithCode(text)
   }
   return (
     <form class="add" aria-labelledby="title" onSubmit={submit}>
@@ -34,7 +34,7 @@ export function Pairing() {
           autocapitalize="characters"
           spellcheck={false}
           aria-describedby="problem"
-          onInput={({ currentTarget }) => write(currentTarget.value)}
+          onInput={({ currentTarget }) => setInput(currentTarget.value)}
         />
       </label>
       <p id="problem" class="problem" role="alert">

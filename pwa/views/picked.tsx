@@ -1,23 +1,23 @@
-// What can be done to all torrents that are marked.
+// Bulk actions for the selected torrents.
 
 import type { TorrentRow } from '@skep/wire/control.ts'
-import { complain, send } from '../commands.ts'
-import { Act } from '../parts/act.tsx'
+import { send, showCommandError } from '../commands.ts'
+import { ActionButton } from '../parts/act.tsx'
 import { Icon } from '../parts/icon.tsx'
 import { Labels } from '../parts/labels.tsx'
 import { Rate } from '../parts/rate.tsx'
 import { Remove } from '../parts/remove.tsx'
 import { picked } from '../picked.ts'
-import { words } from '../preferences.ts'
+import { messages } from '../preferences.ts'
 import { rowOf, shown } from '../store.ts'
 import '../styles/screens.css'
 
-export function Picked() {
-  const w = words.value
+export function BulkActions() {
+  const w = messages.value
   const rows = [...(picked.value ?? [])].flatMap((infoHash) => rowOf(infoHash)?.value ?? [])
   const torrents = rows.map(({ infoHash }) => infoHash)
   const limit = (rates: { down?: number | null; up?: number | null }): void =>
-    void send({ command: 'limit', torrents, ...rates }).catch(complain)
+    void send({ command: 'limit', torrents, ...rates }).catch(showCommandError)
   return (
     <section class="picked" aria-label={w.select}>
       <div class="field">
@@ -30,9 +30,9 @@ export function Picked() {
         </button>
       </div>
       <div class="actions">
-        <Act command="resume" name={w.resume} torrents={torrents} />
-        <Act command="pause" name={w.pause} torrents={torrents} />
-        <Act command="verify" name={w.verify} torrents={torrents} />
+        <ActionButton command="resume" name={w.resume} torrents={torrents} />
+        <ActionButton command="pause" name={w.pause} torrents={torrents} />
+        <ActionButton command="verify" name={w.verify} torrents={torrents} />
         <Remove
           torrents={torrents}
           name={rows.length === 1 ? rows[0]!.name : w.picked(rows.length)}
@@ -50,7 +50,7 @@ export function Picked() {
   )
 }
 
-/** Undefined: they have several. */
+/** Returns the limit that all rows share, or undefined if they differ. */
 function common(rows: readonly TorrentRow[], limit: 'downLimit' | 'upLimit'): number | null | undefined {
   const first = rows[0]![limit]
   return rows.every((row) => row[limit] === first) ? first : undefined

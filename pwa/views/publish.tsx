@@ -1,5 +1,5 @@
-// Torrents of one's own: a file or folder of the agent's machine is chosen, hashed and seeded from where it
-// lies. Refuses: to know paths; the agent tells which folders it lets anybody see.
+// The screen for creating a torrent from a file or folder on the agent's machine, which is then seeded in
+// place.
 
 import type { Published } from '@skep/wire/control.ts'
 import { useState } from 'preact/hooks'
@@ -9,13 +9,13 @@ import { addressOf } from '../model/route.ts'
 import { Browse } from '../parts/browse.tsx'
 import { Icon } from '../parts/icon.tsx'
 import { Switch } from '../parts/switch.tsx'
-import { words } from '../preferences.ts'
+import { messages } from '../preferences.ts'
 import { agent } from '../store.ts'
 import '../styles/screens.css'
-import { laterWords } from '../words/later.ts'
+import { lazyMessages } from '../words/later.ts'
 
 export function Publish() {
-  const w = words.value
+  const w = messages.value
   const [chosen, choose] = useState<string | null>(null)
   const [problem, complain] = useState('')
   return (
@@ -32,7 +32,7 @@ export function Publish() {
       {chosen === null ? (
         <Browse about={w.publishText} name={w.choose} files={true} choose={choose} complain={complain} />
       ) : (
-        <Making path={chosen} complain={complain} back={() => choose(null)} />
+        <CreateForm path={chosen} complain={complain} back={() => choose(null)} />
       )}
     </section>
   )
@@ -44,36 +44,36 @@ type Chosen = {
   readonly back: () => void
 }
 
-/** Bytes; null: as fits the size. */
+/** Piece sizes in bytes. Null selects one automatically. */
 const PIECES = [null, ...[18, 20, 22, 24].map((power) => 2 ** power)]
 const VERSIONS = ['v1', 'hybrid', 'v2'] as const
 type Version = (typeof VERSIONS)[number]
 const linesOf = (text: string): string[] => text.split(/\s+/).filter((line) => line !== '')
 
-function Making({ path, complain, back }: Chosen) {
-  const w = words.value
-  const [isPrivate, keep] = useState(false)
-  const [making, make] = useState(false)
-  const [pieceLengthBytes, cut] = useState<number | null>(null)
+function CreateForm({ path, complain, back }: Chosen) {
+  const w = messages.value
+  const [isPrivate, setPrivate] = useState(false)
+  const [isCreating, setCreating] = useState(false)
+  const [pieceLengthBytes, setPieceLength] = useState<number | null>(null)
   const [version, setVersion] = useState<Version>('v1')
   const own = (agent.value?.trackers ?? []).join('\n')
-  const [trackers, announce] = useState(own)
+  const [trackers, setTrackers] = useState(own)
   const publish = async (): Promise<void> => {
     complain('')
-    make(true)
+    setCreating(true)
     try {
-      const made = (await send({
+      const published = (await send({
         command: 'publish',
         path,
         private: isPrivate,
         version,
         ...(pieceLengthBytes === null ? {} : { pieceLengthBytes }),
-        // Its own trackers the agent knows better: with tickets, and with whom else to tell.
+        // Omit unchanged trackers, so that the agent uses its own full configuration, including passkeys.
         ...(trackers === own ? {} : { trackers: linesOf(trackers) }),
       })) as Published
-      location.hash = addressOf({ screen: 'torrent', infoHash: made.infoHash, tab: 'files' })
+      location.hash = addressOf({ screen: 'torrent', infoHash: published.infoHash, tab: 'files' })
     } catch (error) {
-      make(false)
+      setCreating(false)
       complain((error as Error).message)
     }
   }
@@ -82,7 +82,7 @@ function Making({ path, complain, back }: Chosen) {
       <p>
         <bdi>{path}</bdi>
       </p>
-      <Switch name={w.private} on={isPrivate} turn={keep} />
+      <Switch name={w.private} on={isPrivate} turn={setPrivate} />
       <label>
         {w.trackers}
         <textarea
@@ -90,12 +90,12 @@ function Making({ path, complain, back }: Chosen) {
           value={trackers}
           spellcheck={false}
           autocomplete="off"
-          onInput={({ currentTarget }) => announce(currentTarget.value)}
+          onInput={({ currentTarget }) => setTrackers(currentTarget.value)}
         />
       </label>
-      <PieceSize value={pieceLengthBytes} choose={cut} />
+      <PieceSize value={pieceLengthBytes} choose={setPieceLength} />
       <Format value={version} choose={setVersion} />
-      {making ? (
+      {isCreating ? (
         <p role="status">
           <progress value={progress.value ?? 0} aria-label={w.hashing} /> {w.hashing}{' '}
           {percent(progress.value ?? 0)}
@@ -115,7 +115,7 @@ function Making({ path, complain, back }: Chosen) {
 }
 
 function Format({ value, choose }: { value: Version; choose: (version: Version) => void }) {
-  const later = laterWords.value
+  const later = lazyMessages.value
   return (
     <>
       <label class="field">
@@ -134,7 +134,7 @@ function Format({ value, choose }: { value: Version; choose: (version: Version) 
 }
 
 function PieceSize({ value, choose }: { value: number | null; choose: (bytes: number | null) => void }) {
-  const w = words.value
+  const w = messages.value
   return (
     <label class="field">
       {w.pieceSize}

@@ -1,10 +1,10 @@
-// How this page looks and speaks, and how fast the agent may be.
+// The settings screen: rate limits, seeding, notifications, appearance, devices and agents.
 
 import type { Settings as AgentSettings } from '@skep/wire/control.ts'
 import { useEffect, useState } from 'preact/hooks'
-import { complain, send } from '../commands.ts'
+import { send, showCommandError } from '../commands.ts'
 import { bytes } from '../model/format.ts'
-import { Later } from '../parts/later.tsx'
+import { Lazy } from '../parts/later.tsx'
 import { Rate } from '../parts/rate.tsx'
 import { Schedule } from '../parts/schedule.tsx'
 import { SlowSeeding } from '../parts/slow-seeding.tsx'
@@ -16,34 +16,34 @@ import {
   type Language,
   language,
   languages,
+  messages,
   saver,
   THEMES,
   theme,
-  words,
 } from '../preferences.ts'
 import { agent, linkState } from '../store.ts'
 import '../styles/screens.css'
-import { laterWords } from '../words/later.ts'
+import { lazyMessages } from '../words/later.ts'
 import { Notifications } from './notifications.tsx'
 
 const loadAgents = async () => (await import('./agents.tsx')).Agents
 const loadDevices = async () => (await import('./devices.tsx')).Devices
 
 export function Settings() {
-  const w = words.value
-  const later = laterWords.value
-  /** Undefined: the agent has not answered; null: it refused. */
-  const [settings, know] = useState<AgentSettings | null>()
+  const w = messages.value
+  const later = lazyMessages.value
+  /** Undefined until the agent replies, and null if it returned an error. */
+  const [settings, setSettings] = useState<AgentSettings | null>()
   const set = (change: Partial<AgentSettings>): void =>
     void send({ command: 'settings', ...change })
-      .then((now) => know(now as AgentSettings))
+      .then((now) => setSettings(now as AgentSettings))
       .catch((error: Error) => {
-        complain(error)
-        know((before) => before ?? null)
+        showCommandError(error)
+        setSettings((before) => before ?? null)
       })
   // The switch in the header changes the settings too.
   useEffect(() => set({}), [agent.value?.alternative])
-  // The agent answers at once, and what would stand above the rest later would push it away.
+  // Wait for the agent's quick reply, because its sections come first and would shift the layout.
   if (settings === undefined && linkState.value === 'open')
     return (
       <section class="settings" aria-labelledby="title" aria-busy="true">
@@ -91,16 +91,16 @@ export function Settings() {
         <Switch name={later.saver} on={saver.value} turn={(on) => void chooseSaver(on)} />
         <p class="hint">{later.saverText}</p>
       </fieldset>
-      <Looks />
-      <Later load={loadDevices} />
-      <Later load={loadAgents} />
+      <Appearance />
+      <Lazy load={loadDevices} />
+      <Lazy load={loadAgents} />
       <About />
     </section>
   )
 }
 
 function About() {
-  const w = words.value
+  const w = messages.value
   const row = agent.value
   if (row === null) return null
   return (
@@ -119,8 +119,8 @@ function About() {
   )
 }
 
-function Looks() {
-  const w = words.value
+function Appearance() {
+  const w = messages.value
   return (
     <fieldset>
       <legend>{w.theme}</legend>

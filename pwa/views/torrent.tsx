@@ -1,21 +1,21 @@
-// One torrent, whole: its pieces, files, peers and trackers, and what can be done with it.
+// The torrent screen: pieces, files, peers, trackers and actions.
 
 import type { FilePriority, PeerPriority } from '@skep/wire/control.ts'
 import { isOnlySeed, ratioOf } from '@skep/wire/seeding.ts'
-import { complain, send } from '../commands.ts'
+import { send, showCommandError } from '../commands.ts'
 import { bytes, duration, percent, rate } from '../model/format.ts'
 import { addressOf, routeOf, TABS, type Tab } from '../model/route.ts'
 import { isUnknown } from '../model/selection.ts'
-import { Act } from '../parts/act.tsx'
+import { ActionButton } from '../parts/act.tsx'
 import { Icon } from '../parts/icon.tsx'
-import { Later } from '../parts/later.tsx'
+import { Lazy } from '../parts/later.tsx'
 import { Pieces } from '../parts/pieces.tsx'
 import { isPlayable, Play } from '../parts/play.tsx'
 import { Remove } from '../parts/remove.tsx'
 import { Share } from '../parts/share.tsx'
-import { language, words } from '../preferences.ts'
+import { language, messages } from '../preferences.ts'
 import { details, rowOf, shown } from '../store.ts'
-import { laterWords } from '../words/later.ts'
+import { lazyMessages } from '../words/later.ts'
 import '../styles/screens.css'
 
 const loadTrackers = async () => (await import('./trackers.tsx')).Trackers
@@ -25,11 +25,11 @@ const loadOptions = async () => (await import('./options.tsx')).Options
 export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
   shown.value
   const row = rowOf(infoHash)?.value
-  const w = words.value
-  const tongue = language.value
+  const w = messages.value
+  const locale = language.value
   if (row === undefined) return <p class="nothing">{w.nothingFound}</p>
   const rests = row.state === 'paused' || row.state === 'failed'
-  const told = details.value?.infoHash === infoHash ? details.value : null
+  const currentDetails = details.value?.infoHash === infoHash ? details.value : null
   return (
     <article class="torrent" aria-labelledby="title">
       <div class="top">
@@ -43,12 +43,12 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
       <p class="facts">
         <span>{w.state[row.state]}</span>
         <span>
-          {isUnknown(row) ? w.sizeUnknown : w.of(percent(row.progress, tongue), bytes(row.sizeBytes, tongue))}
+          {isUnknown(row) ? w.sizeUnknown : w.of(percent(row.progress, locale), bytes(row.sizeBytes, locale))}
         </span>
         <Rates of={row} />
         <span>
           {w.orders.ratio}{' '}
-          {ratioOf(row).toLocaleString(tongue, { minimumFractionDigits: 2, maximumFractionDigits: 2 })}
+          {ratioOf(row).toLocaleString(locale, { minimumFractionDigits: 2, maximumFractionDigits: 2 })}
         </span>
         {row.secondsLeft === null ? null : <span>{w.left(duration(row.secondsLeft))}</span>}
       </p>
@@ -58,10 +58,14 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
         </p>
       )}
       {isOnlySeed(row) ? <p class="note">{w.onlySeed}</p> : null}
-      <Pieces map={told?.pieces} progress={row.progress} label={w.orders.progress} />
+      <Pieces map={currentDetails?.pieces} progress={row.progress} label={w.orders.progress} />
       <div class="actions">
-        <Act command={rests ? 'resume' : 'pause'} name={rests ? w.resume : w.pause} torrents={[infoHash]} />
-        <Act command="verify" name={w.verify} torrents={[infoHash]} />
+        <ActionButton
+          command={rests ? 'resume' : 'pause'}
+          name={rests ? w.resume : w.pause}
+          torrents={[infoHash]}
+        />
+        <ActionButton command="verify" name={w.verify} torrents={[infoHash]} />
         <Share infoHash={infoHash} name={row.name} />
         <Remove
           torrents={[infoHash]}
@@ -88,14 +92,14 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
   )
 }
 
-/** The way back leads out of the torrent, not through what was looked at of it. */
+/** Switches tabs without a history entry, so that Back leaves the torrent. */
 function replace(event: MouseEvent & { readonly currentTarget: HTMLAnchorElement }): void {
   if (event.ctrlKey || event.metaKey || event.shiftKey) return
   event.preventDefault()
   location.replace(event.currentTarget.href)
 }
 
-/** To the list as it was left, where the browser tells that somebody came from there. */
+/** Goes back in history if the previous entry is the list, which restores the list as it was. */
 function goBack(event: MouseEvent): void {
   const { navigation } = window
   const before = navigation?.entries()[(navigation.currentEntry?.index ?? 0) - 1]?.url
@@ -106,7 +110,7 @@ function goBack(event: MouseEvent): void {
 
 type Speeds = { readonly downBytesPerSecond: number; readonly upBytesPerSecond: number }
 
-/** Nothing where nothing moves. */
+/** Shows the transfer rates that are not zero. */
 const Rates = ({ of: { downBytesPerSecond: down, upBytesPerSecond: up } }: { of: Speeds }) => (
   <>
     {down === 0 ? null : <span>↓ {rate(down, language.value)}</span>}
@@ -121,20 +125,20 @@ function Part({ infoHash, tab, rests }: { infoHash: string; tab: Tab; rests: boo
     case 'peers':
       return <Peers infoHash={infoHash} />
     case 'trackers':
-      return <Later load={loadTrackers} />
+      return <Lazy load={loadTrackers} />
     case 'log':
-      return <Later load={loadLog} />
+      return <Lazy load={loadLog} />
     case 'options':
-      return <Later load={loadOptions} infoHash={infoHash} />
+      return <Lazy load={loadOptions} infoHash={infoHash} />
   }
 }
 
 const PRIORITIES: readonly FilePriority[] = ['skip', 'low', 'normal', 'high']
 const PEER_PRIORITIES: readonly PeerPriority[] = ['ban', 'normal', 'boost', 'pin']
 
-/** `rests`: the agent reads none of them then. */
+/** The files tab. Files of a stopped torrent cannot be played or saved. */
 function Files({ infoHash, rests }: { infoHash: string; rests: boolean }) {
-  const w = words.value
+  const w = messages.value
   const files = details.value?.files ?? []
   if (files.length === 0 && isUnknown(rowOf(infoHash)!.value)) return <p class="nothing">{w.noFiles}</p>
   return (
@@ -149,7 +153,7 @@ function Files({ infoHash, rests }: { infoHash: string; rests: boolean }) {
             <span>{w.of(percent(progress, language.value), bytes(sizeBytes, language.value))}</span>
             {savedAs !== undefined && (
               <span class="saved-as">
-                {laterWords.value.savedAs} <bdi>{savedAs}</bdi>
+                {lazyMessages.value.savedAs} <bdi>{savedAs}</bdi>
               </span>
             )}
           </span>
@@ -161,7 +165,7 @@ function Files({ infoHash, rests }: { infoHash: string; rests: boolean }) {
                 command: 'prioritize',
                 torrent: infoHash,
                 files: [{ file, priority: currentTarget.value as FilePriority }],
-              }).catch(complain)
+              }).catch(showCommandError)
             }
           >
             {PRIORITIES.map((each) => (
@@ -177,8 +181,8 @@ function Files({ infoHash, rests }: { infoHash: string; rests: boolean }) {
 }
 
 function Peers({ infoHash }: { infoHash: string }) {
-  const w = words.value
-  const tongue = language.value
+  const w = messages.value
+  const locale = language.value
   const peers = details.value?.peers ?? []
   if (peers.length === 0) return <p class="nothing">{w.noPeers}</p>
   return (
@@ -188,7 +192,7 @@ function Peers({ infoHash }: { infoHash: string }) {
           <bdi class="name">{each.name ?? each.peer}</bdi>
           <span class="facts">
             <span>{each.client}</span>
-            <span>{percent(each.progress, tongue)}</span>
+            <span>{percent(each.progress, locale)}</span>
             <Rates of={each} />
             {each.servedFor ? <span>{w.served[each.servedFor]}</span> : null}
             {each.encrypted ? <span>{w.encrypted}</span> : null}
@@ -201,7 +205,7 @@ function Peers({ infoHash }: { infoHash: string }) {
                 command: 'prioritize',
                 torrent: infoHash,
                 peers: [{ peer: each.peer, priority: currentTarget.value as PeerPriority }],
-              }).catch(complain)
+              }).catch(showCommandError)
             }
           >
             {PEER_PRIORITIES.map((one) => (

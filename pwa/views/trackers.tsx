@@ -1,17 +1,17 @@
-// Who was asked for peers: which member of a cluster answered, what it knows, and when it is asked again.
+// A torrent's trackers and web seeds: which cluster member responded, swarm counts and the next announce.
 
 import type { TrackerRow, WebSeedRow } from '@skep/wire/control.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { duration } from '../model/format.ts'
-import { words } from '../preferences.ts'
+import { messages } from '../preferences.ts'
 import { agent, details } from '../store.ts'
-import { laterWords } from '../words/later.ts'
+import { lazyMessages } from '../words/later.ts'
 
 export function Trackers() {
   const trackers = details.value?.trackers ?? []
   const webSeeds = details.value?.webSeeds ?? []
   const nameOf = useMembers()
-  if (trackers.length + webSeeds.length === 0) return <p class="nothing">{words.value.noTrackers}</p>
+  if (trackers.length + webSeeds.length === 0) return <p class="nothing">{messages.value.noTrackers}</p>
   return (
     <ul class="rows">
       {trackers.map((tracker) => (
@@ -31,7 +31,7 @@ export function Trackers() {
 
 function WebSeed({ of }: { of: WebSeedRow }) {
   const { url, problem, failedFiles, failedFilesCount } = of
-  const w = laterWords.value
+  const w = lazyMessages.value
   return (
     <li>
       <bdi class="name">{url}</bdi>
@@ -50,17 +50,20 @@ function WebSeed({ of }: { of: WebSeedRow }) {
   )
 }
 
-type NameOf = (place: string) => string
+type NameOf = (endpoint: string) => string
 
-/** Members of the agent's own cluster have names; others are known by their address. */
+/**
+ * Returns a function that maps an endpoint to a member name of the agent's own cluster. Other endpoints are
+ * returned unchanged.
+ */
 function useMembers(): NameOf {
-  const [nameOf, know] = useState<NameOf>(() => (place: string) => place)
+  const [nameOf, setNameOf] = useState<NameOf>(() => (endpoint: string) => endpoint)
   const hasCluster = agent.value?.cluster === true
   useEffect(() => {
     if (hasCluster)
       void import('../cluster/members.ts')
-        .then(({ membersByPlace }) => membersByPlace())
-        .then((found) => know(() => found))
+        .then(({ memberNameResolver: membersByPlace }) => membersByPlace())
+        .then((found) => setNameOf(() => found))
         .catch(() => {})
   }, [hasCluster])
   return nameOf
@@ -68,7 +71,7 @@ function useMembers(): NameOf {
 
 function Facts({ of, nameOf }: { of: TrackerRow; nameOf: NameOf }) {
   const { state, problem, seeders, leechers, answeredBy, nextAt } = of
-  const w = laterWords.value
+  const w = lazyMessages.value
   return (
     <>
       {problem === null ? null : <span>{problem}</span>}

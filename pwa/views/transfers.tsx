@@ -1,27 +1,27 @@
-// All torrents of the agent: how fast, which, and the way to more of them.
+// The transfers screen: the agent's torrents with search, sorting and filters.
 
 import { FILTERS, ORDERS, type Order } from '../model/selection.ts'
 import { Icon } from '../parts/icon.tsx'
-import { Later } from '../parts/later.tsx'
+import { Lazy } from '../parts/later.tsx'
 import { List } from '../parts/list.tsx'
 import { TransferRow } from '../parts/transfer-row.tsx'
 import { picked } from '../picked.ts'
-import { words } from '../preferences.ts'
+import { messages } from '../preferences.ts'
 import { agent, allLabels, filterCounts, selection, shown } from '../store.ts'
 
-/** As `--row` in the styles. */
+/** Must match `--row` in the styles. */
 const ROW_REM = 5.25
-const loadPicked = async () => (await import('./picked.tsx')).Picked
+const loadPicked = async () => (await import('./picked.tsx')).BulkActions
 
-/** `beside`: a torrent, whose name is the page's heading then. */
+/** `beside` is true when a torrent is shown next to the list and provides the main heading. */
 export function Transfers({ beside = false }: { beside?: boolean }) {
-  const w = words.value
+  const w = messages.value
   const keys = shown.value
   const empty = filterCounts.value.all === 0
   return (
     <section aria-label={w.transfers}>
       {beside ? null : <h1 class="unseen">{w.transfers}</h1>}
-      {empty ? null : <Choice />}
+      {empty ? null : <Toolbar />}
       {agent.value === null ? (
         <Skeleton />
       ) : empty ? (
@@ -31,13 +31,13 @@ export function Transfers({ beside = false }: { beside?: boolean }) {
       ) : (
         <List keys={keys} rem={ROW_REM} label={w.transfers} row={(key) => <TransferRow infoHash={key} />} />
       )}
-      {picked.value === null ? null : <Later load={loadPicked} />}
+      {picked.value === null ? null : <Lazy load={loadPicked} />}
     </section>
   )
 }
 
-function Choice() {
-  const w = words.value
+function Toolbar() {
+  const w = messages.value
   const { order, search } = selection.value
   return (
     <div class="choice">
@@ -85,9 +85,9 @@ function Choice() {
   )
 }
 
-/** States, and labels that people gave. */
+/** Filter buttons for states and labels. */
 function Chips() {
-  const w = words.value
+  const w = messages.value
   const { filter, label } = selection.value
   return (
     <fieldset class="chips">
@@ -122,7 +122,7 @@ function Chips() {
   )
 }
 
-/** Where rows will be, until the agent has told of any. */
+/** Placeholder rows shown until the first state arrives. */
 const Skeleton = () => (
   <div class="skeleton" aria-busy="true">
     {[62, 48, 71, 39, 55].map((width) => (
@@ -135,7 +135,7 @@ const Skeleton = () => (
 )
 
 function Empty() {
-  const w = words.value
+  const w = messages.value
   return (
     <div class="empty">
       <svg viewBox="0 0 120 100" aria-hidden="true">

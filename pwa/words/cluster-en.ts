@@ -1,4 +1,4 @@
-// Words of the cluster's screen in English; they come with it.
+// English messages of the cluster screens, which load together with those screens.
 
 export const clusterEn = {
   leads: (leader: string, n: number) =>
@@ -112,4 +112,4 @@ export const clusterEn = {
   previous: 'Previous',
 }
 
-export type ClusterWords = typeof clusterEn
+export type ClusterMessages = typeof clusterEn

@@ -1,8 +1,8 @@
-// Words of the cluster's screen in Spanish.
+// Spanish messages of the cluster screens.
 
-import type { ClusterWords } from './cluster-en.ts'
+import type { ClusterMessages } from './cluster-en.ts'
 
-export const clusterEs: ClusterWords = {
+export const clusterEs: ClusterMessages = {
   leads: (leader, n) => (n === 1 ? `${leader} es la única réplica` : `${leader} lidera ${n} réplicas`),
   nobodyLeads: 'Sin líder: elección en curso',
   replicas: 'Réplicas',

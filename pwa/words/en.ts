@@ -1,4 +1,4 @@
-// The page's words in English; other languages have the same names (words.ts).
+// The web UI's English messages. Other languages have the same keys.
 
 export const en = {
   transfers: 'Transfers',
@@ -148,4 +148,4 @@ export const en = {
   noTrackers: 'This torrent has no trackers.',
 }
 
-export type Words = typeof en
+export type Messages = typeof en

@@ -1,8 +1,8 @@
-// The page's words in Spanish.
+// The web UI's Spanish messages.
 
-import type { Words } from './en.ts'
+import type { Messages } from './en.ts'
 
-export const es: Words = {
+export const es: Messages = {
   transfers: 'Transferencias',
   cluster: 'Clúster',
   settings: 'Ajustes',

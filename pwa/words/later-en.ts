@@ -1,7 +1,7 @@
-// Words in English that the first screen does not need: notifications (worker/sw.ts shows them, too), labels,
-// and what is set seldom.
+// English messages that the first screen does not need, such as notifications (also used by the service
+// worker), labels and rare settings.
 
-export const laterEn = {
+export const lazyEn = {
   notices: {
     done: (name: string) => ({ title: 'Download complete', body: name }),
     failed: (name: string, problem: string) => ({
@@ -53,8 +53,8 @@ export const laterEn = {
   removeLabel: (label: string) => `Remove label ${label}`,
   save: 'Save',
   comes: (share: string) => `Downloading through the relay: ${share}`,
-  tooLarge: (most: string) =>
-    `The relay supports files of up to ${most}. Connect to the agent directly to save this file.`,
+  tooLarge: (max: string) =>
+    `The relay supports files of up to ${max}. Connect to the agent directly to save this file.`,
   removeAdopted: 'Include files that Skep did not download',
   filesKept: (n: number) => (n === 1 ? '1 file was left in place' : `${n} files were left in place`),
   keptBecause: {
@@ -94,4 +94,4 @@ export const laterEn = {
   next: (time: string) => `next announce in ${time}`,
 }
 
-export type LaterWords = typeof laterEn
+export type LazyMessages = typeof lazyEn

@@ -1,8 +1,8 @@
-// The same in Spanish.
+// Spanish messages that the first screen does not need.
 
-import type { LaterWords } from './later-en.ts'
+import type { LazyMessages } from './later-en.ts'
 
-export const laterEs: LaterWords = {
+export const lazyEs: LazyMessages = {
   notices: {
     done: (name) => ({ title: 'Descarga completa', body: name }),
     failed: (name, problem) => ({ title: 'Error en un torrent', body: `${name}: ${problem}` }),
@@ -53,8 +53,8 @@ export const laterEs: LaterWords = {
   removeLabel: (label) => `Quitar la etiqueta ${label}`,
   save: 'Guardar',
   comes: (share) => `Descargando a través del relé: ${share}`,
-  tooLarge: (most) =>
-    `El relé admite archivos de hasta ${most}. Conéctate directamente al agente para guardar este archivo.`,
+  tooLarge: (max) =>
+    `El relé admite archivos de hasta ${max}. Conéctate directamente al agente para guardar este archivo.`,
   removeAdopted: 'Incluir los archivos que Skep no descargó',
   filesKept: (n) => (n === 1 ? '1 archivo se quedó en su sitio' : `${n} archivos se quedaron en su sitio`),
   keptBecause: {

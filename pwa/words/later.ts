@@ -1,8 +1,8 @@
-// Those words in the language of the page.
+// The lazily loaded messages in the current language.
 
 import { computed } from '@preact/signals'
 import { language } from '../preferences.ts'
-import { laterEn } from './later-en.ts'
-import { laterEs } from './later-es.ts'
+import { lazyEn } from './later-en.ts'
+import { lazyEs } from './later-es.ts'
 
-export const laterWords = computed(() => (language.value === 'es' ? laterEs : laterEn))
+export const lazyMessages = computed(() => (language.value === 'es' ? lazyEs : lazyEn))

@@ -1,16 +1,16 @@
-// Notifications that came by Web Push: shown in the language of the page, and a tap opens what they tell of.
-// Refuses: to show nothing for a message: browsers take the permission away for that.
+// Shows Web Push messages as notifications in the user's language, and opens the related screen on click.
+// Every message must produce a notification, or browsers revoke the permission.
 
 import type { Notice } from '@skep/wire/notice.ts'
-import { type NoticeWords, type Shown, textOf } from '../model/notice-text.ts'
+import { type DisplayedNotification, type NotificationMessages, textOf } from '../model/notice-text.ts'
 import { read } from '../saved.ts'
-import { laterEn } from '../words/later-en.ts'
-import { laterEs } from '../words/later-es.ts'
-import type { Opening } from './shared.ts'
+import { lazyEn } from '../words/later-en.ts'
+import { lazyEs } from '../words/later-es.ts'
+import type { OpenRouteMessage } from './shared.ts'
 
 declare const self: ServiceWorkerGlobalScope
 
-export function takeNotices(): void {
+export function handlePushEvents(): void {
   self.addEventListener('push', (event) => event.waitUntil(show(event.data)))
   self.addEventListener('notificationclick', (event) => {
     event.notification.close()
@@ -20,8 +20,8 @@ export function takeNotices(): void {
 
 async function show(data: PushMessageData | null): Promise<void> {
   const chosen = (await read('preferences', 'language')) ?? navigator.language.slice(0, 2)
-  const words = chosen === 'es' ? laterEs.notices : laterEn.notices
-  const { title, body, tag, address } = noticeIn(data, words) ?? textOf({ kind: 'test' }, words)!
+  const messages = chosen === 'es' ? lazyEs.notices : lazyEn.notices
+  const { title, body, tag, address } = noticeIn(data, messages) ?? textOf({ kind: 'test' }, messages)!
   const options = {
     body,
     tag,
@@ -33,19 +33,22 @@ async function show(data: PushMessageData | null): Promise<void> {
   await self.registration.showNotification(title, options)
 }
 
-function noticeIn(data: PushMessageData | null, words: NoticeWords): Shown | null {
+function noticeIn(
+  data: PushMessageData | null,
+  messages: NotificationMessages,
+): DisplayedNotification | null {
   try {
-    return textOf(data?.json() as Notice, words)
+    return textOf(data?.json() as Notice, messages)
   } catch {
     return null
   }
 }
 
-/** In the page that is there, without taking its state away; else in a new one. */
+/** Opens the route in an existing tab without reloading it, or else in a new tab. */
 async function open(address: string): Promise<void> {
   const pages = await self.clients.matchAll({ type: 'window', includeUncontrolled: true })
   const page = pages.find(({ url }) => new URL(url).pathname === '/')
   if (page === undefined) return void (await self.clients.openWindow(`/${address}`))
-  page.postMessage({ open: address } satisfies Opening)
+  page.postMessage({ open: address } satisfies OpenRouteMessage)
   await page.focus().catch(() => {})
 }

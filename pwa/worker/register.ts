@@ -1,4 +1,4 @@
-// The one script that the page's policy lets it start, and the way to start it.
+// Registers the service worker, the only script URL that the Trusted Types policy allows.
 
 declare const trustedTypes:
   | {
@@ -12,10 +12,10 @@ declare const trustedTypes:
 const WORKER = '/sw.js'
 let url: string | undefined
 
-/** `scope`: `/` is the page's; another one is for another sender's notifications. Rejects as browsers do. */
+/** `scope` is `/` for the app. Other scopes hold another sender's push subscription. */
 export function register(scope: string): Promise<ServiceWorkerRegistration> {
   const rules = { createScriptURL: () => WORKER }
-  // A policy can be made once.
+  // A Trusted Types policy can be created only once.
   url ??=
     typeof trustedTypes === 'undefined'
       ? WORKER

@@ -1,11 +1,11 @@
-// What the page and its worker have in common.
+// Constants and types shared by the web UI and its service worker.
 
 /**
- * Where the worker leaves for the page what another app has shared: a cache of this name. An entry with the
- * header `x-name` is a file, the other one text.
+ * Name of the cache in which the service worker stores content shared by other apps. An entry with an
+ * `x-name` header is a file, and the other is text.
  */
 export const SHARED = 'shared'
-/** The page's message to a newer worker: nobody needs the older one now. */
+/** Message that tells a waiting service worker to activate. */
 export const TAKE_OVER = 'take over'
-/** A notification was tapped: fragment of the address that it leads to. */
-export type Opening = { readonly open: string }
+/** Message sent when a notification is clicked, with the URL fragment to open. */
+export type OpenRouteMessage = { readonly open: string }

@@ -1,5 +1,4 @@
-// What every run of the test cluster rests on: an entry of the cache is whole, and belongs to the sources it
-// names. Refuses: the network; what is fetched is seen where it is used.
+// Tests the tool cache: entries are created atomically, and keys identify their inputs.
 
 import assert from 'node:assert/strict'
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -12,7 +11,7 @@ process.env.XDG_CACHE_HOME = home
 const { cached, keyOf } = await import('./cache.ts')
 after(() => rmSync(home, { recursive: true }))
 
-test('a cache entry appears whole or not at all, and is made once', async () => {
+test('a cache entry is created atomically and then reused', async () => {
   await assert.rejects(
     cached('broken', async (folder) => {
       writeFileSync(join(folder, 'half'), '')
@@ -33,7 +32,7 @@ test('a cache entry appears whole or not at all, and is made once', async () => 
   assert.ok(existsSync(join(first, 'whole')))
 })
 
-test('keys tell apart what was divided otherwise', () => {
+test('keys differ when the same text is split differently', () => {
   assert.notEqual(keyOf(['ab', 'c']), keyOf(['a', 'bc']))
   assert.equal(keyOf(['ab', 'c']), keyOf(['ab', 'c']))
 })

@@ -1,12 +1,12 @@
-// Where the test cluster's programs are kept between runs: outside the clone, one folder for each state of
-// their sources. Refuses: half-made entries; what is made appears under its name only when it is whole.
+// A cache for downloaded and built test tools, outside the repository. Each entry is a folder, and is renamed
+// into place only when it is complete.
 
 import { createHash } from 'node:crypto'
 import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { kubeCache } from './tools.ts'
 
-/** A short name for the state of some sources. */
+/** Returns a short hash of `parts`, for use in an entry name. */
 export function keyOf(parts: readonly (string | Uint8Array)[]): string {
   const hash = createHash('sha256')
   for (const part of parts) hash.update(`${part.length}:`).update(part)
@@ -14,21 +14,21 @@ export function keyOf(parts: readonly (string | Uint8Array)[]): string {
 }
 
 /**
- * The folder of that name; `make` fills it if it is not there. Two that make it at once do not harm each
- * other.
+ * Returns the folder of the named entry, calling `make` to fill it if it does not exist. Concurrent calls are
+ * safe.
  */
 export async function cached(name: string, make: (folder: string) => Promise<void>): Promise<string> {
   const folder = join(kubeCache(), name)
   if (existsSync(folder)) return folder
   mkdirSync(kubeCache(), { recursive: true })
-  const half = mkdtempSync(join(kubeCache(), '.half-'))
+  const staging = mkdtempSync(join(kubeCache(), '.half-'))
   try {
-    await make(half)
-    renameSync(half, folder)
+    await make(staging)
+    renameSync(staging, folder)
   } catch (error) {
     if (!existsSync(folder)) throw error
   } finally {
-    rmSync(half, { recursive: true, force: true })
+    rmSync(staging, { recursive: true, force: true })
   }
   return folder
 }

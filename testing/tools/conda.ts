@@ -1,12 +1,15 @@
-// Programs of conda-forge, which micromamba puts into a folder in seconds, without root and without touching
-// the system. Refuses: other channels.
+// Installs programs from conda-forge into a folder with micromamba. It needs no root and does not change the
+// system.
 
 import { spawnSync } from 'node:child_process'
 
-/** On a busy machine it unpacks for minutes. */
+/** Generous, because unpacking can take minutes on a busy machine. */
 const FETCH_MS = 15 * 60_000
 
-/** Puts packages, NAME or NAME=VERSION, into this folder: programs lie in its `bin`. Or returns why not. */
+/**
+ * Installs `packages` (NAME or NAME=VERSION) into `folder`, with the programs in its `bin`. Returns an error
+ * message, or undefined on success.
+ */
 export function fetchPrograms(folder: string, packages: readonly string[]): string | undefined {
   const args = [
     'create',

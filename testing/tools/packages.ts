@@ -1,6 +1,5 @@
-// Other people's BitTorrent libraries, at the versions that runs compare with: fetched once by their
-// registries' ordinary clients into the cache. Refuses: to change the system's own packages, and packages
-// that fetch more while they are installed (their versions are overridden by ones that bring all they need).
+// Installs pinned versions of third-party BitTorrent clients and libraries into the tool cache, for tests and
+// benchmarks. System packages are not modified.
 
 import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
@@ -8,22 +7,26 @@ import { dirname, join } from 'node:path'
 import { cached, keyOf } from './cache.ts'
 
 export const LIBTORRENT_VERSION = '2.1.1'
-/** The last whose module of uTP proxies still have. */
+/** The newest version whose uTP dependency is still available from Go module proxies. */
 const ANACROLIX_VERSION = 'v1.59.1'
 const RQBIT_VERSION = '9.1.0'
 const BUILD_MS = 60 * 60_000
-/** An unreachable index is given up after so long. */
+/** Timeout for pip, in case the index is unreachable. */
 const PIP_MS = 120_000
 
 const PACKAGES = {
   name: 'webtorrent-clients',
   private: true,
   dependencies: { 'bittorrent-tracker': '11.2.3', webtorrent: '3.0.21', 'playwright-core': '1.66.0' },
-  // These have no install script: node-datachannel 0.32 downloads its binary, ip-set 3 asks for pnpm by npx.
+  // Use versions without install scripts. node-datachannel 0.32 downloads its binary, and ip-set 3 runs pnpm
+  // through npx.
   overrides: { 'node-datachannel': '0.33.4', 'ip-set': '2.2.0' },
 }
 
-/** The folder whose node_modules has them. Rejects with npm's last words. */
+/**
+ * Installs WebTorrent and returns the folder that contains its node_modules. Rejects with npm's last error
+ * line.
+ */
 export function webTorrentPackages(): Promise<string> {
   const json = JSON.stringify(PACKAGES)
   return cached(`webtorrent-${keyOf([json])}`, async (folder) => {
@@ -37,19 +40,22 @@ export function webTorrentPackages(): Promise<string> {
   })
 }
 
-/** `torrent` of the Go module anacrolix/torrent. Rejects with the build's last words. */
+/**
+ * Builds the `torrent` command of anacrolix/torrent and returns its path. Rejects with the build's last error
+ * line.
+ */
 export async function anacrolixProgram(): Promise<string> {
   const version = ANACROLIX_VERSION
   const folder = await cached(`anacrolix-torrent-${version}`, async (folder) => {
     process.stderr.write(`building anacrolix/torrent ${version} with go, once\n`)
-    // uTP in C, which current compilers refuse, is not wanted.
+    // Disable cgo. The C implementation of uTP is not needed, and current compilers reject it.
     const env = { GOBIN: folder, CGO_ENABLED: '0' }
     build('go', ['install', `github.com/anacrolix/torrent/cmd/torrent@${version}`], env)
   })
   return join(folder, 'torrent')
 }
 
-/** The program of the crate rqbit, without its page. Rejects with the build's last words. */
+/** Builds rqbit without its web UI and returns its path. Rejects with the build's last error line. */
 export async function rqbitProgram(): Promise<string> {
   const folder = await cached(`rqbit-${RQBIT_VERSION}`, async (folder) => {
     process.stderr.write(`building rqbit ${RQBIT_VERSION} with cargo, once: some ten minutes\n`)
@@ -66,7 +72,7 @@ function build(tool: string, args: readonly string[], env: NodeJS.ProcessEnv): v
   if (done.status !== 0) throw new Error(done.stderr.trim().split('\n').at(-1))
 }
 
-/** The folder of the package, for the Python that is here. */
+/** Installs libtorrent's binding for the local Python and returns its folder. */
 export function libtorrentPackage(): Promise<string> {
   const run = (...args: string[]): string => {
     const done = spawnSync('python3', args, { encoding: 'utf8', timeout: PIP_MS })

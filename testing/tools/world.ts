@@ -1,5 +1,5 @@
-// A world of its own for a run that makes traffic: network, processes and mounts that end with it. Refuses:
-// to leave anything behind, whatever ends the run.
+// Runs a test in its own network, PID and mount namespaces, so that the kernel cleans up everything when it
+// ends.
 
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
@@ -10,11 +10,11 @@ export const canNamespace = (): boolean =>
   spawnSync('unshare', ['--net', 'ip', 'link', 'set', 'lo', 'up'], { stdio: 'ignore' }).status === 0
 
 /**
- * Runs this program again with a network, processes and mounts of its own: whatever ends it, the kernel ends
- * all that it started and takes back what it mounted. Resolves to its exit code; 130 after a signal.
+ * Runs `program` with Node.js in new network, PID and mount namespaces. However it ends, the kernel kills its
+ * descendants and removes its mounts. Returns its exit code, or 130 if this process received a signal.
  */
-export async function enterWorld(program: string, args: readonly string[]): Promise<number> {
-  const own = [
+export async function runInNamespaces(program: string, args: readonly string[]): Promise<number> {
+  const namespaceFlags = [
     '--net',
     '--mount',
     '--propagation',
@@ -24,20 +24,29 @@ export async function enterWorld(program: string, args: readonly string[]): Prom
     '--kill-child',
     '--mount-proc',
   ]
-  // Killed itself, this process can end nothing any more: then the kernel ends what it started.
-  const dying = ['setpriv', '--pdeathsig', 'KILL']
-  const bound = spawnSync(dying[0]!, [...dying.slice(1), 'true'], { stdio: 'ignore' }).status === 0
-  const whole = [...(bound ? dying : []), 'unshare', ...own, process.execPath, program, ...args]
-  const child = spawn(whole[0]!, whole.slice(1), { stdio: 'inherit' })
-  let told = false
+  // If this process is killed with SIGKILL, the parent-death signal makes the kernel kill the child.
+  const parentDeathPrefix = ['setpriv', '--pdeathsig', 'KILL']
+  const hasSetpriv =
+    spawnSync(parentDeathPrefix[0]!, [...parentDeathPrefix.slice(1), 'true'], { stdio: 'ignore' }).status ===
+    0
+  const command = [
+    ...(hasSetpriv ? parentDeathPrefix : []),
+    'unshare',
+    ...namespaceFlags,
+    process.execPath,
+    program,
+    ...args,
+  ]
+  const child = spawn(command[0]!, command.slice(1), { stdio: 'inherit' })
+  let interrupted = false
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
-    // Others would end this process at once, before what it started has ended.
+    // Other handlers would exit at once, before the child has ended.
     process.removeAllListeners(signal)
     process.on(signal, () => {
-      told = true
+      interrupted = true
       child.kill('SIGKILL')
     })
   }
   const [code] = (await once(child, 'exit')) as [number | null]
-  return told ? 130 : (code ?? 1)
+  return interrupted ? 130 : (code ?? 1)
 }

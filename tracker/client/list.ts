@@ -3,7 +3,7 @@
 
 import { once } from 'node:events'
 import { OK } from '@skep/cli/exit-codes.ts'
-import { fitted, harmless } from '@skep/cli/screen.ts'
+import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/screen.ts'
 import { ListSwarmsRequest_Order as ByOrder } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { counted } from '@skep/wire/words.ts'
 import { printChanges } from './changes.ts'
@@ -53,7 +53,7 @@ export async function listSwarms(service: Service, options: Listing): Promise<nu
 }
 
 const countsOf = (shown: number, total: number, filter: string): string =>
-  `${shown < total ? `${shown.toLocaleString('en')} of ` : ''}${counted(total, 'swarm')}${filter === '' ? '' : ` with "${harmless(filter)}"`}`
+  `${shown < total ? `${shown.toLocaleString('en')} of ` : ''}${counted(total, 'swarm')}${filter === '' ? '' : ` with "${sanitizeForTerminal(filter)}"`}`
 
 /** Writes to standard output, respecting backpressure. */
 async function print(text: string): Promise<void> {
@@ -71,7 +71,11 @@ export async function watchList(service: Service, options: Listing, signal: Abor
     (watched, columns, rows) => {
       const { head, row } = tableOf(columns)
       const swarms = watched.top(sort, reverse, Math.min(limit, rows - 2))
-      return [head, ...swarms.map(row), fitted(countsOf(swarms.length, watched.swarms.size, filter), columns)]
+      return [
+        head,
+        ...swarms.map(row),
+        truncateToColumns(countsOf(swarms.length, watched.swarms.size, filter), columns),
+      ]
     },
   )
 }

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { create } from '@bufbuild/protobuf'
 import { createValidator } from '@bufbuild/protovalidate'
-import { fitted } from '@skep/cli/screen.ts'
+import { truncateToColumns } from '@skep/cli/screen.ts'
 import {
   ListedSwarmSchema,
   PublishRequestSchema,
@@ -65,7 +65,7 @@ test('table rows fit the terminal width and contain no escape sequences from nam
   })
   for (const columns of [40, 80, 120]) {
     const { head, row } = tableOf(columns)
-    for (const line of [head, row(swarm)]) assert.equal(fitted(line, columns), line)
+    for (const line of [head, row(swarm)]) assert.equal(truncateToColumns(line, columns), line)
     assert(!row(swarm).includes('\x1b'))
   }
   assert.match(tableOf(Number.POSITIVE_INFINITY).row(swarm), /1,234,567 .*(ab){20} {2}日本.*x{200}$/)

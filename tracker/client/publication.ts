@@ -3,7 +3,7 @@
 import { randomBytes } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import type { MessageInitShape } from '@bufbuild/protobuf'
-import { harmless } from '@skep/cli/screen.ts'
+import { sanitizeForTerminal } from '@skep/cli/screen.ts'
 import type { Metainfo } from '@skep/wire/metainfo.ts'
 import { peerIdPrefix } from '@skep/wire/peer-id.ts'
 import type {
@@ -68,14 +68,14 @@ export function publishedText(
 ): { readonly what: string; readonly swarm: string; readonly seeder: string } {
   const registered = publication!
   const { seeders, leechers, completed, externalAddress } = counts
-  const file = `${harmless(request.name)}, ${formatMetadata(request)}`
+  const file = `${sanitizeForTerminal(request.name)}, ${formatMetadata(request)}`
   const what = matchesPublication(request, registered)
     ? [
-        `${known ? 'Published already' : 'Published'}: ${harmless(registered.name)}`,
+        `${known ? 'Published already' : 'Published'}: ${sanitizeForTerminal(registered.name)}`,
         `  ${formatMetadata(registered)}`,
       ]
     : [
-        `Not changed: somebody else has published it as ${harmless(registered.name)}, ${formatMetadata(registered)}`,
+        `Not changed: somebody else has published it as ${sanitizeForTerminal(registered.name)}, ${formatMetadata(registered)}`,
         `  The file says ${file}; --replace changes it, with the network key of the cluster`,
       ]
   return {

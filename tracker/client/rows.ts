@@ -1,6 +1,6 @@
 // Formats swarms and peers as aligned text, truncated to the terminal width and with names sanitized.
 
-import { fitted, harmless } from '@skep/cli/screen.ts'
+import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/screen.ts'
 import { showMilliseconds } from '@skep/cli/values.ts'
 import type { ListedSwarm, SwarmPeers } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { counted, size } from '@skep/wire/words.ts'
@@ -42,7 +42,7 @@ export function tableOf(columns: number): {
 } {
   const shown = columnsOf(columns < WIDE_COLUMNS ? SHORT_HASH_DIGITS : 40)
   const line = (cells: readonly string[], name: string): string =>
-    fitted(`${cells.map((cell, i) => cell.padStart(shown[i]!.width)).join('')}  ${name}`, columns)
+    truncateToColumns(`${cells.map((cell, i) => cell.padStart(shown[i]!.width)).join('')}  ${name}`, columns)
   return {
     head: line(
       shown.map(({ title }) => title),
@@ -51,7 +51,7 @@ export function tableOf(columns: number): {
     row: (swarm) =>
       line(
         shown.map(({ text }) => text(swarm)),
-        swarm.publication === undefined ? '-' : harmless(swarm.publication.name),
+        swarm.publication === undefined ? '-' : sanitizeForTerminal(swarm.publication.name),
       ),
   }
 }
@@ -62,7 +62,10 @@ export function swarmText(swarm: ListedSwarm, peers: SwarmPeers | undefined): st
   const published =
     facts === undefined
       ? ['Nobody has published it: it has no name here.']
-      : [harmless(facts.name), `  ${formatMetadata(facts)}, published ${age(facts.ageSeconds)} ago`]
+      : [
+          sanitizeForTerminal(facts.name),
+          `  ${formatMetadata(facts)}, published ${age(facts.ageSeconds)} ago`,
+        ]
   return [
     ...published,
     `  info-hash ${hex(infoHash)}`,

@@ -2,7 +2,7 @@
 
 import { OK } from '@skep/cli/exit-codes.ts'
 import { LiveScreen } from '@skep/cli/live-screen.ts'
-import { fitted, harmless } from '@skep/cli/screen.ts'
+import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/screen.ts'
 import type { SwarmWatchEvent } from './watch.ts'
 import { Watched } from './watched.ts'
 
@@ -19,7 +19,10 @@ export async function drawSwarms(
   let lost = ''
   const screen = new LiveScreen(process.stdout, (columns, rows) => [
     ...lines(watched, columns, rows - 1).slice(0, rows - 1),
-    fitted(harmless(lost === '' ? `${source()}; Ctrl-C ends this` : `${lost}; trying again`), columns),
+    truncateToColumns(
+      sanitizeForTerminal(lost === '' ? `${source()}; Ctrl-C ends this` : `${lost}; trying again`),
+      columns,
+    ),
   ])
   try {
     for await (const one of events) {

@@ -4,7 +4,7 @@
 import { Code } from '@connectrpc/connect'
 import { UsageError } from '@skep/cli/command.ts'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
-import { fitted } from '@skep/cli/screen.ts'
+import { truncateToColumns } from '@skep/cli/screen.ts'
 import { readInfoHash } from '@skep/wire/info-hash.ts'
 import { printChanges } from './changes.ts'
 import { swarmText } from './rows.ts'
@@ -38,7 +38,7 @@ export async function showSwarm(
       (watched, columns) => {
         const swarm = watched.swarms.get(digits)
         const text = swarm === undefined ? `No swarm ${digits}` : swarmText(swarm, watched.peers.get(digits))
-        return text.split('\n').map((line) => fitted(line, columns))
+        return text.split('\n').map((line) => truncateToColumns(line, columns))
       },
     )
   const watched = new Watched()

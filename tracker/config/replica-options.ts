@@ -6,13 +6,13 @@ import {
   count,
   FOLDER,
   HOST,
+  HOST_PORTS,
   MEMBERS,
   milliseconds,
   millisecondsOrNever,
   OPTIONAL_FILE,
   OPTIONAL_FOLDER,
-  OPTIONAL_PLACE,
-  PLACES,
+  OPTIONAL_HOST_PORT,
   PORT,
   SWITCH,
 } from '@skep/cli/values.ts'
@@ -66,7 +66,7 @@ export const REPLICA_OPTIONS: Options<
   join: {
     flag: 'join',
     group: 'replicas',
-    type: PLACES,
+    type: HOST_PORTS,
     default: [],
     sentence:
       'Replicas of an existing cluster to join. This replica starts as a learner and is promoted when it has caught up.',
@@ -97,7 +97,7 @@ export const REPLICA_OPTIONS: Options<
   replicaAddress: {
     flag: 'replica-address',
     group: 'replicas',
-    type: OPTIONAL_PLACE,
+    type: OPTIONAL_HOST_PORT,
     default: null,
     defaultText: 'its address in --initial-members, or else --replica-host and --replica-port',
     sentence:

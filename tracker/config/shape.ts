@@ -1,7 +1,7 @@
 // Types of a replica's configuration. The options and their descriptions are in options.ts.
 
 import type { Option } from '@skep/cli/options.ts'
-import type { MemberPlace } from '@skep/cli/values.ts'
+import type { NamedMemberAddress } from '@skep/cli/values.ts'
 
 /** A replica's effective configuration, after merging all sources. */
 export type TrackerConfig = {
@@ -23,7 +23,7 @@ export type TrackerConfig = {
   readonly replicaTlsCa: string | null
   readonly replicaTls: 'optional' | 'required'
   readonly replicaTlsPort: number
-  readonly initialMembers: readonly MemberPlace[]
+  readonly initialMembers: readonly NamedMemberAddress[]
   readonly join: readonly string[]
   readonly peersFile: string | null
   readonly learner: boolean

@@ -13,7 +13,7 @@ import { pipeline } from 'node:stream'
 import { type ConnectRouter, createContextValues } from '@connectrpc/connect'
 import { connectNodeAdapter } from '@connectrpc/connect-node'
 import type { Certificate } from '@skep/cli/certificates.ts'
-import { Securing, TLS_FIRST } from '@skep/cli/securing.ts'
+import { TLS_HANDSHAKE_BYTE, TlsAcceptor } from '@skep/cli/securing.ts'
 import { RELAYED_HEADER } from '@skep/wire/relaying.ts'
 import { acceptDeprecatedNames } from '../http/aliases.ts'
 import { HandshakeLimiter, KnownNetworks } from '../replica/transport/strangers.ts'
@@ -140,7 +140,7 @@ class ControlListener {
   readonly server = createServer((socket) => this.onConnection(socket))
   private readonly options: ControlServerOptions
   private readonly names: readonly string[]
-  private readonly securing: Securing | null
+  private readonly securing: TlsAcceptor | null
   private readonly calls: ReturnType<typeof connectNodeAdapter>
   private readonly connections = new Map<object, Connection>()
   /** The authenticated caller of each request. */
@@ -165,7 +165,7 @@ class ControlListener {
 
   constructor(options: ControlServerOptions) {
     this.options = options
-    this.securing = options.tls ? new Securing(options.tls.certificate) : null
+    this.securing = options.tls ? new TlsAcceptor(options.tls.certificate) : null
     this.names = [hostname(), options.controlHost, ...(options.names ?? [])]
     this.calls = connectNodeAdapter({
       routes(router) {
@@ -211,7 +211,7 @@ class ControlListener {
     socket.once('readable', () => {
       const first = socket.read() as Buffer | null
       if (first === null) return socket.destroy()
-      if (this.securing === null || first[0] !== TLS_FIRST) this.dispatch(connection, socket, first)
+      if (this.securing === null || first[0] !== TLS_HANDSHAKE_BYTE) this.dispatch(connection, socket, first)
       else
         this.securing.accept(
           socket,

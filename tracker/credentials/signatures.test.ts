@@ -6,7 +6,7 @@ import { createHmac } from 'node:crypto'
 import { test } from 'node:test'
 import { percentEncode, strictAnnounceReply } from '@skep/wire/http-tracker.ts'
 import { type ClientKey, type Hmac, signedHeaders, signedTarget, signedUrlData } from '@skep/wire/signing.ts'
-import { ANNOUNCE_BYTES, decodeAnswer, encodeRequest } from '@skep/wire/udp-tracker.ts'
+import { ANNOUNCE_BYTES, decodeUdpResponse, encodeRequest } from '@skep/wire/udp-tracker.ts'
 import { get, setUp } from '../http/client.case.ts'
 import { LocalReplica } from '../http/local.case.ts'
 import { addEntry, revokeEntry } from '../swarm/credential-entry.ts'
@@ -95,7 +95,7 @@ test('UDP: a signature is valid only for the announce that it covers', async (t)
   const url = (transactionId: number) =>
     Buffer.from(signedUrlData(key, announce(transactionId).subarray(0, ANNOUNCE_BYTES), '/announce', hmac))
   const send = (datagram: Uint8Array): string => {
-    const response = decodeAnswer(bench.handle(datagram, address, 1)!, 4)
+    const response = decodeUdpResponse(bench.handle(datagram, address, 1)!, 4)
     return response.kind === 'error' ? response.message : ''
   }
   assert.equal(send(announce(1)), AUTH_FAILURE_MESSAGES[MISSING_OVER_UDP], 'it sends no URL')

@@ -9,7 +9,7 @@ import { ConnectError, createClient } from '@connectrpc/connect'
 import { createGrpcTransport } from '@connectrpc/connect-node'
 import { percentEncode, strictAnnounceReply, strictScrapeReply } from '@skep/wire/http-tracker.ts'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { decodeAnswer, encodeRequest, type Request } from '@skep/wire/udp-tracker.ts'
+import { decodeUdpResponse, encodeRequest, type Request } from '@skep/wire/udp-tracker.ts'
 import { WebSocket } from 'ws'
 import { get, setUp } from '../http/client.case.ts'
 import { LocalReplica, MEMBER } from '../http/local.case.ts'
@@ -161,12 +161,12 @@ const byUdp =
         replica.turn()
         response = bench.resolve(APPLIED)
       }
-      const result = decodeAnswer(response!, 4)
+      const result = decodeUdpResponse(response!, 4)
       return result.kind === 'error' ? result.message : result.kind === request.kind ? '' : result.kind
     }
     const connected = (n: number): bigint => {
       const connect = encodeRequest({ kind: 'connect', transactionId: 1 })
-      const response = decodeAnswer(bench.handle(connect, Uint8Array.of(8, 8, 8, n), 7000 + n)!, 4)
+      const response = decodeUdpResponse(bench.handle(connect, Uint8Array.of(8, 8, 8, n), 7000 + n)!, 4)
       return response.kind === 'connect' ? response.connectionId : 0n
     }
     return {

@@ -3,7 +3,7 @@
 
 import { readFileSync } from 'node:fs'
 import { UsageError } from '@skep/cli/command.ts'
-import { fileFault } from '@skep/cli/complain.ts'
+import { describeFileError } from '@skep/cli/complain.ts'
 import { suggestion } from '@skep/cli/nearest.ts'
 import { formatNetwork } from '@skep/wire/network.ts'
 import { AccessList, AccessOperation } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
@@ -128,7 +128,7 @@ function hashesOfFile(words: readonly string[], of: ListEntryType): Uint8Array {
   try {
     text = readFileSync(path === '-' ? 0 : path, 'utf8')
   } catch (cause) {
-    throw new UsageError(`${path}: ${fileFault(cause)}`, { cause })
+    throw new UsageError(`${path}: ${describeFileError(cause)}`, { cause })
   }
   const read = readInfoHashes(text, of)
   if (!read.ok) throw new UsageError(`${path}: ${read.faults.join('; ')}. Nothing was changed.`)

@@ -6,7 +6,7 @@
 import { UsageError } from '@skep/cli/command.ts'
 import { FAILURE } from '@skep/cli/exit-codes.ts'
 import type { StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { type Runs, trackerRecord } from '@skep/wire/tracker-records.ts'
+import { type TrackerPort, trackerRecord } from '@skep/wire/tracker-records.ts'
 import { type CtlContext, type CtlSubcommand, KEYS } from './asked.ts'
 
 export const ANNOUNCE_LIST_CALLS: readonly CtlSubcommand[] = [
@@ -146,7 +146,7 @@ export const tiersOf = (endpoints: readonly AnnounceEndpoint[], only?: Protocol)
 /** Returns the BEP 34 TXT record for each host name. IP addresses are skipped. */
 export function recordsOf(endpoints: readonly AnnounceEndpoint[], only?: Protocol): Map<string, string> {
   const named = endpoints.filter(({ host }) => !/^\[|^[\d.]+$/.test(host))
-  const ports = (protocol: Runs['protocol'], of: readonly number[]): Runs[] =>
+  const ports = (protocol: TrackerPort['protocol'], of: readonly number[]): TrackerPort[] =>
     [...new Set(of)].map((port) => ({ protocol, port }))
   return new Map(
     [...Map.groupBy(named, ({ host }) => host)].map(([host, own]) => [

@@ -5,7 +5,7 @@
 import { chmodSync, existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { join } from 'node:path'
-import { Authority, type KeyPair, makeAuthority } from '@skep/cli/authority.ts'
+import { CertificateAuthority, createCertificateAuthority, type KeyPair } from '@skep/cli/authority.ts'
 import { UsageError } from '@skep/cli/command.ts'
 import type { CtlContext, CtlSubcommand } from './asked.ts'
 
@@ -75,7 +75,7 @@ function namesOf(word: string): readonly string[] {
   return names.includes('localhost') ? [...new Set([...names, '127.0.0.1', '::1'])] : names
 }
 
-function loadOrCreateCa(folder: string): { authority: Authority; made: boolean } {
+function loadOrCreateCa(folder: string): { authority: CertificateAuthority; made: boolean } {
   const files = { cert: join(folder, 'ca.crt'), key: join(folder, 'ca.key') }
   const existing = [files.cert, files.key].filter((path) => existsSync(path))
   if (existing.length === 1)
@@ -83,13 +83,16 @@ function loadOrCreateCa(folder: string): { authority: Authority; made: boolean }
       `certs: ${existing[0]} is there without its other half; put that back, or take this one away`,
     )
   if (existing.length === 0) {
-    const authority = makeAuthority(`Skep development ${new Date().toISOString().slice(0, 10)}`, CA_DAYS)
+    const authority = createCertificateAuthority(
+      `Skep development ${new Date().toISOString().slice(0, 10)}`,
+      CA_DAYS,
+    )
     write(files, authority.pair)
     return { authority, made: true }
   }
   try {
     const [cert, key] = [files.cert, files.key].map((path) => readFileSync(path, 'utf8')) as [string, string]
-    return { authority: new Authority({ cert, key }), made: false }
+    return { authority: new CertificateAuthority({ cert, key }), made: false }
   } catch (error) {
     throw new UsageError(`certs: ${files.cert} cannot be used: ${(error as Error).message}`)
   }

@@ -3,7 +3,7 @@
 
 import { UsageError } from '@skep/cli/command.ts'
 import { suggestion } from '@skep/cli/nearest.ts'
-import { harmless } from '@skep/cli/screen.ts'
+import { sanitizeForTerminal } from '@skep/cli/screen.ts'
 import type { Key } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { CtlContext, CtlSubcommand } from './asked.ts'
 import { EXPIRES, expiryText, isoTime, lifetimeOf, seenText } from './lifetime.ts'
@@ -49,12 +49,16 @@ async function keys(context: CtlContext, action = 'list', name?: string): Promis
     await client.revokeKey({ name: name! }).catch(async (error: unknown) => {
       throw await withNameSuggestion(error, name!, () => allKeys(client))
     })
-    print(json ? '{}' : `the key ${harmless(name!)} signs nothing any more`)
+    print(json ? '{}' : `the key ${sanitizeForTerminal(name!)} signs nothing any more`)
   }
   return
 }
 
-const rowOf = (key: Key): string[] => [harmless(key.name), expiryText(key.expiresAt), seenText(key)]
+const rowOf = (key: Key): string[] => [
+  sanitizeForTerminal(key.name),
+  expiryText(key.expiresAt),
+  seenText(key),
+]
 
 const jsonOf = ({ name, expiresAt, createdAt, seenSecondsAgo }: Key): object => ({
   name,

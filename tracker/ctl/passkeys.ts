@@ -4,7 +4,7 @@
 
 import { UsageError } from '@skep/cli/command.ts'
 import { suggestion } from '@skep/cli/nearest.ts'
-import { harmless } from '@skep/cli/screen.ts'
+import { sanitizeForTerminal } from '@skep/cli/screen.ts'
 import { type Passkey, PasskeyMode } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { rounded, size } from '@skep/wire/words.ts'
 import { readInfoHash } from '../access/info-hash-list.ts'
@@ -87,7 +87,7 @@ const ORDERS: Readonly<Record<(typeof SORTS)[number], (a: Passkey, b: Passkey) =
 const HEAD = ['name', 'torrent', 'expires', 'peers', 'down', 'up', 'ratio', 'last seen']
 
 const rowOf = (passkey: Passkey): string[] => [
-  harmless(passkey.name),
+  sanitizeForTerminal(passkey.name),
   passkey.infoHash.length === 0 ? 'all' : hex(passkey.infoHash),
   expiryText(passkey.expiresAt),
   passkey.maxPeers === 0 ? String(passkey.peers) : `${passkey.peers} of ${passkey.maxPeers}`,
@@ -134,7 +134,7 @@ async function printUrls(context: CtlContext, name: string, isNew: boolean): Pro
       ),
     )
   else print(tiers.join('\n\n'))
-  note(`whoever has one of these URLs is taken for ${harmless(name)}: give them to nobody else`)
+  note(`whoever has one of these URLs is taken for ${sanitizeForTerminal(name)}: give them to nobody else`)
   if (endpoints.length === 0) note('put the name that clients know this replica by in place of 127.0.0.1')
   note('udp:// carries a passkey in clients made with libtorrent, such as qBittorrent; others need http://')
   if (status.passkeys === PasskeyMode.OFF)
@@ -172,7 +172,9 @@ async function revoke({ client, json, print }: CtlContext, name: string): Promis
     throw await withNameSuggestion(error, name, () => allPasskeys(client))
   })
   print(
-    json ? '{}' : `the passkey of ${harmless(name)} is refused from now on, and its peers leave the swarms`,
+    json
+      ? '{}'
+      : `the passkey of ${sanitizeForTerminal(name)} is refused from now on, and its peers leave the swarms`,
   )
 }
 

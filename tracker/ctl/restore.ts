@@ -5,7 +5,7 @@
 import { randomBytes } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { fileFault } from '@skep/cli/complain.ts'
+import { describeFileError } from '@skep/cli/complain.ts'
 import { FAILURE, IO, TEMPORARY, USAGE } from '@skep/cli/exit-codes.ts'
 import {
   Role,
@@ -47,7 +47,7 @@ export async function verifyBackup(
   try {
     return await checkExport(readFilePieces(file))
   } catch (error) {
-    note(`${file}: ${fileFault(error)}`)
+    note(`${file}: ${describeFileError(error)}`)
     return error instanceof ExportDamaged ? FAILURE : IO
   }
 }

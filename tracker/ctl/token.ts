@@ -4,7 +4,7 @@
 
 import { UsageError } from '@skep/cli/command.ts'
 import { suggestion } from '@skep/cli/nearest.ts'
-import { harmless } from '@skep/cli/screen.ts'
+import { sanitizeForTerminal } from '@skep/cli/screen.ts'
 import type { Token, TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { TOKEN_ROLES } from '../control/credential-calls.ts'
 import { ROLES, type Role } from '../control/roles.ts'
@@ -73,7 +73,7 @@ async function token(context: CtlContext, action = 'read', name?: string): Promi
     await client.revokeToken({ name: name! }).catch(async (error: unknown) => {
       throw await withNameSuggestion(error, name!, async () => (await client.listTokens({})).tokens)
     })
-    print(json ? '{}' : `the token ${harmless(name!)} opens nothing any more`)
+    print(json ? '{}' : `the token ${sanitizeForTerminal(name!)} opens nothing any more`)
   }
   return
 }
@@ -96,7 +96,7 @@ function roleOf(given: unknown = 'reader'): TokenRole {
 const roleName = (role: TokenRole): Role | '?' => ROLES.find((each) => TOKEN_ROLES[each] === role) ?? '?'
 
 const rowOf = ({ name, role, expiresAt, createdAt }: Token): string[] => [
-  harmless(name),
+  sanitizeForTerminal(name),
   roleName(role),
   expiryText(expiresAt),
   isoTime(createdAt)!.slice(0, 10),

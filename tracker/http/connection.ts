@@ -4,7 +4,7 @@
 // the connection waits for its next time slice.
 
 import type { Socket } from 'node:net'
-import { TLS_FIRST } from '@skep/cli/securing.ts'
+import { TLS_HANDSHAKE_BYTE } from '@skep/cli/securing.ts'
 import { monotonicMs } from '../threads/state.ts'
 import type { ClientAddress } from './address.ts'
 import { bodyOf } from './body.ts'
@@ -251,7 +251,7 @@ export class Connection implements Waiter, ConnectionSource {
    */
   private detectOtherProtocol(text: string): boolean {
     const { owner } = this
-    if (text.charCodeAt(0) === TLS_FIRST && owner.tls !== 'off' && !this.secure) {
+    if (text.charCodeAt(0) === TLS_HANDSHAKE_BYTE && owner.tls !== 'off' && !this.secure) {
       this.queued = true
       this.setBuffered(text)
       owner.handshake(this.place, () => {

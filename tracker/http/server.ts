@@ -3,7 +3,7 @@
 
 import type { Socket } from 'node:net'
 import type { Certificate } from '@skep/cli/certificates.ts'
-import { Securing } from '@skep/cli/securing.ts'
+import { TlsAcceptor } from '@skep/cli/securing.ts'
 import type { StoreBuffers } from '../swarm/layout.ts'
 import { DeniedNetworks } from '../swarm/networks.ts'
 import { Store } from '../swarm/store.ts'
@@ -140,7 +140,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   private readonly places: AddressQuotas
   private readonly handshakes = new Handshakes()
   private readonly connections = new Set<TrackedConnection>()
-  private readonly securing: Securing | null
+  private readonly securing: TlsAcceptor | null
   private readonly calls: Calls
   /** Connections that wait for their next time slice, in order. */
   private queue: Schedulable[] = []
@@ -156,7 +156,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   constructor(options: HttpOptions) {
     this.options = options
     this.control = new Control(options.control)
-    this.securing = options.tls ? new Securing(options.tls.certificate) : null
+    this.securing = options.tls ? new TlsAcceptor(options.tls.certificate) : null
     this.networks = new TrustedNetworks(options.trustedProxies)
     this.places = new AddressQuotas(
       Math.max(MIN_CONNECTIONS_PER_ADDRESS, Math.ceil(options.maxConnections / ADDRESS_SHARE_DIVISOR)),

@@ -8,14 +8,14 @@ import { Agent, type RequestOptions, request } from 'node:https'
 import { connect, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
 import { type ConnectionOptions, createSecureContext, type TLSSocket, connect as tlsConnect } from 'node:tls'
-import { makeAuthority } from '@skep/cli/authority.ts'
+import { createCertificateAuthority } from '@skep/cli/authority.ts'
 import type { Certificate } from '@skep/cli/certificates.ts'
 import { externalIpText, strictAnnounceReply } from '@skep/wire/http-tracker.ts'
 import { WebSocket } from 'ws'
 import { announce, get, line, query, raw, setUp, statuses, until } from './client.case.ts'
 import type { HttpOptions, TlsOptions } from './server.ts'
 
-const certificateAuthority = makeAuthority('Test', 2)
+const certificateAuthority = createCertificateAuthority('Test', 2)
 const ca = certificateAuthority.pair.cert
 const issue = (name: string): Certificate => {
   const pem = certificateAuthority.issue({ names: [name, '127.0.0.1'], days: 1 })

@@ -10,9 +10,9 @@ import { TEMPORARY, USAGE } from '@skep/cli/exit-codes.ts'
 import { SettledFile } from '@skep/cli/settled-file.ts'
 import { WatchedFile } from '@skep/cli/watched-file.ts'
 import {
-  KEY_LEAST,
-  KEY_MOST,
   listingToken as listingTokenOf,
+  MAX_NETWORK_KEY_LENGTH,
+  MIN_NETWORK_KEY_LENGTH,
   controlToken as tokenOf,
 } from '@skep/wire/network-key.ts'
 import { MAX_KEYS, pskOf } from '../replica/transport/psk.ts'
@@ -86,10 +86,10 @@ function keysOfText(text: string, path: string): readonly string[] {
   const lines = text.split(/\r?\n/).map((line) => line.trim())
   const keys = [...new Set(lines.filter((line) => line !== ''))]
   for (const key of keys.length === 0 ? [''] : keys)
-    if (key.length < KEY_LEAST || key.length > KEY_MOST) {
+    if (key.length < MIN_NETWORK_KEY_LENGTH || key.length > MAX_NETWORK_KEY_LENGTH) {
       const which = keys.length < 2 ? '' : ` in line ${lines.indexOf(key) + 1}`
       throw new NetworkKeyError(
-        `network key ${path} has ${key.length} characters${which}: ${KEY_LEAST} to ${KEY_MOST} are needed. Make one with: openssl rand -hex 32`,
+        `network key ${path} has ${key.length} characters${which}: ${MIN_NETWORK_KEY_LENGTH} to ${MAX_NETWORK_KEY_LENGTH} are needed. Make one with: openssl rand -hex 32`,
       )
     }
   if (keys.length > MAX_KEYS)

@@ -6,7 +6,7 @@ import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import { setTimeout as wait } from 'node:timers/promises'
 import type { Endpoint } from '@skep/cli/values.ts'
-import { type Discovered, decodeDiscovered, encodeQuestion } from '@skep/wire/discovery.ts'
+import { type Discovered, decodeDiscovered, encodeDiscoveryQuery } from '@skep/wire/discovery.ts'
 import { groupsOn, type Link } from './links.ts'
 
 /** Retransmission interval for queries. */
@@ -31,7 +31,7 @@ export async function queryLinks(
   timeoutMs: number,
   enough = new AbortController().signal,
 ): Promise<Found[]> {
-  const query = encodeQuestion(randomInt(2 ** 32))
+  const query = encodeDiscoveryQuery(randomInt(2 ** 32))
   const found = new Map<string, Found>()
   const first = new AbortController()
   const stop = AbortSignal.any([first.signal, enough])

@@ -2,7 +2,7 @@
 // are rejected with a counter and a sliding window per session. Replays are rejected because a sender must
 // echo this sidecar's session ID, which changes every minute. The number of sessions is bounded.
 
-import { HEARD_MOST, type Neighbour, type Said } from '@skep/wire/neighbour.ts'
+import { MAX_HEARD_SESSIONS, type Neighbour, type NeighbourMessage } from '@skep/wire/neighbour.ts'
 
 /** Lifetime of this sidecar's session ID. The previous one also stays valid. */
 const SESSION_MS = 60_000
@@ -45,7 +45,7 @@ export class Neighbours {
   }
 
   /** Returns the session fields for the next outgoing message. */
-  speak(nowMs: number): Pick<Said, 'session' | 'counter' | 'heard'> {
+  speak(nowMs: number): Pick<NeighbourMessage, 'session' | 'counter' | 'heard'> {
     if (nowMs - this.ownSinceMs >= SESSION_MS) {
       this.before = this.own
       this.own = this.makeSession()
@@ -55,10 +55,10 @@ export class Neighbours {
     const heard = [...this.sessions]
       .filter(([, { heardMs }]) => nowMs - heardMs < GONE_MS)
       .map(([session]) => session)
-    return { session: this.own, counter: ++this.counter, heard: heard.slice(-HEARD_MOST) }
+    return { session: this.own, counter: ++this.counter, heard: heard.slice(-MAX_HEARD_SESSIONS) }
   }
 
-  take({ neighbour, session, counter, heard }: Said, nowMs: number): NeighborResult {
+  take({ neighbour, session, counter, heard }: NeighbourMessage, nowMs: number): NeighborResult {
     if (session === this.own || session === this.before) return 'own'
     if (!this.isFirst(session, counter, nowMs)) return 'again'
     if (!heard.includes(this.own) && (this.before === '' || !heard.includes(this.before))) return 'unproven'

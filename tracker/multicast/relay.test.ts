@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import { test } from 'node:test'
-import { decodeDiscovered, encodeQuestion } from '@skep/wire/discovery.ts'
+import { decodeDiscovered, encodeDiscoveryQuery } from '@skep/wire/discovery.ts'
 import { ProxyHeader, SPP_BYTES, writeSpp } from '@skep/wire/proxy-header.ts'
-import { decodeAnswer, decodeRequest, encodeAnswer, encodeRequest } from '@skep/wire/udp-tracker.ts'
+import { decodeRequest, decodeUdpResponse, encodeRequest, encodeUdpResponse } from '@skep/wire/udp-tracker.ts'
 import { newCounts } from './counters.ts'
 import type { Facts } from './facts.ts'
 import { sealingKey } from './sealing.ts'
@@ -89,7 +89,7 @@ async function world(replica: (forwarded: ForwardedRequest) => void) {
 
 const connected = (request: Uint8Array): Uint8Array => {
   const { transactionId } = decodeRequest(request) as { transactionId: number }
-  return encodeAnswer({ kind: 'connect', transactionId, connectionId: 5n }, 4)
+  return encodeUdpResponse({ kind: 'connect', transactionId, connectionId: 5n }, 4)
 }
 
 test('a request reaches the replica with the client address, and the response reaches the client', {
@@ -102,7 +102,7 @@ test('a request reaches the replica with the client address, and the response re
   })
   w.send(encodeRequest({ kind: 'connect', transactionId: 77 }))
   const [bytes, from] = (await once(w.client, 'message')) as [Uint8Array, { port: number }]
-  assert.deepEqual(decodeAnswer(bytes, 4), { kind: 'connect', transactionId: 77, connectionId: 5n })
+  assert.deepEqual(decodeUdpResponse(bytes, 4), { kind: 'connect', transactionId: 77, connectionId: 5n })
   assert.notEqual(from.port, 0)
   assert.equal(headers[0]!.clientPort, w.client.address().port)
   assert.deepEqual([...headers[0]!.addresses.subarray(12, 16)], [127, 0, 0, 1])
@@ -122,13 +122,13 @@ test('a discovery query is answered only if the replica accepts its connect requ
     if (leads) answer(connected(request))
     received.resolve()
   })
-  w.send(encodeQuestion(1))
+  w.send(encodeDiscoveryQuery(1))
   await received.promise
   leads = true
   received = Promise.withResolvers()
   // A query shorter than the largest response is dropped, which prevents amplification.
-  w.send(encodeQuestion(2).subarray(0, 1199))
-  w.send(encodeQuestion(0xfffffff3))
+  w.send(encodeDiscoveryQuery(2).subarray(0, 1199))
+  w.send(encodeDiscoveryQuery(0xfffffff3))
   const [bytes] = (await once(w.client, 'message')) as [Uint8Array]
   const answer = decodeDiscovered(bytes)!
   assert.equal(answer.transaction, 0xfffffff3)
@@ -144,12 +144,12 @@ test('a discovery query is answered only if the replica accepts its connect requ
 
 test('discovery responses are rate-limited per address', { skip }, async () => {
   const w = await world(({ request, answer }) => answer(connected(request)))
-  for (let i = 0; i < 100; i++) w.send(encodeQuestion(i))
+  for (let i = 0; i < 100; i++) w.send(encodeDiscoveryQuery(i))
   // This request marks the end, since it is processed after all the queries.
   w.send(encodeRequest({ kind: 'connect', transactionId: 77 }))
   for (;;) {
     const [bytes] = (await once(w.client, 'message')) as [Uint8Array]
-    if (decodeAnswer(bytes, 4).kind === 'connect') break
+    if (decodeUdpResponse(bytes, 4).kind === 'connect') break
   }
   assert.equal(w.counts.queries, 100)
   assert.equal(w.counts.discovered + w.counts.queriesRefused, 100)

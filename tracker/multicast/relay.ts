@@ -3,7 +3,13 @@
 // senders are dropped. The request path does not allocate.
 
 import type { Endpoint } from '@skep/cli/values.ts'
-import { HEAD_BYTES, kindOf, NEIGHBOUR, QUESTION, QUESTION_BYTES } from '@skep/wire/discovery.ts'
+import {
+  DISCOVERY_QUERY,
+  DISCOVERY_QUERY_BYTES,
+  HEAD_BYTES,
+  kindOf,
+  NEIGHBOUR,
+} from '@skep/wire/discovery.ts'
 import { isMapped, mappedAddress } from '@skep/wire/proxy-header.ts'
 import { CONNECT, CONNECT_BYTES, encodeRequest } from '@skep/wire/udp-tracker.ts'
 import type { BatchSocket } from '../udp/mmsg.ts'
@@ -123,7 +129,7 @@ export class Relay {
     const at = i * inbox.strideWords * 4
     const length = inbox.lengths[i * 16 + 14]!
     const kind = kindOf(inbox.bytes, at, length)
-    if (kind === QUESTION) this.onQuery(side, i, length, arrivedMs)
+    if (kind === DISCOVERY_QUERY) this.onQuery(side, i, length, arrivedMs)
     else if (kind === NEIGHBOUR) {
       if (presence.take(inbox.bytes.slice(at, at + length), arrivedMs)) this.parts.unknown(this)
     } else if (!looksLikeRequest(inbox, i)) counts.malformed++
@@ -144,7 +150,7 @@ export class Relay {
     const { inbox } = side.socket
     const words = this.clientWords
     counts.queries++
-    if (length < QUESTION_BYTES) counts.malformed++
+    if (length < DISCOVERY_QUERY_BYTES) counts.malformed++
     else if (!this.queryLimit.take(words[0]!, words[1]!, words[2]!, words[3]!, arrivedMs))
       counts.queriesRefused++
     else {

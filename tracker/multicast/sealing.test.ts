@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { decodeNeighbour, encodeNeighbour, type Said } from '@skep/wire/neighbour.ts'
+import { decodeNeighbour, encodeNeighbour, type NeighbourMessage } from '@skep/wire/neighbour.ts'
 import { sealingKey } from './sealing.ts'
 
 const CLUSTER = 'c1'.repeat(16)
-const MESSAGE: Said = {
+const MESSAGE: NeighbourMessage = {
   neighbour: { name: 'r1', addresses: ['192.0.2.1', '2001:db8::1'], udpPort: 6969, httpPort: 8168 },
   session: '0123456789abcdef',
   counter: 7,

@@ -4,8 +4,8 @@
 
 import type { Endpoint } from '@skep/cli/values.ts'
 import {
+  MAX_PROXY_V2_BYTES,
   mappedAddress,
-  PROXY_V2_MOST_BYTES,
   ProxyHeader,
   SPP,
   SPP_BYTES,
@@ -32,7 +32,7 @@ export class ReplicaUpstream {
 
   constructor(replica: Endpoint) {
     putEndpoint(this.from, 0, replica)
-    this.socket = openToReplica(replica, RECEIVE_BYTES + PROXY_V2_MOST_BYTES, MAX_RESPONSE_BYTES + SPP_BYTES)
+    this.socket = openToReplica(replica, RECEIVE_BYTES + MAX_PROXY_V2_BYTES, MAX_RESPONSE_BYTES + SPP_BYTES)
   }
 
   /**

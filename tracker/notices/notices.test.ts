@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { getCACertificates, setDefaultCACertificates } from 'node:tls'
-import { makeAuthority } from '@skep/cli/authority.ts'
+import { createCertificateAuthority } from '@skep/cli/authority.ts'
 import { startPushService } from '@skep/testing/push-service.ts'
 import { pushRefusal } from '@skep/wire/push.ts'
 import { DYING_MS, Dying } from './dying.ts'
@@ -36,7 +36,7 @@ function folder(t: TestContext): string {
 }
 
 test('only the leader sends the notification, and subscriptions survive a restart', async (t) => {
-  const authority = makeAuthority('push test', 2)
+  const authority = createCertificateAuthority('push test', 2)
   const before = getCACertificates('default')
   setDefaultCACertificates([...before, authority.pair.cert])
   t.after(() => setDefaultCACertificates(before))

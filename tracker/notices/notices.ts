@@ -5,7 +5,7 @@
 import { createECDH, createHash, hkdfSync } from 'node:crypto'
 import { readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { type PushKeys, type PushOptions, type PushPlace, push } from '@skep/cli/push.ts'
+import { type PushKeys, type PushOptions, type PushSubscriptionInfo, push } from '@skep/cli/push.ts'
 import type { Notice } from '@skep/wire/notice.ts'
 import { DYING_MS, Dying } from './dying.ts'
 
@@ -15,7 +15,7 @@ const MAX_SWARMS_PER_BROWSER = 1000
 const MAX_TOTAL_SWARMS = 20_000
 const MAX_NAME_LENGTH = 200
 
-type Subscription = PushPlace & {
+type Subscription = PushSubscriptionInfo & {
   /** Swarm names by hexadecimal info hash. */
   readonly swarms: Readonly<Record<string, string>>
 }
@@ -57,7 +57,10 @@ export class Notices {
    * Replaces a browser's subscription. An empty `swarms` unsubscribes it. Throws an error with a user-facing
    * message.
    */
-  tell(target: PushPlace, swarms: readonly { readonly infoHash: string; readonly name: string }[]): void {
+  tell(
+    target: PushSubscriptionInfo,
+    swarms: readonly { readonly infoHash: string; readonly name: string }[],
+  ): void {
     if (URL.parse(target.endpoint)?.protocol !== 'https:') throw new Error('endpoint is no URL of https://')
     if (swarms.length > MAX_SWARMS_PER_BROWSER)
       throw new Error(`a browser may name ${MAX_SWARMS_PER_BROWSER} swarms`)

@@ -2,20 +2,20 @@
 // service worker and manifest are not served here, because they belong to the agent's own origin.
 
 import { AGENTS_PATH } from '@skep/wire/control-socket.ts'
-import { PageFiles } from '../../pwa/files.ts'
+import { WebUiFiles } from '../../pwa/files.ts'
 import type { Page } from '../http/pages.ts'
 
 const PAGES: Readonly<Record<string, string>> = { '/app': '/tracker.html', [AGENTS_PATH]: '/index.html' }
 const ASSET_PATHS = /^\/(assets\/|icon)/
 
 /** Loaded on first use, because most trackers only receive announces. */
-let files: PageFiles | null = null
+let files: WebUiFiles | null = null
 
 /** Returns the web UI file at `path`, or null if there is none. */
 export function webUiFile(path: string, encodings: string): Page | null {
   const file = PAGES[path] ?? (ASSET_PATHS.test(path) ? path : null)
   if (file === null) return null
-  files ??= new PageFiles()
+  files ??= new WebUiFiles()
   const requestHeaders = { encoding: encodings, etag: '' }
   const response = files.answer(file, requestHeaders)
   if (response === null) return null

@@ -1,6 +1,6 @@
 // Process exit that does not wait for reads on a hung file system.
 
-import { lastWords } from '@skep/cli/guard.ts'
+import { flushOutput } from '@skep/cli/guard.ts'
 import { hungReads } from '@skep/cli/settled-file.ts'
 
 /**
@@ -9,7 +9,7 @@ import { hungReads } from '@skep/cli/settled-file.ts'
  */
 export async function exitIfReadsHang(code: number): Promise<number> {
   if (hungReads() === 0) return code
-  await lastWords()
+  await flushOutput()
   const { exitNow } = await import('../native/libc.ts')
   return exitNow(code)
 }

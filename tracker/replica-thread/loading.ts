@@ -3,7 +3,7 @@
 // memory.
 
 import { randomBytes } from 'node:crypto'
-import { fileFault } from '@skep/cli/complain.ts'
+import { describeFileError } from '@skep/cli/complain.ts'
 import type { LogStore } from '../replica/log/log.ts'
 import { memberIdOf } from '../replica/membership/birth.ts'
 import { BootstrapError, type Load } from '../replica/membership/birth-flow.ts'
@@ -27,7 +27,7 @@ export function loadOf(
   const pieces = () => readFilePieces(file)
   const begin: Load['begin'] = async () => {
     const header = await checkExport(pieces()).catch((error: unknown) => {
-      throw new BootstrapError(`--restore-from ${file}: ${fileFault(error)}`)
+      throw new BootstrapError(`--restore-from ${file}: ${describeFileError(error)}`)
     })
     const tooLarge = capacityError((header.birth as BootstrapRecord).limits)
     if (tooLarge !== null) throw new BootstrapError(`--restore-from ${file}: ${tooLarge}`)

@@ -1,10 +1,10 @@
 // Replica certificates for tests.
 
-import { type Authority, makeAuthority } from '@skep/cli/authority.ts'
+import { type CertificateAuthority, createCertificateAuthority } from '@skep/cli/authority.ts'
 import type { Pem } from '../replica/transport/certificates.ts'
 
-export const clusterCa = makeAuthority('replicas', 30)
-export const foreignCa = makeAuthority('others', 30)
+export const clusterCa = createCertificateAuthority('replicas', 30)
+export const foreignCa = createCertificateAuthority('others', 30)
 
 const AGE_DAYS = 10
 
@@ -14,8 +14,8 @@ const AGE_DAYS = 10
  */
 export const replicaPem = (
   name: string,
-  by: Authority = clusterCa,
-  trusted: readonly Authority[] = [by],
+  by: CertificateAuthority = clusterCa,
+  trusted: readonly CertificateAuthority[] = [by],
   days = 30,
 ): Pem => ({
   ...by.issue({ names: [name], days, from: Date.now() - AGE_DAYS * 86_400_000 }),

@@ -3,7 +3,7 @@
 
 import { MemberClock, VirtualClock } from '@skep/testing/clock.ts'
 import { type Crash, type DiskFault, VirtualDisk } from '@skep/testing/disk.ts'
-import { CALM, Network } from '@skep/testing/network.ts'
+import { Network, RELIABLE_CONDITIONS } from '@skep/testing/network.ts'
 import { Random } from '@skep/testing/random.ts'
 import { leaseMs } from '../replica/leadership/lease.ts'
 import { KEEPALIVE_TICKS } from '../replica/member-wiring.ts'
@@ -479,7 +479,7 @@ export class Cluster {
   heal(): void {
     this.trace.note(0, 'heal')
     this.connections.network.heal()
-    this.connections.network.weather = CALM
+    this.connections.network.weather = RELIABLE_CONDITIONS
     for (const seat of this.seats) {
       if (seat.copyOf !== 0) this.crash(seat.number, 'process')
       seat.lost ||= seat.copyOf !== 0

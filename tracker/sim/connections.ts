@@ -2,7 +2,7 @@
 // a message or when either process ends. It carries nothing until it has been redialed.
 
 import type { VirtualClock } from '@skep/testing/clock.ts'
-import { CALM, Network } from '@skep/testing/network.ts'
+import { Network, RELIABLE_CONDITIONS } from '@skep/testing/network.ts'
 import type { Random } from '@skep/testing/random.ts'
 import { CHANNELS } from '../replica/transport/transport.ts'
 import type { Frame, Member } from './place.ts'
@@ -48,7 +48,7 @@ export class Connections {
         else if (fate !== 'delivered') trace.note(from, 'lost', to, ...frame.label)
       },
     })
-    this.network.weather = CALM
+    this.network.weather = RELIABLE_CONDITIONS
   }
 
   send(from: number, to: number, frame: Frame): void {

@@ -6,7 +6,7 @@
 import type { VirtualClock } from '@skep/testing/clock.ts'
 import { Random } from '@skep/testing/random.ts'
 import {
-  decodeAnswer,
+  decodeUdpResponse,
   EVENT_COMPLETED,
   EVENT_NONE,
   EVENT_STARTED,
@@ -109,7 +109,7 @@ class Crowd implements SimulatedClient {
   }
 
   receive(member: number, to: Endpoint, bytes: Uint8Array): void {
-    const response = decodeAnswer(bytes, to.family)
+    const response = decodeUdpResponse(bytes, to.family)
     if (response.kind === 'refused' || !this.waiting.has(response.transactionId)) return
     if (response.kind === 'connect') {
       this.ids.set(to.address[0]!, response.connectionId)

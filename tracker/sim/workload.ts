@@ -6,7 +6,7 @@
 import type { Timer, VirtualClock } from '@skep/testing/clock.ts'
 import { Random } from '@skep/testing/random.ts'
 import {
-  decodeAnswer,
+  decodeUdpResponse,
   EVENT_COMPLETED,
   EVENT_NONE,
   EVENT_STARTED,
@@ -251,7 +251,7 @@ export class Client implements SimulatedClient {
   /** Handles a datagram from a member. */
   receive(member: number, to: Endpoint, bytes: Uint8Array): void {
     const { operation, world } = this
-    const response = decodeAnswer(bytes, to.family)
+    const response = decodeUdpResponse(bytes, to.family)
     if (operation === null || response.kind === 'refused' || response.transactionId !== operation.transaction)
       return
     if (this.timer !== null) world.clock.cancel(this.timer)

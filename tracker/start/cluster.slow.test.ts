@@ -13,7 +13,7 @@ import { type TestContext, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { newCommand, UsageError } from '@skep/cli/command.ts'
 import { bareEnvironment } from '@skep/testing/environment.ts'
-import { type Answer, decodeAnswer, encodeRequest, type Request } from '@skep/wire/udp-tracker.ts'
+import { decodeUdpResponse, encodeRequest, type Request, type UdpResponse } from '@skep/wire/udp-tracker.ts'
 import { addConfigFlags, configOf } from '../config/table.ts'
 import { ctlCommand } from '../ctl.ts'
 import { addReplicasFlag, replicasOf } from './cluster.ts'
@@ -117,17 +117,20 @@ class Client {
     this.socket = createSocket('udp4').bind(0, '127.0.0.1')
     t.after(() => this.socket.close())
   }
-  private call<K extends Answer['kind']>(kind: K, request: Request): Promise<Extract<Answer, { kind: K }>> {
+  private call<K extends UdpResponse['kind']>(
+    kind: K,
+    request: Request,
+  ): Promise<Extract<UdpResponse, { kind: K }>> {
     return new Promise((resolve, reject) => {
       const bytes = encodeRequest(request)
       const send = (): void => this.socket.send(bytes, this.port, '127.0.0.1')
       const timer = setInterval(send, RETRANSMIT_MS)
       const take = (message: Buffer): void => {
-        const response = decodeAnswer(message, 4)
+        const response = decodeUdpResponse(message, 4)
         if (response.kind === 'refused' || response.transactionId !== request.transactionId) return
         clearInterval(timer)
         this.socket.off('message', take)
-        if (response.kind === kind) resolve(response as Extract<Answer, { kind: K }>)
+        if (response.kind === kind) resolve(response as Extract<UdpResponse, { kind: K }>)
         else reject(new Error(JSON.stringify(response, (_, v) => (typeof v === 'bigint' ? String(v) : v))))
       }
       this.socket.on('message', take)

@@ -9,12 +9,12 @@ import { Agent, get } from 'node:https'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { connect } from 'node:tls'
-import { makeAuthority } from '@skep/cli/authority.ts'
+import { createCertificateAuthority } from '@skep/cli/authority.ts'
 import { WebSocket } from 'ws'
 import { announce, folder, LOCAL, skep } from './process.case.ts'
 
 const ROUNDS = 50
-const authority = makeAuthority('Test', 2)
+const authority = createCertificateAuthority('Test', 2)
 const ca = authority.pair.cert
 
 /** Installs certificate number `n` by replacing the key and then the certificate, as renewal tools do. */

@@ -2,7 +2,7 @@
 // a test notices every lost datagram.
 
 import { createSocket, type Socket } from 'node:dgram'
-import { type Answer, decodeAnswer, EVENT_STARTED, encodeRequest } from '@skep/wire/udp-tracker.ts'
+import { decodeUdpResponse, EVENT_STARTED, encodeRequest, type UdpResponse } from '@skep/wire/udp-tracker.ts'
 
 export type AnnounceFields = {
   readonly infoHash: Uint8Array
@@ -26,13 +26,13 @@ export class TestClient {
   readonly strays: Uint8Array[] = []
   private readonly socket: Socket
   private transaction = Math.floor(Math.random() * 2 ** 31)
-  private readonly waiting = new Map<number, (response: Answer) => void>()
+  private readonly waiting = new Map<number, (response: UdpResponse) => void>()
 
   private constructor(socket: Socket, host: string) {
     this.socket = socket
     this.family = host.includes(':') ? 6 : 4
     socket.on('message', (data) => {
-      const response = decodeAnswer(data, this.family)
+      const response = decodeUdpResponse(data, this.family)
       const taken = response.kind === 'refused' ? undefined : this.waiting.get(response.transactionId)
       if (taken === undefined || response.kind === 'refused') {
         this.strays.push(data)
@@ -65,7 +65,7 @@ export class TestClient {
   }
 
   /** Resolves with the response to this transaction. */
-  expect(transactionId: number): Promise<Answer> {
+  expect(transactionId: number): Promise<UdpResponse> {
     return new Promise((resolve) => this.waiting.set(transactionId, resolve))
   }
 
@@ -74,7 +74,7 @@ export class TestClient {
     return this.transaction
   }
 
-  ask(bytes: Uint8Array, transactionId: number): Promise<Answer> {
+  ask(bytes: Uint8Array, transactionId: number): Promise<UdpResponse> {
     const response = this.expect(transactionId)
     this.sendRaw(bytes)
     return response
@@ -107,12 +107,12 @@ export class TestClient {
     })
   }
 
-  announce(fields: AnnounceFields): Promise<Answer> {
+  announce(fields: AnnounceFields): Promise<UdpResponse> {
     const transactionId = this.nextTransaction()
     return this.ask(this.announceBytes(fields, transactionId), transactionId)
   }
 
-  scrape(infoHashes: readonly Uint8Array[]): Promise<Answer> {
+  scrape(infoHashes: readonly Uint8Array[]): Promise<UdpResponse> {
     const transactionId = this.nextTransaction()
     return this.ask(
       encodeRequest({ kind: 'scrape', connectionId: this.connectionId, transactionId, infoHashes }),

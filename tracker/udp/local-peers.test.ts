@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { LSD_GROUP_4 } from '@skep/wire/lsd.ts'
 import {
-  decodeAnswer,
+  decodeUdpResponse,
   EVENT_NONE,
   EVENT_STARTED,
   EVENT_STOPPED,
@@ -64,7 +64,7 @@ function setUp(lsd = true) {
     const [sent] = announce(client, n, { key: 5, event: EVENT_STOPPED })
     assert.ok(sent !== undefined)
     const [again] = announce(client, n, { key: 5, event: EVENT_STARTED })
-    const response = decodeAnswer(again!.bytes, 4)
+    const response = decodeUdpResponse(again!.bytes, 4)
     assert.ok(response.kind === 'announce')
     const peers = response.peers.map(({ address }) => address).join(' ')
     announce(client, n, { key: 5, event: EVENT_STOPPED })

@@ -4,7 +4,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/random.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/ip.ts'
-import { type AnnounceRequest, type Answer, decodeAnswer, encodeRequest } from '@skep/wire/udp-tracker.ts'
+import {
+  type AnnounceRequest,
+  decodeUdpResponse,
+  encodeRequest,
+  type UdpResponse,
+} from '@skep/wire/udp-tracker.ts'
 import { Budget } from '../budget/budget.ts'
 import { DENY } from '../swarm/access.ts'
 import { accessEntry } from '../swarm/entry.ts'
@@ -50,14 +55,14 @@ function tracker(
       ...fields,
     })
   const family = (from: string) => (from.includes(':') && !from.includes('.') ? 6 : 4)
-  const decode = (from: string, response: Uint8Array | null): Answer | null =>
-    response === null ? null : (decodeAnswer(response, family(from)) as Answer)
+  const decode = (from: string, response: Uint8Array | null): UdpResponse | null =>
+    response === null ? null : (decodeUdpResponse(response, family(from)) as UdpResponse)
   const commit = () => {
     bench.ring.publish()
     bench.touches.publish()
     replica.step()
   }
-  const ask = (from: string, fields: Partial<AnnounceRequest> = {}): Answer | null => {
+  const ask = (from: string, fields: Partial<AnnounceRequest> = {}): UdpResponse | null => {
     const now = decode(from, bench.handle(bytes(from, fields), raw(from), 1))
     if (now !== null) return now
     commit()
@@ -72,7 +77,7 @@ function tracker(
 }
 
 const count = (bench: PacketBench, name: UdpCounter): number => bench.counts[UDP_COUNTERS.indexOf(name)]!
-const errorMessageOf = (response: Answer | null): string =>
+const errorMessageOf = (response: UdpResponse | null): string =>
   response?.kind === 'error' ? response.message : `no error: ${response?.kind}`
 
 test('treats an IPv4-mapped client as the same IPv4 peer and sends it 6-byte peers', () => {

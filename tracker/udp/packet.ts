@@ -3,7 +3,7 @@
 // gets more bytes than it sent. The `ip` field is ignored, and BEP 41 options are read only if passkeys are
 // enabled (passkeys.ts).
 
-import { ANNOUNCE_BYTES, CONNECT_BYTES, SCRAPE_MOST } from '@skep/wire/udp-tracker.ts'
+import { ANNOUNCE_BYTES, CONNECT_BYTES, MAX_SCRAPE_HASHES } from '@skep/wire/udp-tracker.ts'
 import { type Budget, RATE_LIMITED_INTERVAL_SECONDS } from '../budget/budget.ts'
 import { Gate } from '../credentials/gate.ts'
 import { ADMITTED, MISSING_OVER_UDP } from '../credentials/refusals.ts'
@@ -136,7 +136,7 @@ export class Packets {
     this.budget = parts.budget
     this.maxPeers4 = Math.floor((parts.answerBytes - 20) / 6)
     this.maxPeers6 = Math.floor((parts.answerBytes - 20) / 18)
-    this.maxScrapeHashes = Math.min(SCRAPE_MOST, Math.floor((parts.answerBytes - 8) / 12))
+    this.maxScrapeHashes = Math.min(MAX_SCRAPE_HASHES, Math.floor((parts.answerBytes - 8) / 12))
     this.ahead = new UdpPrefetcher(parts)
     this.gate = new Gate(parts.store)
     this.passkeys = new UdpPasskeys(parts.store, this.gate)

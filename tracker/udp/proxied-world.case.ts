@@ -10,7 +10,7 @@ import {
   writeProxyV2,
   writeSpp,
 } from '@skep/wire/proxy-header.ts'
-import { decodeAnswer, EVENT_STARTED, encodeRequest } from '@skep/wire/udp-tracker.ts'
+import { decodeUdpResponse, EVENT_STARTED, encodeRequest } from '@skep/wire/udp-tracker.ts'
 import { OutcomeRing } from '../threads/outcome.ts'
 import { producerBuffers } from '../threads/producer.ts'
 import { hash20 } from './client.case.ts'
@@ -142,7 +142,7 @@ export const scrape = (connectionId: bigint, transactionId: number): Uint8Array 
 
 export const bare = (sent: readonly Sent[]): string[] =>
   sent.map(({ bytes }) => {
-    const response = decodeAnswer(bytes, 4)
+    const response = decodeUdpResponse(bytes, 4)
     return response.kind === 'refused' ? 'nonsense' : `${response.kind} ${response.transactionId}`
   })
 /** Describes responses that have an SPP header: client, destination and response type. */
@@ -157,7 +157,7 @@ export const headed = (sent: readonly Sent[]): string[] =>
   })
 export const idOf = ([sent]: readonly Sent[]): bigint => {
   const { bytes } = sent!
-  const response = decodeAnswer(bytes[0] === 0x56 ? bytes.subarray(SPP_BYTES) : bytes, 4)
+  const response = decodeUdpResponse(bytes[0] === 0x56 ? bytes.subarray(SPP_BYTES) : bytes, 4)
   return response.kind === 'connect' ? response.connectionId : -1n
 }
 export const group = (request: Uint8Array, arrivedMs: number): Uint8Array =>

@@ -12,7 +12,7 @@ import {
   writeProxyV2,
   writeSpp,
 } from '@skep/wire/proxy-header.ts'
-import { type Answer, decodeAnswer, EVENT_STARTED, encodeRequest } from '@skep/wire/udp-tracker.ts'
+import { decodeUdpResponse, EVENT_STARTED, encodeRequest, type UdpResponse } from '@skep/wire/udp-tracker.ts'
 import { producerBuffers } from '../threads/producer.ts'
 import { hash20 } from './client.case.ts'
 import { LocalReplica } from './local-replica.case.ts'
@@ -52,7 +52,7 @@ async function proxy(host: string, port: number) {
    * Forwards a client's request with an SPP or PROXY v2 header. The response has an SPP header only if the
    * request had one.
    */
-  const ask = async (client: string, withSpp: boolean, request: Uint8Array): Promise<Answer> => {
+  const ask = async (client: string, withSpp: boolean, request: Uint8Array): Promise<UdpResponse> => {
     const out = new Uint8Array(1600)
     const [from, to] = [mappedAddress(client)!, mappedAddress('198.51.100.1')!]
     const head = withSpp
@@ -67,11 +67,11 @@ async function proxy(host: string, port: number) {
       assert.deepEqual([header.clientPort, header.destinationPort], [7000, 6969])
       assert.deepEqual(header.addresses, Uint8Array.from([...from, ...to]))
     }
-    const response = decodeAnswer(bytes.subarray(withSpp ? SPP_BYTES : 0), client.includes(':') ? 6 : 4)
+    const response = decodeUdpResponse(bytes.subarray(withSpp ? SPP_BYTES : 0), client.includes(':') ? 6 : 4)
     assert.ok(response.kind !== 'refused')
     return response
   }
-  const announce = async (client: string, withSpp: boolean, n: number): Promise<Answer> => {
+  const announce = async (client: string, withSpp: boolean, n: number): Promise<UdpResponse> => {
     const connected = await ask(client, withSpp, encodeRequest({ kind: 'connect', transactionId: n }))
     assert.ok(connected.kind === 'connect')
     return ask(

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { decodeAnswer } from '@skep/wire/udp-tracker.ts'
+import { decodeUdpResponse } from '@skep/wire/udp-tracker.ts'
 import { WAITING } from '../threads/state.ts'
 import {
   bare,
@@ -29,7 +29,7 @@ test('treats a client behind a proxy like a direct client with its own address',
   assert.deepEqual([bare(joined), joined[0]!.to], [['announce 2'], '127.0.0.1:9'])
   const id6 = idOf(w.ask(v2(connect(3), { client: '5.6.7.8' })))
   w.ask(v2(join(id6, 4), { client: '5.6.7.8' }))
-  const response = decodeAnswer(w.commit()[0]!.bytes, 4)
+  const response = decodeUdpResponse(w.commit()[0]!.bytes, 4)
   assert.deepEqual(response.kind === 'announce' && response.peers, [{ address: '5.6.7.7', port: 1002 }])
 })
 
@@ -168,6 +168,6 @@ test('rejects a bogon client address behind a proxy', () => {
   const [sent] = w.ask(v2(join(id, 2), { client: '0.0.0.0' }))
   assert.equal(sent, undefined)
   const zero = idOf(w.ask(v2(connect(3), { client: '0.0.0.0' })))
-  const refused = decodeAnswer(w.ask(v2(join(zero, 4), { client: '0.0.0.0' }))[0]!.bytes, 4)
+  const refused = decodeUdpResponse(w.ask(v2(join(zero, 4), { client: '0.0.0.0' }))[0]!.bytes, 4)
   assert.equal(refused.kind, 'error')
 })

@@ -6,11 +6,11 @@ import { after, test } from 'node:test'
 import { parseNetwork } from '@skep/wire/network.ts'
 import {
   ANNOUNCE_BYTES,
-  type AnnounceAnswer,
-  type Answer,
   EVENT_COMPLETED,
   EVENT_STOPPED,
-  type ScrapeAnswer,
+  type UdpAnnounceResponse,
+  type UdpResponse,
+  type UdpScrapeResponse,
 } from '@skep/wire/udp-tracker.ts'
 import { changeNetworks } from '../swarm/networks.ts'
 import { REFUSED, UNKNOWN } from '../threads/outcome.ts'
@@ -115,16 +115,16 @@ async function reaches(w: World, counter: UdpCounter, count: number): Promise<vo
   while (w.workers.counters()[counter] < count && Date.now() < until) await new Promise(setImmediate)
 }
 
-function peersOf(response: Answer): string[] {
+function peersOf(response: UdpResponse): string[] {
   assert.equal(
     response.kind,
     'announce',
     `answered ${response.kind === 'error' ? response.message : response.kind}`,
   )
-  return (response as AnnounceAnswer).peers.map(({ address, port }) => `${address}:${port}`).sort()
+  return (response as UdpAnnounceResponse).peers.map(({ address, port }) => `${address}:${port}`).sort()
 }
 
-const countsOf = (response: Answer) => (response as ScrapeAnswer).counts
+const countsOf = (response: UdpResponse) => (response as UdpScrapeResponse).counts
 
 /** Registers the tests. */
 export function socketCases(name: string, traits: SocketTraits): void {

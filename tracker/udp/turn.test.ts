@@ -4,12 +4,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
-  type Answer,
-  decodeAnswer,
+  decodeUdpResponse,
   EVENT_NONE,
   EVENT_STARTED,
   EVENT_STOPPED,
   encodeRequest,
+  type UdpResponse,
 } from '@skep/wire/udp-tracker.ts'
 import { ID_KEY_WORDS, WINDOW_MS } from '../swarm/connection-id.ts'
 import { clusterVersionEntry, settingsEntry } from '../swarm/entry.ts'
@@ -27,7 +27,7 @@ import { AF_INET, Inbox, Outbox } from './slots.ts'
 import type { UdpSocket } from './socket.ts'
 import { WorkerLoop } from './turn.ts'
 
-type Refused = Extract<ReturnType<typeof decodeAnswer>, { kind: 'refused' }>
+type Refused = Extract<ReturnType<typeof decodeUdpResponse>, { kind: 'refused' }>
 
 const BATCH = 16
 const ANSWER_BYTES = 1200
@@ -86,7 +86,7 @@ function worker(replica = new LocalReplica(16 << 20)) {
     waitingMost: BATCH,
     now,
   })
-  const answers = () => sent.splice(0).map((bytes) => decodeAnswer(bytes, 4))
+  const answers = () => sent.splice(0).map((bytes) => decodeUdpResponse(bytes, 4))
   /** Delivers the requests, runs one iteration and returns the responses. */
   const ask = (...requests: Uint8Array[]) => {
     arriving.push(...requests)
@@ -108,11 +108,11 @@ const refresh = (connectionId: bigint, transactionId: number): Uint8Array =>
 const scrape = (connectionId: bigint, transactionId: number): Uint8Array =>
   encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [hash20(1)] })
 
-const summarize = (answers: readonly (Answer | Refused)[]): string[] =>
+const summarize = (answers: readonly (UdpResponse | Refused)[]): string[] =>
   answers.flatMap((response) =>
     response.kind === 'refused' ? [] : [`${response.kind} ${response.transactionId}`],
   )
-const idOf = (answers: readonly (Answer | Refused)[]): bigint =>
+const idOf = (answers: readonly (UdpResponse | Refused)[]): bigint =>
   answers.flatMap((response) => (response.kind === 'connect' ? [response.connectionId] : []))[0]!
 
 test('if the lease expires while queued requests are handled, each gets one response and each change is made once', () => {

@@ -7,7 +7,7 @@ import {
   encodeFrame,
   FRAME,
   type Frame,
-  PLATE_CHARACTERS,
+  NAMEPLATE_LENGTH,
   TO,
 } from '@skep/wire/agent-relay.ts'
 import { CLOSE } from '@skep/wire/control-socket.ts'
@@ -43,7 +43,7 @@ export type Callee = {
 export const parseCallTarget = (
   message: Uint8Array,
 ): { readonly who: string; readonly first: Uint8Array } | null => {
-  const bytes = message[0] === TO.key ? 33 : message[0] === TO.plate ? 1 + PLATE_CHARACTERS : 0
+  const bytes = message[0] === TO.key ? 33 : message[0] === TO.plate ? 1 + NAMEPLATE_LENGTH : 0
   if (bytes === 0 || message.length <= bytes) return null
   return { who: String.fromCharCode(...message.subarray(0, bytes)), first: message.subarray(bytes) }
 }
@@ -134,8 +134,8 @@ export class ConnectedAgent {
         return true
       }
       case FRAME.plate:
-        this.plate = body.length === PLATE_CHARACTERS ? String.fromCharCode(TO.plate, ...body) : ''
-        return body.length === PLATE_CHARACTERS || body.length === 0
+        this.plate = body.length === NAMEPLATE_LENGTH ? String.fromCharCode(TO.plate, ...body) : ''
+        return body.length === NAMEPLATE_LENGTH || body.length === 0
       default:
         return false
     }

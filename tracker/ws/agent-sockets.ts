@@ -6,17 +6,17 @@ import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
 import {
   AGENT_PROTOCOL,
-  BEAT_MS,
   decodeFrame,
   encodeFrame,
   FRAME,
-  HOLD,
-  PAGE_PROTOCOL,
+  MAX_RELAYED_BYTES,
+  REGISTER_PROLOGUE,
   RELAY_CLOSE,
-  RELAYED_MOST_BYTES,
+  RELAY_HEARTBEAT_MS,
+  WEB_UI_PROTOCOL,
 } from '@skep/wire/agent-relay.ts'
 import { CLOSE, reasonOf } from '@skep/wire/control-socket.ts'
-import { call, KEY_BYTES } from '@skep/wire/noise.ts'
+import { KEY_BYTES, noiseInitiate } from '@skep/wire/noise.ts'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
 import { AgentCalls } from './agent-calls.ts'
 import { type Callee, type ConnectedAgent, ConnectedAgents, parseCallTarget } from './agent-lines.ts'
@@ -66,8 +66,8 @@ export class AgentSockets {
     clientTracking: false,
     perMessageDeflate: false,
     allowSynchronousEvents: false,
-    maxPayload: RELAYED_MOST_BYTES,
-    handleProtocols: (protocols) => (protocols.has(AGENT_PROTOCOL) ? AGENT_PROTOCOL : PAGE_PROTOCOL),
+    maxPayload: MAX_RELAYED_BYTES,
+    handleProtocols: (protocols) => (protocols.has(AGENT_PROTOCOL) ? AGENT_PROTOCOL : WEB_UI_PROTOCOL),
   })
   private readonly lines = new ConnectedAgents()
   readonly calls: AgentCalls
@@ -213,7 +213,7 @@ export class AgentSockets {
   /** Sends heartbeats and enforces timeouts. Call several times per second. */
   sweep(nowMs: number): void {
     this.calls.sweep(nowMs)
-    if (nowMs - this.beatMs < BEAT_MS) return
+    if (nowMs - this.beatMs < RELAY_HEARTBEAT_MS) return
     this.beatMs = nowMs
     for (const client of this.clients) {
       const { webSocket, known, answered, sinceMs } = client
@@ -256,9 +256,9 @@ function close(webSocket: WebSocket, code: number, reason: string): void {
 /**
  * Starts the Noise handshake that challenges an agent to prove its key. Returns null if the key is invalid.
  */
-function challengeKey(key: Uint8Array): ReturnType<typeof call> | null {
+function challengeKey(key: Uint8Array): ReturnType<typeof noiseInitiate> | null {
   try {
-    return call(key, HOLD)
+    return noiseInitiate(key, REGISTER_PROLOGUE)
   } catch {
     return null
   }

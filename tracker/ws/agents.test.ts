@@ -12,13 +12,13 @@ import {
   encodeEnd,
   encodeFrame,
   FRAME,
-  HOLD,
-  PAGE_PROTOCOL,
+  REGISTER_PROLOGUE,
   RELAY_CLOSE,
   TO,
+  WEB_UI_PROTOCOL,
 } from '@skep/wire/agent-relay.ts'
 import { CLOSE } from '@skep/wire/control-socket.ts'
-import { answer, newSecret, publicOf } from '@skep/wire/noise.ts'
+import { newSecret, noiseRespond, publicOf } from '@skep/wire/noise.ts'
 import { WebSocket } from 'ws'
 import { AgentSockets } from './agent-sockets.ts'
 import { webCounts } from './counters.ts'
@@ -64,7 +64,7 @@ class Replica {
     await once(socket, 'open')
     socket.send(key)
     const [called] = (await once(socket, 'message')) as [Buffer]
-    socket.send(answer(secret, HOLD, called)?.message ?? new Uint8Array(48))
+    socket.send(noiseRespond(secret, REGISTER_PROLOGUE, called)?.message ?? new Uint8Array(48))
     socket.on('message', (data: Buffer) => {
       const { kind, channel, body } = decodeFrame(data)!
       const isEnd = String(body) === 'end'
@@ -81,7 +81,7 @@ class Replica {
   }
 
   async page(who: Uint8Array, options: object = {}): Promise<WebSocket> {
-    const socket = this.dial(PAGE_PROTOCOL, options)
+    const socket = this.dial(WEB_UI_PROTOCOL, options)
     await once(socket, 'open')
     socket.send(Uint8Array.of(...who, 33))
     return socket
@@ -180,7 +180,7 @@ test('closes web UI connections that are cross-origin, malformed or idle', async
   const who = Uint8Array.of(TO.key, ...publicOf(newSecret()))
   assert.equal((await ended(await one.page(who, { origin: 'http://evil.example' })))[0], CLOSE.unauthorized)
   assert.equal((await ended(await one.page(Uint8Array.of(9))))[0], CLOSE.malformed)
-  const silent = one.dial(PAGE_PROTOCOL)
+  const silent = one.dial(WEB_UI_PROTOCOL)
   await once(silent, 'open')
   one.nowMs = 11_000
   one.sockets.sweep(one.nowMs)

@@ -5,7 +5,7 @@
 import type { Duplex } from 'node:stream'
 import type { MessagePort } from 'node:worker_threads'
 import { RELAY_PATH } from '@skep/wire/control-socket.ts'
-import { MESSAGE_MOST_BYTES } from '@skep/wire/web-tracker.ts'
+import { MAX_WEB_MESSAGE_BYTES } from '@skep/wire/web-tracker.ts'
 import type { StoreBuffers } from '../swarm/layout.ts'
 import { Store } from '../swarm/store.ts'
 import type { ProducerBuffers } from '../threads/producer.ts'
@@ -97,7 +97,7 @@ class FrontEnd implements WebFrontEnd {
     })
     this.sockets = new WebSockets({
       counts,
-      messageMostBytes: MESSAGE_MOST_BYTES,
+      messageMostBytes: MAX_WEB_MESSAGE_BYTES,
       now: monotonicMs,
       message: (client, text, nowMs) => {
         this.tracker.message(client, text, nowMs)

@@ -6,8 +6,8 @@
 import {
   announceReply,
   failureReply,
+  forwardedSignal,
   type Offer,
-  passedOn,
   readWebRequest,
   scrapeReply,
   type WebRequest,
@@ -159,7 +159,7 @@ export class WebTracker {
     else if (request.kind === 'scrape') this.scrape(client, request.infoHashes)
     else {
       const { infoHash, peerId, to, offer } = request
-      this.deliverToAll(infoHash + to, peerId, passedOn('answer', infoHash, peerId, offer))
+      this.deliverToAll(infoHash + to, peerId, forwardedSignal('answer', infoHash, peerId, offer))
     }
   }
 
@@ -291,7 +291,7 @@ export class WebTracker {
     for (let i = 0; i < found && next < offers.length; i++) {
       const to = ids.slice(i * 20, i * 20 + 20)
       if (browser !== undefined && hasRecentSignalFrom(browser, to, nowMs)) continue
-      const text = passedOn('offer', infoHash, peerId, offers[next]!)
+      const text = forwardedSignal('offer', infoHash, peerId, offers[next]!)
       if (this.deliver(infoHash + to, peerId, homes[i]!, text)) next++
     }
   }

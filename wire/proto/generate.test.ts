@@ -1,4 +1,4 @@
-// gen/ is what the .proto files say: by digest always, by making it again where buf is on the PATH.
+// Checks that gen/ matches the .proto files: always by digest, and by regenerating if buf is on the PATH.
 
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
@@ -13,7 +13,7 @@ import { sources } from './generate.ts'
 
 const HERE = fileURLToPath(new URL('.', import.meta.url))
 
-test('gen/ was made from these .proto files (npm run generate)', () => {
+test('gen/ was generated from the current .proto files (npm run generate)', () => {
   assert.equal(readFileSync(join(HERE, 'gen/SOURCES'), 'utf8'), sources())
 })
 
@@ -21,7 +21,7 @@ for (const [service, name, file] of [
   [Cluster, 'skep.cluster.v1.Cluster', 'skep/cluster/v1/cluster.proto'],
   [Tracker, 'skep.tracker.v1.Tracker', 'skep/tracker/v1/tracker.proto'],
 ] as const)
-  test(`the service ${name} is there under the name that clients use`, () => {
+  test(`the generated service ${name} has the name and methods of its .proto file`, () => {
     assert.equal(service.typeName, name)
     const proto = readFileSync(join(HERE, file), 'utf8')
     const named = [...proto.matchAll(/^ {2}rpc (\w+)\(/gm)].map((match) => match[1])
@@ -33,7 +33,7 @@ for (const [service, name, file] of [
 
 const tools = ['buf', 'protoc-gen-es'].every((tool) => spawnSync(tool, ['--version']).status === 0)
 
-test('making it again gives the same bytes', {
+test('regenerating produces identical files', {
   skip: tools ? false : 'buf or protoc-gen-es is not on the PATH',
 }, () => {
   const out = mkdtempSync(join(tmpdir(), 'skep-proto-'))

@@ -1,5 +1,5 @@
-// npm run generate: makes gen/ from the .proto files with buf and protoc-gen-es, fetched by npx for this run
-// only. Refuses: being needed by anyone who does not change a .proto file; what it makes is committed.
+// Generates gen/ from the .proto files with buf and protoc-gen-es, which npx fetches on demand. The output is
+// committed, so this is needed only after a .proto change.
 
 import { spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
@@ -10,7 +10,7 @@ import { fileURLToPath } from 'node:url'
 const HERE = fileURLToPath(new URL('.', import.meta.url))
 const TOOLS = ['-p', '@bufbuild/buf@1.75.0', '-p', '@bufbuild/protoc-gen-es@2.17.0']
 
-/** What gen/ was made from: one digest a .proto file, and one of how. Lies in gen/SOURCES. */
+/** Returns the expected contents of gen/SOURCES: the digests of each .proto file and of buf.gen.yaml. */
 export function sources(): string {
   const files = readdirSync(HERE, { recursive: true, encoding: 'utf8' })
     .filter((file) => file.endsWith('.proto') || file === 'buf.gen.yaml')
@@ -26,7 +26,7 @@ export function sources(): string {
 }
 
 if (process.argv[1] === fileURLToPath(import.meta.url)) {
-  // Only what is ours: the rules under buf/ are read, and lie generated in the package of protovalidate.
+  // Generate only our own files. The protovalidate package already ships code for those under buf/.
   const where = ['--template', join(HERE, 'buf.gen.yaml'), '--path', join(HERE, 'skep'), '-o', HERE]
   const generate = ['generate', HERE, ...where]
   for (const args of [['lint', HERE], ['format', '-w', HERE], generate]) {

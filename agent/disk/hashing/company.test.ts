@@ -1,29 +1,29 @@
-// Pieces hashed at once have the sums that each has alone, whatever their lengths and wherever they are
-// cut; who has no company is hashed as well.
+// Tests that batched hashing matches individual hashing for any piece length and split, and that a piece
+// without a batch is still hashed.
 
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
 import { type TestContext, test } from 'node:test'
 import { Random } from '../../../testing/random.ts'
-import { Company } from './company.ts'
+import { HashBatcher } from './company.ts'
 
-/** Much has come just now, and the clock stands still. */
-async function fastCompany(t: TestContext): Promise<Company> {
+/** Returns a batcher that has just seen a high data rate. The clock is frozen so that it keeps batching. */
+async function activeBatcher(t: TestContext): Promise<HashBatcher> {
   t.mock.method(performance, 'now', () => 0)
-  const company = new Company()
-  await company.sum([Buffer.alloc(16 << 20)])
-  return company
+  const batcher = new HashBatcher()
+  await batcher.sum([Buffer.alloc(16 << 20)])
+  return batcher
 }
 
-test('the pieces of a slow download wait for no others', async (t) => {
+test('does not batch pieces at a low download rate', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] })
-  const sum = new Company().sum([Buffer.alloc(1000)])
+  const sum = new HashBatcher().sum([Buffer.alloc(1000)])
   assert.notEqual(await Promise.race([sum, new Promise(setImmediate)]), undefined)
 })
 
-test('one to nine pieces at once, one alone, and one beside others of another length', async (t) => {
+test('returns correct hashes for batches of one to nine pieces and for mixed lengths', async (t) => {
   const random = new Random(1)
-  const company = await fastCompany(t)
+  const batcher = await activeBatcher(t)
   const lengths = [0, 1, 55, 56, 63, 64, 65, 119, 120, 127, 128, 1000, 65_536, 70_001, 300_001, 262_144]
   const pieces = lengths.flatMap((length, i) =>
     Array.from({ length: 9 - (i % 9) }, () => random.bytes(length)),
@@ -32,7 +32,7 @@ test('one to nine pieces at once, one alone, and one beside others of another le
   const sums = await Promise.all(
     pieces.map((piece) => {
       const cut = Math.floor(piece.length / 128) * 64
-      return company.sum([piece.subarray(0, cut), piece.subarray(cut)])
+      return batcher.sum([piece.subarray(0, cut), piece.subarray(cut)])
     }),
   )
   for (const [i, piece] of pieces.entries())
@@ -43,10 +43,10 @@ test('one to nine pieces at once, one alone, and one beside others of another le
     )
 })
 
-test('pieces that have filled their share of the memory wait for no others', async (t) => {
-  const company = await fastCompany(t)
+test('flushes a batch as soon as it reaches its memory limit', async (t) => {
+  const batcher = await activeBatcher(t)
   t.mock.timers.enable({ apis: ['setTimeout'] })
-  company.bytesMost = 2500
-  const sums = Promise.all([1, 2].map((byte) => company.sum([Buffer.alloc(1000, byte)])))
+  batcher.bytesMost = 2500
+  const sums = Promise.all([1, 2].map((byte) => batcher.sum([Buffer.alloc(1000, byte)])))
   assert.notEqual(await Promise.race([sums, new Promise(setImmediate)]), undefined)
 })

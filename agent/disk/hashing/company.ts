@@ -1,69 +1,72 @@
-// SHA-1 of several pieces at once (lanes.ts says why): one that is complete waits a moment for others of its
-// length. Refuses: to keep pieces once no more come, or so many that their torrent has no room to go on.
+// Batches pieces for multi-buffer SHA-1 (see lanes.ts). A complete piece waits briefly for others of the same
+// length. A batch is flushed when it is full, reaches its memory limit, or stops growing.
 
-import { lanesCount, lengthOf, type Parts, sumsAside, sumsOf } from './lanes.ts'
+import { hashMany, hashManyAsync, lanesCount, lengthOf, type Parts } from './lanes.ts'
 
-/** How long pieces wait for another one: longer than the next one takes where it matters. */
-const COMPANY_MS = 10
-/** Pieces wait only where so much comes in so long: less costs little, and a crash loses what waits. */
+/** Time that a batch waits for another piece. At high download rates, the next piece arrives sooner. */
+const BATCH_WAIT_MS = 10
+/**
+ * Batching is enabled only while `FAST_BYTES` arrive within `FAST_MS`. At lower rates hashing is cheap, and
+ * waiting pieces would be lost in a crash.
+ */
 const FAST_BYTES = 16 * 1024 * 1024
 const FAST_MS = 400
 
-type Group = {
+type Batch = {
   readonly pieces: Parts[]
   readonly answers: ((sum: Uint8Array) => void)[]
-  /** Another one has come since the last look. */
+  /** True if a piece was added since the last timer tick. */
   grown: boolean
 }
 
-export class Company {
-  /** Of pieces that are hashed together, though two always may be. */
+export class HashBatcher {
+  /** Maximum size of a batch in bytes. A batch of two pieces is always allowed. */
   bytesMost = Number.POSITIVE_INFINITY
-  /** By the length of their pieces. */
-  private readonly groups = new Map<number, Group>()
+  /** Pending batches by piece length. */
+  private readonly batches = new Map<number, Batch>()
   private timer: NodeJS.Timeout | null = null
   private fast = false
   private sinceMs = performance.now()
   private sinceBytes = 0
 
-  /** `parts` stay as they are until the answer. */
+  /** Returns the SHA-1 hash of `parts`, which must not be modified until the promise resolves. */
   sum(parts: Parts): Promise<Uint8Array> {
-    return new Promise((answer) => {
+    return new Promise((resolve) => {
       const lengthBytes = lengthOf(parts)
-      const group = this.groups.get(lengthBytes) ?? { pieces: [], answers: [], grown: false }
-      this.groups.set(lengthBytes, group)
-      group.grown = this.timer !== null
-      group.answers.push(answer)
+      const batch = this.batches.get(lengthBytes) ?? { pieces: [], answers: [], grown: false }
+      this.batches.set(lengthBytes, batch)
+      batch.grown = this.timer !== null
+      batch.answers.push(resolve)
       const fit = this.isFast(lengthBytes) ? Math.max(2, Math.floor(this.bytesMost / lengthBytes)) : 1
-      if (group.pieces.push(parts) >= Math.min(lanesCount(), fit)) void this.hash(lengthBytes, group)
-      else this.timer ??= setTimeout(this.look, COMPANY_MS)
+      if (batch.pieces.push(parts) >= Math.min(lanesCount(), fit)) void this.hash(lengthBytes, batch)
+      else this.timer ??= setTimeout(this.flushIdle, BATCH_WAIT_MS)
     })
   }
 
   private isFast(moreBytes: number): boolean {
     const nowMs = performance.now()
-    const late = nowMs - this.sinceMs > FAST_MS
+    const windowExpired = nowMs - this.sinceMs > FAST_MS
     this.sinceBytes += moreBytes
-    if (late || this.sinceBytes >= FAST_BYTES) {
-      this.fast = !late
+    if (windowExpired || this.sinceBytes >= FAST_BYTES) {
+      this.fast = !windowExpired
       this.sinceMs = nowMs
       this.sinceBytes = 0
     }
     return this.fast
   }
 
-  /** One timer for many pieces: a group that has grown since it was set waits for the next. */
-  private readonly look = (): void => {
-    for (const [lengthBytes, group] of this.groups)
-      if (group.grown) group.grown = false
-      else void this.hash(lengthBytes, group)
-    this.timer = this.groups.size === 0 ? null : setTimeout(this.look, COMPANY_MS)
+  /** Flushes the batches that have not grown since the last tick. All batches share one timer. */
+  private readonly flushIdle = (): void => {
+    for (const [lengthBytes, batch] of this.batches)
+      if (batch.grown) batch.grown = false
+      else void this.hash(lengthBytes, batch)
+    this.timer = this.batches.size === 0 ? null : setTimeout(this.flushIdle, BATCH_WAIT_MS)
   }
 
-  private async hash(lengthBytes: number, { pieces, answers }: Group): Promise<void> {
-    this.groups.delete(lengthBytes)
-    // Only so many calls may wait for a thread.
-    const sums = await sumsAside('sha1', pieces).catch(() => sumsOf('sha1', pieces))
+  private async hash(lengthBytes: number, { pieces, answers }: Batch): Promise<void> {
+    this.batches.delete(lengthBytes)
+    // The queue of asynchronous native calls is limited. If it is full, hash synchronously.
+    const sums = await hashManyAsync('sha1', pieces).catch(() => hashMany('sha1', pieces))
     for (const [i, sum] of sums.entries()) answers[i]!(sum)
   }
 }

@@ -1,4 +1,4 @@
-// A run of pieces has the sums that each piece has alone, whatever was hashed at once to find them.
+// Tests that hashing a run of pieces gives the same result as hashing each piece separately.
 
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
@@ -8,17 +8,17 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { Random } from '../../../testing/random.ts'
 import { LEAF_BYTES, leavesOf, merkleRoot } from '../../../wire/merkle.ts'
-import { hashRun, SUM_BYTES, type Sums } from './job.ts'
-import { leavesAtOnce } from './lanes.ts'
+import { HASH_BYTES, type HashKind, hashRun } from './job.ts'
+import { hashLeaves } from './lanes.ts'
 
 const PIECE_BYTES = 4 * LEAF_BYTES
 const sha = (name: string, bytes: Uint8Array): Buffer => createHash(name).update(bytes).digest()
 
-test('pieces side by side, holes, padding, a file that ends too soon, and a short piece at the end', (t) => {
+test('hashes adjacent pieces, holes, padding, a truncated file and a short last piece', (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-job-'))
   const path = join(folder, 'file')
   const bytes = Buffer.from(new Random(3).bytes(6 * PIECE_BYTES + 777))
-  // One of a pair, and both.
+  // With batches of two, one batch has a single hole and another has two.
   for (const hole of [1, 4, 5]) bytes.fill(0, hole * PIECE_BYTES, (hole + 1) * PIECE_BYTES)
   writeFileSync(path, bytes)
   const file = openSync(path, 'r')
@@ -30,7 +30,7 @@ test('pieces side by side, holes, padding, a file that ends too soon, and a shor
   const pieces = Array.from({ length: 7 }, (_, i) => bytes.subarray(i * PIECE_BYTES, (i + 1) * PIECE_BYTES))
   const root = (piece: Uint8Array): Uint8Array =>
     merkleRoot(leavesOf(piece, sha), Math.ceil(piece.length / LEAF_BYTES), sha)
-  const expected: Record<Sums, Uint8Array[]> = {
+  const expected: Record<HashKind, Uint8Array[]> = {
     sha1: pieces.map((piece) => sha('sha1', piece)),
     tree: pieces.map(root),
     both: pieces.map((piece) => Buffer.concat([sha('sha1', piece), root(piece)])),
@@ -42,7 +42,7 @@ test('pieces side by side, holes, padding, a file that ends too soon, and a shor
       sums,
     )
 
-  // The second piece: half of it a file, half of it padding, which SHA-1 alone counts.
+  // The second piece is half data and half padding. Only SHA-1 includes the padding.
   const half = { file, offsetBytes: 2 * PIECE_BYTES, lengthBytes: PIECE_BYTES / 2 }
   const padding = { file: null, offsetBytes: 0, lengthBytes: PIECE_BYTES / 2 }
   const first = { ...whole, lengthBytes: PIECE_BYTES }
@@ -54,14 +54,14 @@ test('pieces side by side, holes, padding, a file that ends too soon, and a shor
 
   const short = { file, offsetBytes: bytes.length - 5, lengthBytes: PIECE_BYTES }
   const cut = hashRun({ parts: [short, first], pieceLengthBytes: PIECE_BYTES, sums: 'both' })
-  const none = Buffer.alloc(SUM_BYTES.both)
+  const none = Buffer.alloc(HASH_BYTES.both)
   assert.deepEqual(Buffer.from(cut), Buffer.concat([none, expected.both[0]!]))
 })
 
-test('leaves of many blocks and of parts of one', () => {
+test('computes leaf hashes for many blocks and for partial blocks', () => {
   const bytes = new Random(4).bytes(19 * LEAF_BYTES + 100)
   for (const length of [0, 1, LEAF_BYTES, 9 * LEAF_BYTES, bytes.length]) {
     const part = bytes.subarray(0, length)
-    assert.deepEqual(Buffer.from(leavesAtOnce(part)), Buffer.from(leavesOf(part, sha)), `${length} bytes`)
+    assert.deepEqual(Buffer.from(hashLeaves(part)), Buffer.from(leavesOf(part, sha)), `${length} bytes`)
   }
 })

@@ -1,18 +1,21 @@
-// What a hashing thread is asked for and answers: a run of bytes out of open files, cut into pieces. Refuses:
-// paths; who asks has opened the files, with its own care.
+// The job that a hashing thread runs: it reads a run of bytes and returns one hash per piece. Jobs contain
+// file descriptors rather than paths, so the caller controls how files are opened.
 
 import { createHash, type Hash, hash as sumOf } from 'node:crypto'
 import { readSync } from 'node:fs'
 import { merkleRoot, NODE_BYTES, widthOf } from '../../../wire/merkle.ts'
-import { lanesCount, leavesAtOnce, sumsOf } from './lanes.ts'
+import { hashLeaves, hashMany, lanesCount } from './lanes.ts'
 
 export type HashJob = {
   /** The parts of the run, in order. */
   readonly parts: readonly Part[]
   /** The last piece may be shorter. */
   readonly pieceLengthBytes: number
-  /** What is wanted of each piece; trees need pieces that hold one file each, and zeros only behind it. */
-  readonly sums: Sums
+  /**
+   * The hashes to compute. For Merkle roots, each piece must contain data of one file, followed only by
+   * padding.
+   */
+  readonly sums: HashKind
 }
 
 export type Part = {
@@ -22,66 +25,67 @@ export type Part = {
   readonly lengthBytes: number
 }
 
-/** By SHA-1 (BEP 3), by the root over its own blocks alone (BEP 52), or both, SHA-1 first. */
-export type Sums = 'sha1' | 'tree' | 'both'
+/**
+ * Hash algorithm: SHA-1 (BEP 3), the Merkle root over the piece's own blocks (BEP 52), or both with SHA-1
+ * first.
+ */
+export type HashKind = 'sha1' | 'tree' | 'both'
 
-/** Of one piece. */
-export const SUM_BYTES: Readonly<Record<Sums, number>> = { sha1: 20, tree: 32, both: 52 }
+/** Hash length per piece, in bytes. */
+export const HASH_BYTES: Readonly<Record<HashKind, number>> = { sha1: 20, tree: 32, both: 52 }
 
-/** One sum after the other; 0s where a file could not be read or ended too soon. */
+/** Concatenated piece hashes. A hash is all zeros if a file was unreadable or too short. */
 export type Hashes = Uint8Array
 
-/** In one read; whole blocks. */
+/** Size of one read. Must be a multiple of the block size. */
 const READ_BYTES = 1024 * 1024
-/** Of pieces that are read whole and hashed at once. */
-const TOGETHER_MOST_BYTES = 8 * 1024 * 1024
+/** Maximum total size of the pieces that are hashed in one batch. */
+const MAX_BATCH_BYTES = 8 * 1024 * 1024
 
 const buffer = Buffer.allocUnsafeSlow(READ_BYTES)
 const zeros = Buffer.alloc(READ_BYTES)
-/** Its pages cost nothing until they are needed. */
-const together = Buffer.allocUnsafeSlow(TOGETHER_MOST_BYTES)
-/**
- * The piece of nothing but zeros that was hashed last: of a file that has holes yet, most pieces are that.
- */
-let empty = { lengthBytes: -1, hash: zeros }
+/** The pages of this buffer use no physical memory until they are first touched. */
+const batchBuffer = Buffer.allocUnsafeSlow(MAX_BATCH_BYTES)
+/** Cached hash of the most recent all-zero piece. Most pieces of a new sparse file are all zeros. */
+let zeroPiece = { lengthBytes: -1, hash: zeros }
 
 export function hashRun({ parts, pieceLengthBytes, sums }: HashJob): Hashes {
   const lengthBytes = parts.reduce((sum, part) => sum + part.lengthBytes, 0)
-  const sumBytes = SUM_BYTES[sums]
-  const hashes = new Uint8Array(Math.ceil(lengthBytes / pieceLengthBytes) * sumBytes)
+  const hashBytes = HASH_BYTES[sums]
+  const hashes = new Uint8Array(Math.ceil(lengthBytes / pieceLengthBytes) * hashBytes)
   const reader = new Reader(parts)
-  const most = sums === 'tree' ? 1 : Math.min(lanesCount(), TOGETHER_MOST_BYTES / pieceLengthBytes)
-  const into = (piece: number): Uint8Array => hashes.subarray(piece * sumBytes, (piece + 1) * sumBytes)
+  const maxBatchSize = sums === 'tree' ? 1 : Math.min(lanesCount(), MAX_BATCH_BYTES / pieceLengthBytes)
+  const into = (piece: number): Uint8Array => hashes.subarray(piece * hashBytes, (piece + 1) * hashBytes)
   for (let piece = 0; piece * pieceLengthBytes < lengthBytes; ) {
     const leftBytes = lengthBytes - piece * pieceLengthBytes
-    const count = Math.floor(Math.min(most, leftBytes / pieceLengthBytes))
+    const count = Math.floor(Math.min(maxBatchSize, leftBytes / pieceLengthBytes))
     if (count > 1) {
-      const places = Array.from({ length: count }, () => into(piece++))
-      hashTogether(reader, pieceLengthBytes, sums, places)
+      const outputs = Array.from({ length: count }, () => into(piece++))
+      hashBatch(reader, pieceLengthBytes, sums, outputs)
     } else hashPiece(reader, Math.min(pieceLengthBytes, leftBytes), sums, into(piece++))
   }
   return hashes
 }
 
-/** The next pieces, as `hashPiece` does one. */
-function hashTogether(reader: Reader, lengthBytes: number, sums: Sums, into: readonly Uint8Array[]): void {
+/** Batched version of `hashPiece`. Hashes one piece for each entry of `into`. */
+function hashBatch(reader: Reader, lengthBytes: number, sums: HashKind, into: readonly Uint8Array[]): void {
   const found: { readonly bytes: Buffer; readonly into: Uint8Array }[] = []
   for (const i of into.keys()) {
-    const bytes = together.subarray(i * lengthBytes, (i + 1) * lengthBytes)
+    const bytes = batchBuffer.subarray(i * lengthBytes, (i + 1) * lengthBytes)
     if (!reader.fill(bytes)) continue
-    if (sums === 'both') setRoot(leavesAtOnce(bytes.subarray(0, reader.filledBytes)), into[i]!)
-    if (isEmpty(bytes)) into[i]!.set(hashOfZeros(lengthBytes))
+    if (sums === 'both') setRoot(hashLeaves(bytes.subarray(0, reader.filledBytes)), into[i]!)
+    if (isAllZeros(bytes)) into[i]!.set(hashOfZeros(lengthBytes))
     else found.push({ bytes, into: into[i]! })
   }
-  const each = sumsOf(
+  const each = hashMany(
     'sha1',
     found.map(({ bytes }) => [bytes]),
   )
   for (const [i, sum] of each.entries()) found[i]!.into.set(sum)
 }
 
-/** Nothing but zeros; most bytes that are something say so at once. */
-function isEmpty(bytes: Buffer): boolean {
+/** True if all bytes are zero. Real data usually fails the comparison in the first bytes. */
+function isAllZeros(bytes: Buffer): boolean {
   for (let at = 0; at < bytes.length; at += READ_BYTES) {
     const part = bytes.subarray(at, at + READ_BYTES)
     if (!part.equals(zeros.subarray(0, part.length))) return false
@@ -94,17 +98,18 @@ function setRoot(leaves: Uint8Array, into: Uint8Array): void {
 }
 
 /**
- * Where not all of it can be read, `into` stays as it is; the reader stands behind the piece all the same.
+ * Hashes the next piece into `into`. If the piece cannot be read completely, `into` is unchanged, but the
+ * reader still advances past it.
  */
-function hashPiece(reader: Reader, lengthBytes: number, sums: Sums, into: Uint8Array): void {
+function hashPiece(reader: Reader, lengthBytes: number, sums: HashKind, into: Uint8Array): void {
   let hash: Hash | null = null
   let whole = true
   const leaves: Uint8Array[] = []
   for (let done = 0; done < lengthBytes; done += READ_BYTES) {
     const bytes = buffer.subarray(0, Math.min(READ_BYTES, lengthBytes - done))
     whole = reader.fill(bytes) && whole
-    if (sums !== 'sha1') leaves.push(leavesAtOnce(bytes.subarray(0, reader.filledBytes)))
-    if (sums === 'tree' || (hash === null && isEmpty(bytes))) continue
+    if (sums !== 'sha1') leaves.push(hashLeaves(bytes.subarray(0, reader.filledBytes)))
+    if (sums === 'tree' || (hash === null && isAllZeros(bytes))) continue
     hash ??= zerosHashed(done)
     hash.update(bytes)
   }
@@ -117,8 +122,9 @@ function hashPiece(reader: Reader, lengthBytes: number, sums: Sums, into: Uint8A
 const sha = (name: 'sha1' | 'sha256', bytes: Uint8Array): Uint8Array => sumOf(name, bytes, 'buffer')
 
 function hashOfZeros(lengthBytes: number): Buffer {
-  if (empty.lengthBytes !== lengthBytes) empty = { lengthBytes, hash: zerosHashed(lengthBytes).digest() }
-  return empty.hash
+  if (zeroPiece.lengthBytes !== lengthBytes)
+    zeroPiece = { lengthBytes, hash: zerosHashed(lengthBytes).digest() }
+  return zeroPiece.hash
 }
 
 function zerosHashed(lengthBytes: number): Hash {
@@ -128,20 +134,20 @@ function zerosHashed(lengthBytes: number): Hash {
   return hash
 }
 
-/** The parts of a run one after the other. */
+/** Reads the parts of a run sequentially. */
 class Reader {
   private readonly parts: readonly Part[]
   private part = 0
-  /** Of that part. */
+  /** Bytes consumed of the current part. */
   private read = 0
-  /** Of what `fill` filled last: up to the end of the last file in it. */
+  /** Number of bytes from the last `fill`, excluding trailing padding. */
   filledBytes = 0
 
   constructor(parts: readonly Part[]) {
     this.parts = parts
   }
 
-  /** False: a file could not be read, or ended too soon. */
+  /** Fills `into` with the next bytes. Returns false if a file was unreadable or too short. */
   fill(into: Buffer): boolean {
     let whole = true
     this.filledBytes = 0
@@ -170,7 +176,7 @@ function readWhole(file: number, into: Buffer, offsetBytes: number): boolean {
     try {
       count = readSync(file, into, done, into.length - done, offsetBytes + done)
     } catch {
-      // As good as too short: the piece is not there.
+      // Treat a read error like a truncated file: the piece counts as missing.
     }
     if (count === 0) return false
     done += count

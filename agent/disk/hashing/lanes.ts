@@ -1,55 +1,60 @@
-// Several sums at once: each round of SHA-1 and SHA-256 waits for the one before, so that a processor with
-// instructions for them does two sums in little more than the time of one; one without does eight in its
-// vector registers in the time of two or three. Node's OpenSSL can do both, and exports the functions, but no
-// module of Node offers them. Refuses: to be needed; elsewhere sums are made one after the other.
+// Multi-buffer SHA-1 and SHA-256, which hash several inputs (lanes) in parallel.
+//
+// Each round of a hash depends on the previous one. A CPU with SHA extensions can therefore compute two
+// hashes in little more than the time of one. With AVX2, eight hashes take the time of two or three. Node's
+// OpenSSL exports functions for both, but Node has no API for them, so they are called through FFI. If they
+// are unavailable, inputs are hashed sequentially.
 
 import { createHash, hash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { LEAF_BYTES, leavesOf, NODE_BYTES } from '../../../wire/merkle.ts'
 import { type Native, openNative } from '../native.ts'
 
-/** Sums that grow at once. */
-const LANES_MOST = 8
-/** By the first flag that the processor has: how many sums are best made at once, and how few pay. */
+/** Maximum number of inputs that are hashed in parallel. */
+const MAX_LANES = 8
+/** The optimal and the smallest worthwhile number of lanes, by CPU flag. The first supported flag applies. */
 const WIDTHS = [
   { flag: 'sha_ni', best: 2, least: 2 },
   { flag: 'avx2', best: 8, least: 3 },
 ] as const
 const BLOCK_BYTES = 64
-/** What is behind the last whole block, and the padding. */
+/** Space for the bytes after the last full block, plus the padding. */
 const END_BYTES = 2 * BLOCK_BYTES
-/** FIPS 180-4, 5.3.1 and 5.3.3. */
-const FIRST = {
+/** Initial hash values (FIPS 180-4, sections 5.3.1 and 5.3.3). */
+const INITIAL_STATE = {
   sha1: [0x67452301, 0xefcdab89, 0x98badcfe, 0x10325476, 0xc3d2e1f0],
   sha256: [0x6a09e667, 0xbb67ae85, 0x3c6ef372, 0xa54ff53a, 0x510e527f, 0x9b05688c, 0x1f83d9ab, 0x5be0cd19],
 } as const
-type Name = keyof typeof FIRST
+type Algorithm = keyof typeof INITIAL_STATE
 
-/** What is hashed, in order; each part but the last one holds whole blocks of 64 bytes. */
+/** The consecutive parts of one input. Every part except the last must be a multiple of 64 bytes. */
 export type Parts = readonly Uint8Array[]
 
-/** `sha1_multi_block` and `sha256_multi_block` of OpenSSL: (words, lists, fours of lanes: 1 or 2). */
+/**
+ * Bindings for OpenSSL's `sha1_multi_block` and `sha256_multi_block`. Their arguments are the state, the
+ * input descriptors, and the number of four-lane groups (1 or 2).
+ */
 type Lanes = {
   readonly width: (typeof WIDTHS)[number]
   addressOf(bytes: ArrayBufferView): number
-  readonly calls: Readonly<Record<Name, ReturnType<Native['func']>>>
+  readonly calls: Readonly<Record<Algorithm, ReturnType<Native['func']>>>
 }
-/** Less is not worth the way to another thread and back. */
-const ASIDE_LEAST_BYTES = 128 * 1024
+/** Below this size per lane, switching to another thread costs more than it saves. */
+const MIN_ASYNC_BYTES = 128 * 1024
 const LIST_WORDS = 4
 
 let lanes: Lanes | null | undefined
 
-/** Sums that are best made at once; 1 where the functions are missing, or do something else by now. */
+/** Returns the optimal number of lanes, or 1 if the native functions are missing or fail a self-test. */
 export function lanesCount(): number {
   if (lanes === undefined) {
     lanes = openLanes()
-    const known = Array.from({ length: LANES_MOST }, (_, i) => [Buffer.alloc(3 * BLOCK_BYTES + 5, i)])
-    const right = (name: Name): boolean =>
-      sumsAtOnce(name, known).every(
-        (sum, i) => Buffer.compare(sum, hash(name, known[i]![0]!, 'buffer')) === 0,
+    const known = Array.from({ length: MAX_LANES }, (_, i) => [Buffer.alloc(3 * BLOCK_BYTES + 5, i)])
+    const passesSelfTest = (name: Algorithm): boolean =>
+      hashMultiBuffer(name, known).every(
+        (digest, i) => Buffer.compare(digest, hash(name, known[i]![0]!, 'buffer')) === 0,
       )
-    if (lanes !== null && !(right('sha1') && right('sha256'))) lanes = null
+    if (lanes !== null && !(passesSelfTest('sha1') && passesSelfTest('sha256'))) lanes = null
   }
   return lanes?.width.best ?? 1
 }
@@ -62,59 +67,68 @@ function openLanes(): Lanes | null {
     const width = WIDTHS.find(({ flag }) => processor.includes(` ${flag}`))
     const native = openNative()
     if (width === undefined || native === null) return null
-    const call = (name: Name) => native.func(`void ${name}_multi_block(uintptr_t, uintptr_t, int)`)
+    const call = (name: Algorithm) => native.func(`void ${name}_multi_block(uintptr_t, uintptr_t, int)`)
     return { width, addressOf: native.addressOf, calls: { sha1: call('sha1'), sha256: call('sha256') } }
   } catch {
     return null
   }
 }
 
-/** Of up to eight runs of as many bytes each, in the cheapest way. */
-export function sumsOf(name: Name, runs: readonly Parts[]): Uint8Array[] {
-  if (lanesCount() > 1 && runs.length >= lanes!.width.least) return sumsAtOnce(name, runs)
-  return runs.map((parts) => parts.reduce((sum, part) => sum.update(part), createHash(name)).digest())
+/** Hashes up to eight inputs of equal length with the fastest available method. */
+export function hashMany(name: Algorithm, runs: readonly Parts[]): Uint8Array[] {
+  if (lanesCount() > 1 && runs.length >= lanes!.width.least) return hashMultiBuffer(name, runs)
+  return runs.map((parts) => parts.reduce((digest, part) => digest.update(part), createHash(name)).digest())
 }
 
-/** The same on a thread of Node's pool, as far as that pays. `runs` stay as they are until the answer. */
-export async function sumsAside(name: Name, runs: readonly Parts[]): Promise<Uint8Array[]> {
-  if (lanesCount() === 1 || runs.length < lanes!.width.least) return sumsOf(name, runs)
-  const summing = (idle.pop() ?? new Summing()).begin(name, runs)
-  for (let bytes = summing.next(); bytes > 0; bytes = summing.next())
-    if (bytes < ASIDE_LEAST_BYTES) summing.run()
-    else await summing.runAside()
-  return summing.end()
+/**
+ * Asynchronous variant that hashes large inputs on Node's thread pool. `runs` must not be modified until the
+ * promise resolves.
+ */
+export async function hashManyAsync(name: Algorithm, runs: readonly Parts[]): Promise<Uint8Array[]> {
+  if (lanesCount() === 1 || runs.length < lanes!.width.least) return hashMany(name, runs)
+  const hasher = (idle.pop() ?? new MultiBufferHash()).begin(name, runs)
+  for (let bytes = hasher.next(); bytes > 0; bytes = hasher.next())
+    if (bytes < MIN_ASYNC_BYTES) hasher.run()
+    else await hasher.runAside()
+  return hasher.end()
 }
 
-function sumsAtOnce(name: Name, runs: readonly Parts[]): Uint8Array[] {
-  const summing = (idle.pop() ?? new Summing()).begin(name, runs)
-  while (summing.next() > 0) summing.run()
-  return summing.end()
+function hashMultiBuffer(name: Algorithm, runs: readonly Parts[]): Uint8Array[] {
+  const hasher = (idle.pop() ?? new MultiBufferHash()).begin(name, runs)
+  while (hasher.next() > 0) hasher.run()
+  return hasher.end()
 }
 
-const idle: Summing[] = []
-/** Large enough to lie outside the heap, where nothing moves. */
-const room = (): ArrayBuffer => new ArrayBuffer(4096)
+const idle: MultiBufferHash[] = []
+/** Allocates a buffer large enough to be stored outside the V8 heap, so that its address is stable. */
+const allocateOffHeap = (): ArrayBuffer => new ArrayBuffer(4096)
 
-/** Sums that grow. It keeps all that OpenSSL reads or writes by its address from being collected. */
-class Summing {
-  /** `SHA1_MB_CTX`, `SHA256_MB_CTX`: the first words of all eight sums, then the second ones. */
-  private readonly words = new Uint32Array(room())
-  /** `HASH_DESC` of each lane: address and number of blocks. */
-  private readonly lists = new Uint32Array(room())
-  /** Where the ends of all are laid out. */
-  private readonly ends = new Uint8Array(room())
+/**
+ * State of one multi-buffer hash. It references all memory that OpenSSL accesses by address, which prevents
+ * garbage collection.
+ */
+class MultiBufferHash {
+  /**
+   * `SHA1_MB_CTX` or `SHA256_MB_CTX`: the first state word of all eight lanes, then the second, and so on.
+   */
+  private readonly words = new Uint32Array(allocateOffHeap())
+  /** One `HASH_DESC` per lane: the input address and the number of blocks. */
+  private readonly lists = new Uint32Array(allocateOffHeap())
+  /** The final, padded blocks of each lane. */
+  private readonly ends = new Uint8Array(allocateOffHeap())
   private readonly wordsAt = lanes!.addressOf(this.words)
   private readonly listsAt = lanes!.addressOf(this.lists)
   private readonly endsAt = lanes!.addressOf(this.ends)
-  private name: Name = 'sha1'
+  private name: Algorithm = 'sha1'
   private readers: Reader[] = []
   private lengthBytes = 0
-  /** Of whole blocks. */
+  /** Bytes per lane that remain in full blocks. */
   private leftBytes = 0
 
-  begin(name: Name, runs: readonly Parts[]): this {
-    for (const [i, word] of FIRST[name].entries()) this.words.fill(word, i * LANES_MOST, (i + 1) * LANES_MOST)
-    this.lists.fill(0, 0, LANES_MOST * LIST_WORDS)
+  begin(name: Algorithm, runs: readonly Parts[]): this {
+    for (const [i, word] of INITIAL_STATE[name].entries())
+      this.words.fill(word, i * MAX_LANES, (i + 1) * MAX_LANES)
+    this.lists.fill(0, 0, MAX_LANES * LIST_WORDS)
     this.name = name
     this.readers = runs.map((parts) => new Reader(parts))
     this.lengthBytes = lengthOf(runs[0]!)
@@ -122,7 +136,10 @@ class Summing {
     return this
   }
 
-  /** Lists what lies in one place in every lane, for `run`. Returns its bytes a lane; 0: `end` is due. */
+  /**
+   * Prepares the next range that is contiguous in every lane for `run`. Returns its length per lane, or 0
+   * when it is time to call `end`.
+   */
   next(): number {
     const { readers } = this
     let bytes = this.leftBytes
@@ -134,30 +151,30 @@ class Summing {
   }
 
   run(): void {
-    lanes!.calls[this.name](this.wordsAt, this.listsAt, this.fours)
+    lanes!.calls[this.name](this.wordsAt, this.listsAt, this.laneGroups)
   }
 
   runAside(): Promise<void> {
     return new Promise((done, failed) =>
-      lanes!.calls[this.name].async(this.wordsAt, this.listsAt, this.fours, (error) =>
+      lanes!.calls[this.name].async(this.wordsAt, this.listsAt, this.laneGroups, (error) =>
         error ? failed(error) : done(),
       ),
     )
   }
 
-  /** The sums; it is somebody else's then. */
+  /** Returns the hashes and puts this object back in the pool. The caller must not use it afterwards. */
   end(): Uint8Array[] {
     for (const [i, { parts }] of this.readers.entries()) {
       const end = this.ends.subarray(i * END_BYTES, (i + 1) * END_BYTES)
-      this.list(i, this.endsAt + i * END_BYTES, layEnd(end, parts, this.lengthBytes))
+      this.list(i, this.endsAt + i * END_BYTES, writeFinalBlocks(end, parts, this.lengthBytes))
     }
     this.run()
     idle.push(this)
-    return this.readers.splice(0).map((_, lane) => this.sumAt(lane))
+    return this.readers.splice(0).map((_, lane) => this.digestAt(lane))
   }
 
-  private get fours(): number {
-    return this.readers.length > LANES_MOST / 2 ? 2 : 1
+  private get laneGroups(): number {
+    return this.readers.length > MAX_LANES / 2 ? 2 : 1
   }
 
   private list(lane: number, address: number, blocks: number): void {
@@ -166,34 +183,34 @@ class Summing {
     this.lists[lane * LIST_WORDS + 2] = blocks
   }
 
-  private sumAt(lane: number): Uint8Array {
-    const sum = Buffer.alloc(FIRST[this.name].length * 4)
-    for (let i = 0; i < sum.length / 4; i++) sum.writeUInt32BE(this.words[i * LANES_MOST + lane]!, i * 4)
-    return sum
+  private digestAt(lane: number): Uint8Array {
+    const digest = Buffer.alloc(INITIAL_STATE[this.name].length * 4)
+    for (let i = 0; i < digest.length / 4; i++) digest.writeUInt32BE(this.words[i * MAX_LANES + lane]!, i * 4)
+    return digest
   }
 }
 
-/** As `leavesOf` (BEP 52) has them. */
-export function leavesAtOnce(bytes: Uint8Array): Uint8Array {
-  if (lanesCount() === 1) return leavesOf(bytes, sumOf)
+/** Returns the same leaf hashes as `leavesOf` (BEP 52), using multi-buffer hashing. */
+export function hashLeaves(bytes: Uint8Array): Uint8Array {
+  if (lanesCount() === 1) return leavesOf(bytes, hashOne)
   const leaves = new Uint8Array(Math.ceil(bytes.length / LEAF_BYTES) * NODE_BYTES)
   const whole = Math.floor(bytes.length / LEAF_BYTES)
   for (let leaf = 0; leaf < whole; ) {
     const runs: Parts[] = []
-    for (let i = leaf; i < whole && runs.length < LANES_MOST; i++)
+    for (let i = leaf; i < whole && runs.length < MAX_LANES; i++)
       runs.push([bytes.subarray(i * LEAF_BYTES, (i + 1) * LEAF_BYTES)])
-    for (const sum of sumsOf('sha256', runs)) leaves.set(sum, leaf++ * NODE_BYTES)
+    for (const digest of hashMany('sha256', runs)) leaves.set(digest, leaf++ * NODE_BYTES)
   }
   const rest = bytes.subarray(whole * LEAF_BYTES)
-  if (rest.length > 0) leaves.set(sumOf('sha256', rest), whole * NODE_BYTES)
+  if (rest.length > 0) leaves.set(hashOne('sha256', rest), whole * NODE_BYTES)
   return leaves
 }
 
-const sumOf = (name: Name, bytes: Uint8Array): Uint8Array => hash(name, bytes, 'buffer')
+const hashOne = (name: Algorithm, bytes: Uint8Array): Uint8Array => hash(name, bytes, 'buffer')
 
-export const lengthOf = (parts: Parts): number => parts.reduce((sum, part) => sum + part.length, 0)
+export const lengthOf = (parts: Parts): number => parts.reduce((digest, part) => digest + part.length, 0)
 
-/** Where parts lie, one after the other. */
+/** Iterates over the memory addresses of an input's parts. */
 class Reader {
   readonly parts: Parts
   private part = -1
@@ -204,7 +221,7 @@ class Reader {
     this.parts = parts
   }
 
-  /** Bytes in one place from here on. */
+  /** Returns the number of contiguous bytes at the current position. */
   next(): number {
     while (this.left === 0) {
       const part = this.parts[++this.part]!
@@ -223,9 +240,10 @@ class Reader {
 }
 
 /**
- * What is behind the last whole block, and the padding (FIPS 180-4, 5.1.1). Returns its blocks: one or two.
+ * Writes the bytes after the last full block and the padding (FIPS 180-4, section 5.1.1) to `end`. Returns
+ * the number of blocks written, one or two.
  */
-function layEnd(end: Uint8Array, parts: Parts, lengthBytes: number): number {
+function writeFinalBlocks(end: Uint8Array, parts: Parts, lengthBytes: number): number {
   const restBytes = lengthBytes % BLOCK_BYTES
   const last = parts.at(-1) ?? new Uint8Array(0)
   const blocks = restBytes + 9 > BLOCK_BYTES ? 2 : 1

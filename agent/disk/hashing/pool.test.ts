@@ -1,10 +1,10 @@
-// The end of the hashing threads.
+// Tests shutdown of the hashing thread pool.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { HashPool } from './pool.ts'
 
-test('a pool that is closed begins no thread again, whoever tries once more', async () => {
+test('a closed pool rejects new jobs', async () => {
   const pool = new HashPool(1)
   const job = { parts: [], pieceLengthBytes: 16_384, sums: 'sha1' } as const
   await pool.hash(job)

@@ -1,12 +1,13 @@
-// Threads that read and hash files, as many as there are cores: begun with the first job, ended when there
-// was none for a while. Refuses: to keep an order, and jobs without end: who has many waits for answers.
+// A pool of worker threads that read and hash files, up to one per core. Threads start on demand and exit
+// when idle. Jobs can complete out of order. The queue is unbounded, so callers must limit their jobs in
+// flight.
 
 import { availableParallelism } from 'node:os'
 import { Worker } from 'node:worker_threads'
 import type { Hashes, HashJob } from './job.ts'
 
-const THREADS_MOST = 16
-/** A thread costs some megabytes: so long it waits for more. */
+const MAX_THREADS = 16
+/** Idle time after which a thread exits. Each thread uses several megabytes. */
 const IDLE_MS = 3000
 
 type Thread = {
@@ -14,45 +15,45 @@ type Thread = {
   answer: ((hashes: Hashes | Error) => void) | null
   idle: NodeJS.Timeout | null
 }
-type Waiting = { readonly job: HashJob; readonly answer: (hashes: Hashes | Error) => void }
+type QueuedJob = { readonly job: HashJob; readonly answer: (hashes: Hashes | Error) => void }
 
-const OVER = (): Error => new Error('no more is hashed')
+const closedError = (): Error => new Error('no more is hashed')
 
 export class HashPool {
-  /** Jobs that are worked on at once. */
+  /** Maximum number of concurrent jobs. */
   readonly threadsMost: number
   private readonly threads = new Set<Thread>()
-  private readonly waiting: Waiting[] = []
+  private readonly waiting: QueuedJob[] = []
   private closed = false
 
-  constructor(threadsMost = Math.min(THREADS_MOST, availableParallelism())) {
+  constructor(threadsMost = Math.min(MAX_THREADS, availableParallelism())) {
     this.threadsMost = threadsMost
   }
 
-  /** Its files must stay open until the answer. Rejects once the pool is closed. */
+  /** Runs a job. Its files must stay open until the promise settles. Rejects if the pool is closed. */
   hash(job: HashJob): Promise<Hashes> {
-    if (this.closed) return Promise.reject(OVER())
+    if (this.closed) return Promise.reject(closedError())
     return new Promise((resolve, reject) => {
       const answer = (hashes: Hashes | Error): void => {
         if (hashes instanceof Error) reject(hashes)
         else resolve(hashes)
       }
       this.waiting.push({ job, answer })
-      this.next([...this.threads].find((thread) => thread.answer === null) ?? this.another())
+      this.next([...this.threads].find((thread) => thread.answer === null) ?? this.spawnThread())
     })
   }
 
-  /** What is under way comes to its end; what waits is not done. */
+  /** Lets running jobs finish and rejects the queued ones. */
   async close(): Promise<void> {
     this.closed = true
-    for (const { answer } of this.waiting.splice(0)) answer(OVER())
+    for (const { answer } of this.waiting.splice(0)) answer(closedError())
     await Promise.all([...this.threads].map((thread) => this.end(thread)))
   }
 
-  /** By its own will: a thread that is stopped while it loads native code takes the process with it. */
+  /** Asks a thread to exit. Terminating a thread while it loads native code would crash the process. */
   private async end(thread: Thread): Promise<void> {
     const { worker, idle } = thread
-    // Nobody gives it another job.
+    // Remove it first so that it gets no new jobs.
     this.threads.delete(thread)
     if (idle !== null) clearTimeout(idle)
     worker.ref()
@@ -60,7 +61,7 @@ export class HashPool {
     await new Promise((done) => worker.once('exit', done))
   }
 
-  private another(): Thread | undefined {
+  private spawnThread(): Thread | undefined {
     if (this.threads.size >= this.threadsMost) return undefined
     const worker = new Worker(new URL('./thread.ts', import.meta.url))
     const thread: Thread = { worker, answer: null, idle: null }
@@ -76,7 +77,7 @@ export class HashPool {
       this.threads.delete(thread)
       thread.answer?.(error)
       thread.answer = null
-      if (this.waiting.length > 0 && this.threads.size === 0) this.next(this.another())
+      if (this.waiting.length > 0 && this.threads.size === 0) this.next(this.spawnThread())
     }
     worker.on('error', ended)
     worker.on('exit', () => ended(new Error('a hashing thread has ended')))

@@ -1,4 +1,4 @@
-// A hashing thread: jobs in, hashes out, one at a time; null ends it. Refuses: to know anything else.
+// Entry point of a hashing thread. It runs one job at a time and exits when it receives null.
 
 import { parentPort } from 'node:worker_threads'
 import { type HashJob, hashRun } from './job.ts'

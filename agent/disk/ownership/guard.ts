@@ -208,7 +208,9 @@ export class FileGuard {
       const now = await fileAt(path)
       if (!this.isExpected(file, now, isUnchanged)) throw new FileChanged(path)
       const record = ledger.files[file]!
-      if (!isWritable(record.role) || now!.symlink || !(await this.paths.isInAllowedDirectory(record))) {
+      // A hard link to an inherited file is the user's copy of the other torrent's data.
+      const isLinked = now!.symlink || (record.inherited === true && now!.links > 1n)
+      if (!isWritable(record.role) || isLinked || !(await this.paths.isInAllowedDirectory(record))) {
         if (await this.read(file, write.matches)) return false
         await this.continueOnCopy(file, now!)
       }

@@ -4,7 +4,7 @@
 import { join } from 'node:path'
 import { bytesOfBits, hasBit, setBit } from '../../torrent/bits.ts'
 import { hashPieces } from '../check.ts'
-import type { Judge } from '../digest.ts'
+import type { PieceVerifier } from '../digest.ts'
 import type { Disk } from '../disk.ts'
 import { directoryId, type FileState, filesAt, hasId, isUnchanged } from '../file-state.ts'
 import { Folder } from '../folder.ts'
@@ -23,7 +23,7 @@ export type TorrentData = {
   readonly layout: Layout
   readonly ledger: Ledger
   readonly disk: Disk
-  readonly judge: Judge
+  readonly judge: PieceVerifier
   /** The resume data, or null if there is none. */
   readonly saved: Resume | null
   /** Replaces the stored resume data. */
@@ -127,7 +127,8 @@ export async function recordVerdicts(
       if (record.role === 'legacy' && verdict === 'created')
         for (const parent of parentsOf(record.path)) ledger.directories.add(join(record.root, parent))
       const isInherited = verdict === 'adopted' && isUnchanged(ledger.inherited.get(file) ?? null, now)
-      ledger.update(file, { role: isInherited ? 'created' : verdict, id: now.id })
+      ledger.update(file, { role: verdict, id: now.id })
+      if (isInherited) ledger.update(file, { role: 'created', inherited: true })
     }
   }
   ledger.inherited.clear()

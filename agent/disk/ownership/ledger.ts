@@ -58,6 +58,8 @@ const StoredRecord = v.object({
   id: v.optional(v.string()),
   /** The agent has started to write the file, and has not closed it in an orderly way since. */
   dirty: v.optional(v.boolean()),
+  /** Another torrent downloaded the file, so its unverified pieces may differ from this torrent's. */
+  inherited: v.optional(v.boolean()),
   transfer: v.optional(Transfer),
 })
 

@@ -7,7 +7,7 @@ import { type TestContext, test } from 'node:test'
 import { Random } from '../../../testing/random.ts'
 import type { Contents } from '../../../wire/contents.ts'
 import { Disk } from '../disk.ts'
-import { BLOCK, ears, newFolder, send, torrent } from '../sim/torrent.ts'
+import { BLOCK, newFolder, recordStoreEvents, send, torrent } from '../sim/torrent.ts'
 import { openStore } from '../store.ts'
 import { Ledger } from './ledger.ts'
 
@@ -20,7 +20,7 @@ async function openAll(t: TestContext, torrents: readonly Contents[]) {
   mkdirSync(root)
   const opened = []
   for (const [i, contents] of torrents.entries()) {
-    const [ledger, heard] = [new Ledger(contents, null), ears()]
+    const [ledger, heard] = [new Ledger(contents, null), recordStoreEvents()]
     disk.registry.ledgers.add(ledger)
     const store = await openStore(contents, root, disk, heard, { ledger, stateFile: join(top, `state-${i}`) })
     t.after(() => store.close())

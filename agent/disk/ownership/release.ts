@@ -42,7 +42,8 @@ export function handOver(ledger: Ledger, state: FileState, users: readonly User[
   for (const { ledger: heir, file } of heirs) {
     // An inspection that is in progress would otherwise record the file as adopted.
     heir.inherited.set(file, state)
-    if (heir.files[file]?.role === 'adopted') heir.update(file, { role: 'created', id: state.id })
+    if (heir.files[file]?.role === 'adopted')
+      heir.update(file, { role: 'created', id: state.id, inherited: true })
     for (const directory of ledger.directories) heir.addDirectory(directory)
   }
   return heirs.map((heir) => heir.ledger)

@@ -1,5 +1,4 @@
-// A torrent's storage through several lives of its process, each with a disk of its own: for tests of what
-// stays.
+// Test helpers that simulate process restarts by reopening a torrent's storage with a new `Disk` each time.
 
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
@@ -8,17 +7,17 @@ import { Disk } from '../disk.ts'
 import type { TorrentData } from '../ownership/inspect.ts'
 import { Ledger } from '../ownership/ledger.ts'
 import { loadData, openStore, type Store, type StoreOptions } from '../store.ts'
-import { BLOCK, ears, type Heard, KIB, newFolder, send, torrent } from './torrent.ts'
+import { BLOCK, KIB, newFolder, type RecordedEvents, recordStoreEvents, send, torrent } from './torrent.ts'
 
 export const PIECE = 64 * KIB
-/** The second file ends, and the third begins, within piece 14. */
+/** The boundary between the second and third files lies within piece 14. */
 const LENGTHS = [10 * PIECE, 5 * PIECE - 100, 3 * PIECE + 200]
 export const BYTES = new Random(3).bytes(LENGTHS.reduce((sum, length) => sum + length, 0))
 export const CONTENTS = torrent(LENGTHS, PIECE, BYTES)
 export const ALL = CONTENTS.piecesCount
 
-export type Home = { readonly folder: string; readonly stateFile: string }
-export const newHome = (): Home => {
+export type StoragePaths = { readonly folder: string; readonly stateFile: string }
+export const newStoragePaths = (): StoragePaths => {
   const top = newFolder()
   return { folder: join(top, 'downloads'), stateFile: join(top, 'state') }
 }
@@ -26,17 +25,20 @@ export const newHome = (): Home => {
 export type Opened = {
   readonly store: Store
   readonly disk: Disk
-  readonly heard: Heard
+  readonly heard: RecordedEvents
   readonly hashed: number
 }
 
-/** As a process does that begins: with a disk of its own. `hashed`: pieces. */
+/**
+ * Opens the store as a new process would, with its own `Disk`. `hashed` in the result counts the pieces that
+ * were hashed.
+ */
 export async function begin(
-  { folder, stateFile }: Home,
+  { folder, stateFile }: StoragePaths,
   options: StoreOptions = {},
   disk = new Disk(),
 ): Promise<Opened> {
-  const heard = ears()
+  const heard = recordStoreEvents()
   let hashed = 0
   // The progress of a copy is in bytes, so its total is larger.
   const progress = (_: number, total: number): unknown => total <= ALL && hashed++
@@ -57,7 +59,7 @@ async function ledgerOf(stateFile: string): Promise<Ledger> {
 
 /** Runs `work` on the files of the closed torrent, as a new process would. */
 export async function withData<T>(
-  { stateFile }: Home,
+  { stateFile }: StoragePaths,
   work: (data: TorrentData) => Promise<T>,
   options: StoreOptions = {},
 ): Promise<T> {
@@ -88,10 +90,10 @@ export async function fetch({ store, disk, heard }: Opened, pieces: Iterable<num
 
 export const range = (from: number, to: number): number[] =>
   Array.from({ length: to - from }, (_, i) => from + i)
-export const there = ({ store }: Opened): number[] =>
+export const verifiedPieces = ({ store }: Opened): number[] =>
   range(0, ALL).filter((piece) => store.have[piece >> 3]! & (0x80 >> (piece & 7)))
 
-export async function whole(home: Home, options?: StoreOptions): Promise<void> {
+export async function whole(home: StoragePaths, options?: StoreOptions): Promise<void> {
   const first = await begin(home, options)
   await fetch(first, range(0, ALL))
   await end(first)

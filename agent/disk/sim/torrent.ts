@@ -1,4 +1,4 @@
-// A torrent out of chance, and what a connection does with its storage: for tests of several files.
+// Test helpers that build synthetic torrents and access a store as a peer connection does.
 
 import { createHash } from 'node:crypto'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
@@ -20,7 +20,7 @@ export const newFolder = (): string => {
   return folders.at(-1)!
 }
 
-/** Files of these lengths one after the other; `~N` is padding. */
+/** Builds a torrent with files of the given lengths. `~N` stands for a pad file of N bytes. */
 export function torrent(
   lengths: readonly (number | `~${number}`)[],
   pieceLengthBytes: number,
@@ -63,31 +63,31 @@ export function torrent(
   }
 }
 
-export type Heard = StoreEvents & {
+export type RecordedEvents = StoreEvents & {
   next<K extends keyof StoreEvents>(kind: K): Promise<Parameters<StoreEvents[K]>>
 }
 
-/** What a store says, each to be awaited in its turn. */
-export function ears(): Heard {
-  const said = new Map<string, unknown[][]>()
+/** Returns a listener that queues a store's events, so that tests can await them one at a time. */
+export function recordStoreEvents(): RecordedEvents {
+  const queued = new Map<string, unknown[][]>()
   const waiting = new Map<string, ((args: unknown[]) => void)[]>()
-  const hear =
+  const listenerFor =
     (kind: string) =>
     (...args: unknown[]) => {
       const one = waiting.get(kind)?.shift()
       if (one !== undefined) one(args)
-      else said.set(kind, [...(said.get(kind) ?? []), args])
+      else queued.set(kind, [...(queued.get(kind) ?? []), args])
     }
   const next = (kind: string): Promise<unknown[]> => {
-    const one = said.get(kind)?.shift()
+    const one = queued.get(kind)?.shift()
     if (one !== undefined) return Promise.resolve(one)
     return new Promise((resolve) => waiting.set(kind, [...(waiting.get(kind) ?? []), resolve]))
   }
   const kinds = ['verified', 'loaded', 'lost', 'failed', 'ready', 'changed', 'proven', 'buffers']
-  return { ...Object.fromEntries(kinds.map((k) => [k, hear(k)])), next } as unknown as Heard
+  return { ...Object.fromEntries(kinds.map((k) => [k, listenerFor(k)])), next } as unknown as RecordedEvents
 }
 
-/** As a connection does it; waits where there is no room. */
+/** Delivers a block as a peer connection does, waiting for memory if necessary. */
 export async function send(
   disk: Disk,
   store: Store,
@@ -107,7 +107,7 @@ export async function send(
 export async function read(
   disk: Disk,
   store: Store,
-  heard: Heard,
+  events: RecordedEvents,
   piece: number,
   begin: number,
   length: number,
@@ -120,7 +120,7 @@ export async function read(
       return copy
     }
     store.load(piece, begin, length)
-    await heard.next('loaded')
+    await events.next('loaded')
   }
 }
 

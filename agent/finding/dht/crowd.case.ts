@@ -1,30 +1,30 @@
-// DHT nodes by the hundred in one thread, on a network that loses datagrams, while nodes come and go and
-// liars stand around the torrents that are looked for. A seed is a run; a failure names it.
+// Simulates hundreds of DHT nodes in one thread, with packet loss, churn and Sybil nodes placed around the
+// target infohashes. Runs are deterministic, and failures report the seed.
 
 import assert from 'node:assert/strict'
 import { VirtualClock } from '@skep/testing/clock.ts'
 import { Random } from '@skep/testing/random.ts'
 import {
-  DHT_MOST_BYTES,
   decodeDht,
   type Endpoint,
-  encodeDhtAnswer,
+  encodeDhtResponse,
   encodeQuery,
+  MAX_DHT_DATAGRAM_BYTES,
   type NodeInfo,
 } from '@skep/wire/dht.ts'
 import { Node } from './node.ts'
-import { idFor } from './node-id.ts'
+import { nodeIdFor } from './node-id.ts'
 import { K, keyOf } from './table.ts'
 
 export const MINUTE = 60_000
 const LOSS = 0.05
 
-type Place = Endpoint & { receive(bytes: Uint8Array, from: Endpoint): void }
+type SimHost = Endpoint & { receive(bytes: Uint8Array, from: Endpoint): void }
 
 export class World {
   readonly clock = new VirtualClock()
   readonly random: Random
-  readonly places = new Map<string, Place>()
+  readonly places = new Map<string, SimHost>()
   longest = 0
   datagrams = 0
 
@@ -45,13 +45,16 @@ export class World {
     this.clock.after(10 + this.random.exponential(60), () => this.places.get(keyOf(to))?.receive(bytes, from))
   }
 
-  /** A node that enters through `way`. Its ID fits from the start, as after a first run. */
-  join(way: Endpoint | null, readOnly = false, at = this.address()): { node: Node; at: Endpoint } {
+  /**
+   * Adds a node that bootstraps from the given endpoint. Its ID already satisfies BEP 42, as it would after a
+   * first run.
+   */
+  join(bootstrap: Endpoint | null, readOnly = false, at = this.address()): { node: Node; at: Endpoint } {
     const random = (bytes: number) => this.random.bytes(bytes)
     const node = new Node(
       {
         family: 4,
-        id: idFor(at.address, random(20)),
+        id: nodeIdFor(at.address, random(20)),
         readOnly,
         random,
         send: (bytes, to) => this.send(at, to, bytes),
@@ -65,8 +68,8 @@ export class World {
     let enterAt = 0
     const tick = (): void => {
       if (!this.places.has(keyOf(at))) return
-      if (way !== null && node.lonely && this.clock.now() >= enterAt) {
-        node.enter([way], this.clock.now())
+      if (bootstrap !== null && node.lonely && this.clock.now() >= enterAt) {
+        node.enter([bootstrap], this.clock.now())
         enterAt = this.clock.now() + 5000
       }
       node.tick(this.clock.now())
@@ -80,38 +83,40 @@ export class World {
     this.places.delete(keyOf(at))
   }
 
-  /** Whatever it is asked: more of its kind, all nearest to the target, and peers that are none. */
+  /**
+   * Adds Sybil nodes next to each target. They respond to every query with other Sybil nodes and fake peers.
+   */
   lie(targets: readonly Uint8Array[], known: readonly NodeInfo[]): NodeInfo[] {
-    const liars = targets.flatMap((target) =>
+    const sybils = targets.flatMap((target) =>
       Array.from({ length: 2 * K }, () => {
         const id = target.slice()
         id[19] = this.random.below(256)
         return { id, ...this.address() }
       }),
     )
-    for (const liar of liars)
-      this.places.set(keyOf(liar), {
-        ...liar,
+    for (const sybil of sybils)
+      this.places.set(keyOf(sybil), {
+        ...sybil,
         receive: (bytes, from) => {
-          const asked = decodeDht(bytes)
-          if (asked?.kind !== 'query') return
+          const query = decodeDht(bytes)
+          if (query?.kind !== 'query') return
           const peers = Array.from({ length: 100 }, () => ({
             address: '203.0.113.1',
             port: 1 + this.random.below(9),
           }))
-          const nodes4 = this.random.shuffle([...liars]).slice(0, K)
-          const answer = { id: liar.id, nodes4, peers, token: liar.id }
-          this.send(liar, from, encodeDhtAnswer(asked.transaction, answer, from))
-          // And as if somebody else had answered.
+          const nodes4 = this.random.shuffle([...sybils]).slice(0, K)
+          const response = { id: sybil.id, nodes4, peers, token: sybil.id }
+          this.send(sybil, from, encodeDhtResponse(query.transaction, response, from))
+          // Also send a response that impersonates an honest node.
           const other = this.random.pick(known)
-          this.send(liar, from, encodeDhtAnswer(this.random.bytes(4), { ...answer, id: other.id }, from))
+          this.send(sybil, from, encodeDhtResponse(this.random.bytes(4), { ...response, id: other.id }, from))
         },
       })
-    // They make themselves known to everybody.
-    for (const liar of liars)
+    // The Sybil nodes ping all honest nodes to enter their routing tables.
+    for (const sybil of sybils)
       for (const to of known)
-        this.send(liar, to, encodeQuery(this.random.bytes(4), liar.id, { method: 'ping' }, false))
-    return liars
+        this.send(sybil, to, encodeQuery(this.random.bytes(4), sybil.id, { method: 'ping' }, false))
+    return sybils
   }
 }
 
@@ -136,8 +141,11 @@ export function search(world: World, node: Node, infoHash: Uint8Array, port: num
   return outcome
 }
 
-/** Peers find each other although a fifth of the nodes leave and 16 nodes lie about each torrent. */
-export function findInCrowd(seed: number, nodesCount: number, torrentsCount: number): void {
+/**
+ * Asserts that peers find each other although a fifth of the nodes leave and 16 Sybil nodes surround each
+ * infohash.
+ */
+export function assertPeersFoundUnderAttack(seed: number, nodesCount: number, torrentsCount: number): void {
   const world = new World(seed)
   const { random, clock } = world
   const first = world.join(null)
@@ -159,7 +167,7 @@ export function findInCrowd(seed: number, nodesCount: number, torrentsCount: num
   })
   clock.advance(MINUTE)
   for (const { outcome } of seeders) assert.ok(outcome.ended && outcome.announced >= K / 2, `seed ${seed}`)
-  // A fifth leave without a word, and as many come.
+  // A fifth of the nodes leave silently and are replaced.
   for (let i = 0; i < nodesCount / 5; i++) {
     const [gone] = nodes.splice(1 + random.below(nodes.length - 1), 1)
     if (!seeders.some(({ seeder }) => seeder === gone)) world.leave(gone!.at)
@@ -168,13 +176,13 @@ export function findInCrowd(seed: number, nodesCount: number, torrentsCount: num
   clock.advance(10 * MINUTE)
   for (const { hash, seeder } of seeders)
     for (let i = 0; i < 3; i++) {
-      const asker = random.pick(nodes)
-      const begun = clock.now()
-      const outcome = search(world, asker.node, hash, null)
-      while (!outcome.ended && clock.now() < begun + MINUTE) clock.advance(100)
+      const searcher = random.pick(nodes)
+      const startedAt = clock.now()
+      const outcome = search(world, searcher.node, hash, null)
+      while (!outcome.ended && clock.now() < startedAt + MINUTE) clock.advance(100)
       assert.ok(outcome.ended, `seed ${seed}: a search that does not end`)
       const { address } = seeder.at
-      assert.ok(asker === seeder || outcome.found.has(`${address}|7000`), `seed ${seed}: not found`)
+      assert.ok(searcher === seeder || outcome.found.has(`${address}|7000`), `seed ${seed}: not found`)
     }
-  assert.ok(world.longest <= DHT_MOST_BYTES, `a datagram of ${world.longest} bytes`)
+  assert.ok(world.longest <= MAX_DHT_DATAGRAM_BYTES, `a datagram of ${world.longest} bytes`)
 }

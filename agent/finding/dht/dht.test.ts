@@ -1,4 +1,4 @@
-// The DHT over real sockets, of each address family and of both.
+// Tests the DHT over real IPv4 and IPv6 sockets.
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
@@ -22,18 +22,18 @@ for (const [host, bracketed] of [
   ['127.0.0.1', '127.0.0.1'],
   ['::1', '[::1]'],
 ] as const)
-  test(`what one announces another finds, over ${host}`, {
+  test(`a node finds a peer that another node announced, over ${host}`, {
     skip: host === '::1' && !hasIPv6 && 'no IPv6',
   }, async (t) => {
-    const way = await open(t, host, [])
+    const bootstrapNode = await open(t, host, [])
     const [one, other] = [
-      await open(t, host, [`${bracketed}:${way.port}`]),
-      await open(t, host, [`${bracketed}:${way.port}`]),
+      await open(t, host, [`${bracketed}:${bootstrapNode.port}`]),
+      await open(t, host, [`${bracketed}:${bootstrapNode.port}`]),
     ]
     const found = Promise.withResolvers<unknown>()
     const torrent = { infoHash: randomBytes(20), trackersFail: false }
     one.follow({ ...torrent, port: 7000, onPeers: () => {} })
-    // It may hear of itself, too.
+    // The results may include the searching node itself.
     const onPeers = (peers: readonly Candidate[]): void => {
       const peer = peers.find(({ port }) => port === 7000)
       if (peer !== undefined) found.resolve(peer)

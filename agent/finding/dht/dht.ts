@@ -1,6 +1,5 @@
-// The DHT of this agent: a socket and a node of the DHT for each address family (BEP 32, 45), on the port
-// that peers connect to. Refuses: to fail where only one family is there, and
-// to wait for names: whoever cannot be looked up is tried again later.
+// The agent's DHT: one UDP socket and one DHT node per address family (BEP 32, BEP 45), on the peer listen
+// port. It works if only one family is available. Bootstrap names that fail to resolve are retried later.
 
 import { randomBytes } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
@@ -9,10 +8,10 @@ import { once } from 'node:events'
 import type { Endpoint, Family } from '@skep/wire/dht.ts'
 import { formatIPv6, parseIPv6 } from '@skep/wire/ip.ts'
 import { Node } from './node.ts'
-import { readSaved, SAVED_MOST, writeSaved } from './saved.ts'
-import { type DhtMode, type Followed, Schedule } from './schedule.ts'
+import { MAX_SAVED_NODES, readSaved, writeSaved } from './saved.ts'
+import { type DhtMode, Schedule, type ScheduledTorrent } from './schedule.ts'
 
-/** Ways into the public DHT for who knows nobody. */
+/** Default bootstrap nodes of the public DHT. */
 export const BOOTSTRAP = [
   'dht.libtorrent.org:25401',
   'router.bittorrent.com:6881',
@@ -22,31 +21,31 @@ export const BOOTSTRAP = [
 
 const BUSY_TICK_MS = 200
 const IDLE_TICK_MS = 1000
-/** Who knows fewer than K nodes asks the ways in again after this, then after twice that, up to the most. */
-const ENTER_MS = 5000
-const ENTER_MOST_MS = 15 * 60_000
-/** Other ports tried where any will do and another program has the same one of the other family. */
+/** Initial bootstrap retry interval while fewer than K nodes are known. It doubles up to the maximum. */
+const BOOTSTRAP_RETRY_MS = 5000
+const MAX_BOOTSTRAP_RETRY_MS = 15 * 60_000
+/** Number of ephemeral ports to try when the chosen port is taken in the other address family. */
 const PORT_TRIES = 8
 
 export type DhtOptions = {
-  /** Address to listen on; `::` is every one, of both families. */
+  /** Listen address. `::` means all addresses of both families. */
   readonly host: string
-  /** UDP; 0: any. */
+  /** UDP port, or 0 for an ephemeral port. */
   readonly port: number
-  /** `HOST:PORT`, IPv6 addresses in brackets. */
+  /** Bootstrap nodes as `HOST:PORT`, with IPv6 addresses in brackets. */
   readonly bootstrap: readonly string[]
   readonly mode: DhtMode
-  /** What `save` gave; null: nothing. */
+  /** State returned by `save` in an earlier run, or null if there is none. */
   readonly saved: Uint8Array | null
   readonly warn: (line: string) => void
-  /** Ask, and answer nobody (BEP 43). */
+  /** Send queries but do not respond to any (BEP 43). */
   readonly readOnly: boolean
 }
 
 type OnPeers = (peers: Endpoint[]) => void
 
-/** A torrent that is searched and announced while it should be. */
-export type Following = {
+/** Handle for a torrent that is periodically looked up and announced. */
+export type DhtSubscription = {
   trackersFail(yes: boolean): void
   stop(): void
 }
@@ -56,11 +55,11 @@ export type Dht = {
   follow(torrent: {
     readonly infoHash: Uint8Array
     readonly port: number
-    /** Its trackers fail, or it has none. */
+    /** True if the torrent's trackers are failing or it has none. */
     readonly trackersFail: boolean
     readonly onPeers: OnPeers
-  }): Following
-  /** A peer said that a node is there (`port`, BEP 5). */
+  }): DhtSubscription
+  /** Pings a node that a peer advertised in a `port` message (BEP 5). */
   addNode(address: string, port: number): void
   view(): DhtView
   save(): Uint8Array
@@ -70,46 +69,49 @@ export type Dht = {
 type NodeView = ReturnType<Node['view']> & { readonly counters: Readonly<Node['counters']> }
 export type DhtView = { readonly torrents: number; readonly 4: NodeView | null; readonly 6: NodeView | null }
 
-type Open = { readonly family: Family; readonly socket: Socket; readonly node: Node }
+type FamilyNode = { readonly family: Family; readonly socket: Socket; readonly node: Node }
 
-/** Throws where neither family has the port. */
+/** Starts the DHT. Throws if the port cannot be bound in either address family. */
 export async function openDht(options: DhtOptions): Promise<Dht> {
   const { sockets, port } = await bind(options)
   const now = performance.now()
-  const open = sockets.map(({ family, socket }): Open => {
+  const open = sockets.map(({ family, socket }): FamilyNode => {
     const id = readSaved(options.saved, family).id ?? randomBytes(20)
     const send = (bytes: Uint8Array, to: Endpoint): void =>
-      // What cannot be sent is lost, as it might be anywhere on its way.
+      // Treat send errors as packet loss.
       socket.send(bytes, to.port, to.address, () => {})
     const { readOnly } = options
     const node = new Node({ family, id, readOnly, random: randomBytes, send }, now)
     socket.on('message', (bytes, from) => {
-      const address = family === 4 ? from.address : plainIPv6(from.address)
+      const address = family === 4 ? from.address : canonicalIPv6(from.address)
       if (address !== null) node.receive(bytes, { address, port: from.port }, performance.now())
     })
     return { family, socket, node }
   })
   if (open.length === 2) for (const [i, { node }] of open.entries()) node.sibling = open[1 - i]!.node
-  return new Running(options, port, open)
+  return new RunningDht(options, port, open)
 }
 
-/** As `formatIPv6` has it; null: of one link only. */
-function plainIPv6(text: string): string | null {
+/**
+ * Returns the canonical form of an IPv6 address, or null if it does not parse (for example, one with a zone
+ * ID).
+ */
+function canonicalIPv6(text: string): string | null {
   const bytes = parseIPv6(text)
   return bytes === null ? null : formatIPv6(bytes)
 }
 
-class Running implements Dht {
+class RunningDht implements Dht {
   readonly port: number
   private readonly options: DhtOptions
-  private readonly open: readonly Open[]
+  private readonly open: readonly FamilyNode[]
   private readonly schedule: Schedule
   private timer: NodeJS.Timeout | undefined
-  private enterAt: number
-  private enterMs = ENTER_MS
+  private bootstrapAt: number
+  private bootstrapRetryMs = BOOTSTRAP_RETRY_MS
   private closed = false
 
-  constructor(options: DhtOptions, port: number, open: readonly Open[]) {
+  constructor(options: DhtOptions, port: number, open: readonly FamilyNode[]) {
     this.options = options
     this.port = port
     this.open = open
@@ -121,16 +123,16 @@ class Running implements Dht {
       node.recall(nodes, now)
       known += nodes.length
     }
-    // Who was known answers within that time, and spares the public ways in a visit.
-    this.enterAt = known === 0 ? now : now + ENTER_MS
+    // Give saved nodes time to respond first, to avoid load on the public bootstrap nodes.
+    this.bootstrapAt = known === 0 ? now : now + BOOTSTRAP_RETRY_MS
     this.tick()
   }
 
   private tick(): void {
     const now = performance.now()
     for (const { node } of this.open) node.tick(now)
-    if (now >= this.enterAt) void this.enter(now)
-    // Where nobody is known yet, a search would end at once, and the next one be due much later.
+    if (now >= this.bootstrapAt) void this.bootstrapNodes(now)
+    // With an empty routing table, a lookup would end immediately and push the next attempt far back.
     const alone = this.open.every(({ node }) => node.size === 0)
     while (!alone) {
       const torrent = this.schedule.next(now)
@@ -142,11 +144,12 @@ class Running implements Dht {
     if (!this.closed) this.timer = setTimeout(() => this.tick(), busy ? BUSY_TICK_MS : IDLE_TICK_MS)
   }
 
-  /** Where few nodes are known: asks those that everybody knows. */
-  private async enter(now: number): Promise<void> {
+  /** Queries the bootstrap nodes for each address family that knows too few nodes. */
+  private async bootstrapNodes(now: number): Promise<void> {
     const lonely = this.open.filter(({ node }) => node.lonely)
-    this.enterAt = now + this.enterMs
-    this.enterMs = lonely.length === 0 ? ENTER_MS : Math.min(this.enterMs * 2, ENTER_MOST_MS)
+    this.bootstrapAt = now + this.bootstrapRetryMs
+    this.bootstrapRetryMs =
+      lonely.length === 0 ? BOOTSTRAP_RETRY_MS : Math.min(this.bootstrapRetryMs * 2, MAX_BOOTSTRAP_RETRY_MS)
     if (lonely.length === 0) return
     const found = await Promise.all(this.options.bootstrap.map(resolve))
     if (this.closed) return
@@ -157,7 +160,7 @@ class Running implements Dht {
       )
   }
 
-  private async announce(torrent: Followed): Promise<void> {
+  private async announce(torrent: ScheduledTorrent): Promise<void> {
     const { infoHash, port } = torrent
     let peers = 0
     const wanted = () => this.schedule.wants(torrent)
@@ -175,20 +178,20 @@ class Running implements Dht {
     this.schedule.ended(torrent, peers, performance.now(), Math.random())
   }
 
-  follow(torrent: Parameters<Dht['follow']>[0]): Following {
+  follow(torrent: Parameters<Dht['follow']>[0]): DhtSubscription {
     const followed = this.schedule.add(torrent)
-    this.soon()
+    this.scheduleTick()
     return {
       trackersFail: (yes) => {
         followed.trackersFail = yes
-        if (yes) this.soon()
+        if (yes) this.scheduleTick()
       },
       stop: () => this.schedule.remove(followed),
     }
   }
 
-  /** Not within the call: its caller may not have what it returns yet. */
-  private soon(): void {
+  /** Schedules a tick asynchronously, so that no callback fires before the caller has its return value. */
+  private scheduleTick(): void {
     if (this.closed) return
     clearTimeout(this.timer)
     this.timer = setTimeout(() => this.tick(), 0)
@@ -213,7 +216,7 @@ class Running implements Dht {
     const now = performance.now()
     const of = (family: Family) => {
       const node = this.open.find((one) => one.family === family)?.node
-      return node === undefined ? null : { id: node.id, nodes: node.near(node.id, SAVED_MOST, now) }
+      return node === undefined ? null : { id: node.id, nodes: node.near(node.id, MAX_SAVED_NODES, now) }
     }
     return writeSaved({ 4: of(4), 6: of(6) })
   }
@@ -226,47 +229,49 @@ class Running implements Dht {
   }
 }
 
-/** A socket a family on the same port; one that is missing is said and done without. */
+/** Binds one socket per address family on the same port. An unavailable family is logged and skipped. */
 async function bind({
   host,
   port,
   warn,
 }: DhtOptions): Promise<{ sockets: { family: Family; socket: Socket }[]; port: number }> {
-  const places = ([4, 6] as const)
+  const bindAddresses = ([4, 6] as const)
     .filter((family) => host === '::' || host.includes(':') === (family === 6))
     .map((family) => ({ family, address: host === '::' && family === 4 ? '0.0.0.0' : host }))
-  let refused: unknown
+  let lastError: unknown
   for (let tries = 0; tries < (port === 0 ? PORT_TRIES : 1); tries++) {
     const sockets: { family: Family; socket: Socket }[] = []
     let bound = port
-    refused = undefined
-    for (const { family, address } of places) {
+    lastError = undefined
+    for (const { family, address } of bindAddresses) {
       const socket = createSocket(family === 4 ? { type: 'udp4' } : { type: 'udp6', ipv6Only: true })
       try {
         socket.bind(bound, address)
         await once(socket, 'listening')
         bound = socket.address().port
-        // Faults of single datagrams (an ICMP answer, a route that is gone) end nothing.
+        // Ignore per-datagram errors, such as an ICMP error or a missing route.
         socket.on('error', () => {})
         sockets.push({ family, socket })
       } catch (error) {
         socket.close()
-        refused = error
-        if (port !== 0 || !isTaken(error))
+        lastError = error
+        if (port !== 0 || !isAddressInUse(error))
           warn(`cannot start the DHT on IPv${family}: ${(error as Error).message}`)
       }
     }
-    const again = port === 0 && isTaken(refused)
+    const again = port === 0 && isAddressInUse(lastError)
     if (sockets.length > 0 && !again) return { sockets, port: bound }
     for (const { socket } of sockets) socket.close()
   }
-  throw new Error(`cannot start the DHT on port ${port}: ${(refused as Error).message}`, { cause: refused })
+  throw new Error(`cannot start the DHT on port ${port}: ${(lastError as Error).message}`, {
+    cause: lastError,
+  })
 }
 
-const isTaken = (error: unknown): boolean =>
+const isAddressInUse = (error: unknown): boolean =>
   (error as NodeJS.ErrnoException | undefined)?.code === 'EADDRINUSE'
 
-/** The addresses of `HOST:PORT`; none where nobody knows the name now. */
+/** Resolves `HOST:PORT` to endpoints. Returns an empty list if the DNS lookup fails. */
 async function resolve(hostPort: string): Promise<Endpoint[]> {
   const at = hostPort.lastIndexOf(':')
   const port = Number(hostPort.slice(at + 1))

@@ -1,24 +1,28 @@
-// One search of the DHT (BEP 5, Kademlia): asks ever nearer nodes until the nearest have answered. Pure;
-// the time is an argument. Refuses: to be led by the nose. Nodes whose ID does not fit their address (BEP
-// 42) are asked, but have places of their own and end no search; a subnet has two places; whoever answers
-// by another ID than it was named with counts as silent.
+// One iterative Kademlia lookup (BEP 5). It queries ever closer nodes until the closest have responded. It
+// does no I/O and takes the time as an argument.
+//
+// Defenses against Sybil attacks:
+// - Nodes whose ID does not match their address (BEP 42) are queried, but have a separate quota and never
+//   terminate the lookup.
+// - Each subnet gets at most two candidates.
+// - A node that responds with a different ID than advertised counts as unresponsive.
 
 import type { Endpoint, NodeInfo } from '@skep/wire/dht.ts'
-import { isLocal, mayHave, nearer, subnetOf } from './node-id.ts'
+import { compareDistance, isLocal, isValidNodeId, subnetOf } from './node-id.ts'
 import { K, keyOf } from './table.ts'
 
-/** Queries on their way at once. */
+/** Maximum number of queries in flight. */
 const ALPHA = 5
-/** Silent for so long, a node does not keep others from being asked; its answer still counts. */
+/** A query older than this no longer counts as in flight. A later response is still accepted. */
 const SLOW_MS = 1000
-/** Of nodes that BEP 42 refuses, so many are asked among those that it lets in, the silent ones included. */
-const ODD_MOST = 2 * K
-const SUBNET_MOST = 2
-const CANDIDATES_MOST = 128
-const QUERIES_MOST = 160
+/** Maximum number of nodes with an invalid BEP 42 ID to query, including unresponsive ones. */
+const MAX_INVALID_ID_NODES = 2 * K
+const MAX_PER_SUBNET = 2
+const MAX_CANDIDATES = 128
+const MAX_QUERIES = 160
 
 export type Candidate = Endpoint & {
-  /** Null: a way in (a bootstrap node), known by address only. */
+  /** Null for a bootstrap node, which is known only by address. */
   readonly id: Uint8Array | null
   readonly fits: boolean
   readonly subnet: string
@@ -30,19 +34,19 @@ export type Candidate = Endpoint & {
 export class Lookup {
   readonly target: Uint8Array
   queries = 0
-  /** Nearest first; ways in before them. */
+  /** Bootstrap nodes first, then the others by increasing distance. */
   private readonly candidates: Candidate[] = []
   private readonly known = new Set<string>()
 
-  constructor(target: Uint8Array, seeds: readonly NodeInfo[], waysIn: readonly Endpoint[]) {
+  constructor(target: Uint8Array, seeds: readonly NodeInfo[], bootstrapNodes: readonly Endpoint[]) {
     this.target = target
-    for (const { address, port } of waysIn) this.add(null, address, port)
+    for (const { address, port } of bootstrapNodes) this.add(null, address, port)
     for (const { id, address, port } of seeds) this.add(id, address, port)
   }
 
-  /** Whom to ask now; null: nobody, for the moment or for good (see `done`). */
+  /** Returns the next node to query, or null if there is none right now. Use `done` to detect the end. */
   next(now: number): Candidate | null {
-    if (this.queries >= QUERIES_MOST || this.waiting(now) >= ALPHA) return null
+    if (this.queries >= MAX_QUERIES || this.inFlight(now) >= ALPHA) return null
     const found = this.eligible(now)
     if (found === null) return null
     found.state = 'asked'
@@ -51,12 +55,12 @@ export class Lookup {
     return found
   }
 
-  /** Nobody is left whose answer could bring us nearer. */
+  /** True if no remaining node could return closer results. */
   done(now: number): boolean {
-    return this.waiting(now) === 0 && (this.queries >= QUERIES_MOST || this.eligible(now) === null)
+    return this.inFlight(now) === 0 && (this.queries >= MAX_QUERIES || this.eligible(now) === null)
   }
 
-  private waiting(now: number): number {
+  private inFlight(now: number): number {
     let count = 0
     for (const { state, askedAt } of this.candidates)
       if (state === 'asked' && now - askedAt < SLOW_MS) count++
@@ -64,16 +68,16 @@ export class Lookup {
   }
 
   private eligible(now: number): Candidate | null {
-    let fitting = 0
-    let odd = 0
+    let valid = 0
+    let invalid = 0
     for (const candidate of this.candidates) {
       const { state, fits, id, askedAt } = candidate
       if (id !== null) {
-        if (fits && (state === 'answered' || (state === 'asked' && now - askedAt < SLOW_MS))) fitting++
-        if (!fits && ++odd > ODD_MOST) continue
+        if (fits && (state === 'answered' || (state === 'asked' && now - askedAt < SLOW_MS))) valid++
+        if (!fits && ++invalid > MAX_INVALID_ID_NODES) continue
       }
       if (state === 'new') return candidate
-      if (fitting >= K) return null
+      if (valid >= K) return null
     }
     return null
   }
@@ -82,14 +86,17 @@ export class Lookup {
     candidate.state = 'silent'
   }
 
-  /** False: it calls itself other than it was named, and what it says is worth nothing. */
+  /**
+   * Records a response. Returns false if the node's ID differs from the advertised one, in which case the
+   * response must be ignored.
+   */
   answered(
     candidate: Candidate,
     id: Uint8Array,
     nodes: readonly NodeInfo[],
     token: Uint8Array | null,
   ): boolean {
-    if (candidate.id !== null && nearer(this.target, candidate.id, id) !== 0) {
+    if (candidate.id !== null && compareDistance(this.target, candidate.id, id) !== 0) {
       candidate.state = 'silent'
       return false
     }
@@ -104,24 +111,27 @@ export class Lookup {
     if (this.known.has(key)) return
     const subnet = subnetOf(address)
     const same = this.candidates.filter((other) => other.subnet === subnet && other.state !== 'silent')
-    if (same.length >= SUBNET_MOST && !isLocal(address)) return
-    const fits = id === null || mayHave(address, id)
+    if (same.length >= MAX_PER_SUBNET && !isLocal(address)) return
+    const fits = id === null || isValidNodeId(address, id)
     const candidate: Candidate = { id, address, port, fits, subnet, state: 'new', askedAt: 0, token: null }
     let at = this.candidates.length
     while (at > 0 && this.isNearer(candidate, this.candidates[at - 1]!)) at--
-    if (at >= CANDIDATES_MOST) return
+    if (at >= MAX_CANDIDATES) return
     this.known.add(key)
     this.candidates.splice(at, 0, candidate)
-    // Who falls off the end may be named again: it is far away.
-    if (this.candidates.length > CANDIDATES_MOST) this.known.delete(keyOf(this.candidates.pop()!))
+    // Forget the farthest candidate. It may be added again later.
+    if (this.candidates.length > MAX_CANDIDATES) this.known.delete(keyOf(this.candidates.pop()!))
   }
 
   private isNearer(a: Candidate, b: Candidate): boolean {
     if (a.id === null || b.id === null) return b.id !== null
-    return nearer(this.target, a.id, b.id) < 0
+    return compareDistance(this.target, a.id, b.id) < 0
   }
 
-  /** Where to announce: the K nearest that gave a token, and the K nearest of those that BEP 42 lets in. */
+  /**
+   * Returns the nodes to announce to: the K closest that gave a token, plus the K closest of those with a
+   * valid BEP 42 ID.
+   */
   holders(): Candidate[] {
     const able = this.candidates.filter(
       ({ id, state, token }) => id !== null && state === 'answered' && token,

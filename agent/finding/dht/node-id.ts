@@ -1,5 +1,5 @@
-// Node IDs: how near two are (BEP 5), and which ones an address may have (BEP 42), so that nobody chooses a
-// place beside a torrent. Refuses: to judge addresses of local networks, which any ID may have.
+// DHT node IDs: XOR distance (BEP 5) and the restriction of IDs by IP address (BEP 42), which prevents a node
+// from choosing an ID next to an infohash. Local addresses are exempt from BEP 42.
 
 import { addressBytes, NODE_ID_BYTES } from '@skep/wire/dht.ts'
 
@@ -9,7 +9,7 @@ const MASKS = {
   16: [0x01, 0x03, 0x07, 0x0f, 0x1f, 0x3f, 0x7f, 0xff],
 } as const
 
-/** Bits that `a` and `b` begin with in common: 0 to 160. */
+/** Returns the length of the common prefix of `a` and `b`, from 0 to 160 bits. */
 export function commonBits(a: Uint8Array, b: Uint8Array): number {
   for (let i = 0; i < NODE_ID_BYTES; i++) {
     const different = a[i]! ^ b[i]!
@@ -18,8 +18,8 @@ export function commonBits(a: Uint8Array, b: Uint8Array): number {
   return ID_BITS
 }
 
-/** Below 0: `a` is nearer to `target` than `b`. */
-export function nearer(target: Uint8Array, a: Uint8Array, b: Uint8Array): number {
+/** Compares XOR distances to `target`. The result is negative if `a` is closer than `b`. */
+export function compareDistance(target: Uint8Array, a: Uint8Array, b: Uint8Array): number {
   for (let i = 0; i < NODE_ID_BYTES; i++) {
     const difference = (a[i]! ^ target[i]!) - (b[i]! ^ target[i]!)
     if (difference !== 0) return difference
@@ -27,13 +27,13 @@ export function nearer(target: Uint8Array, a: Uint8Array, b: Uint8Array): number
   return 0
 }
 
-/** The first 21 bits that an ID of `address` has when its last byte is `last`. */
+/** Returns the 21-bit prefix that BEP 42 requires for `address` when the ID's last byte is `last`. */
 function prefix(address: Uint8Array, last: number): number {
   const masks = MASKS[address.length as 4 | 16]
   let crc = 0xffffffff
   for (let i = 0; i < masks.length; i++) {
     crc ^= (address[i]! & masks[i]!) | (i === 0 ? (last & 7) << 5 : 0)
-    // CRC-32C, bit by bit: eight bytes at most.
+    // Bitwise CRC-32C. The input has at most eight bytes, so no table is needed.
     for (let bit = 0; bit < 8; bit++) crc = (crc >>> 1) ^ (crc & 1 ? 0x82f63b78 : 0)
   }
   return (crc ^ 0xffffffff) >>> 11
@@ -41,14 +41,14 @@ function prefix(address: Uint8Array, last: number): number {
 
 const firstBits = (id: Uint8Array): number => ((id[0]! << 16) | (id[1]! << 8) | id[2]!) >>> 3
 
-/** BEP 42: whether a node at `address` may call itself `id`. */
-export function mayHave(address: string, id: Uint8Array): boolean {
+/** True if `id` is valid for `address` under BEP 42. */
+export function isValidNodeId(address: string, id: Uint8Array): boolean {
   if (isLocal(address)) return true
   return firstBits(id) === prefix(addressBytes(address), id[NODE_ID_BYTES - 1]!)
 }
 
-/** An ID for a node at `address`, made of 20 random bytes. */
-export function idFor(address: string, random: Uint8Array): Uint8Array {
+/** Derives a valid BEP 42 ID for `address` from 20 random bytes. */
+export function nodeIdFor(address: string, random: Uint8Array): Uint8Array {
   const id = new Uint8Array(random)
   if (isLocal(address)) return id
   const bits = prefix(addressBytes(address), id[NODE_ID_BYTES - 1]!)
@@ -58,7 +58,7 @@ export function idFor(address: string, random: Uint8Array): Uint8Array {
   return id
 }
 
-/** Loopback, private, link-local and unique local addresses. */
+/** True for loopback, private, link-local and unique local addresses. */
 export function isLocal(address: string): boolean {
   if (address.includes(':')) return /^(::1$|f[cd]|fe[89ab])/.test(address)
   const [a, b] = address.split('.').map(Number) as [number, number]
@@ -71,7 +71,7 @@ export function isLocal(address: string): boolean {
   )
 }
 
-/** One host may be there; multicast, unspecified and reserved ones never. */
+/** False for multicast, unspecified and reserved addresses. */
 export function isUnicast(address: string): boolean {
   if (address.includes(':')) return !/^(ff|::$|::ffff:)/.test(address)
   const first = Number(address.slice(0, address.indexOf('.')))
@@ -79,11 +79,15 @@ export function isUnicast(address: string): boolean {
 }
 
 /**
- * Whether a host at `from` reaches one at `to`, and so may speak of it: a local network only from within one.
+ * True if a host at `from` may exchange the address `to` with us. Local addresses are exchanged only with
+ * local hosts.
  */
 export const reaches = (from: string, to: string): boolean => isUnicast(to) && (!isLocal(to) || isLocal(from))
 
-/** Who is counted as one where somebody could have many addresses: a /24, or a /64. */
+/**
+ * Returns a key for the address's /24 (IPv4) or /64 (IPv6). Limits apply per subnet because one attacker can
+ * hold many addresses.
+ */
 export function subnetOf(address: string): string {
   const bytes = addressBytes(address)
   return bytes.subarray(0, bytes.length === 4 ? 3 : 8).join('.')

@@ -1,8 +1,8 @@
-// The DHT at the size at which mistakes of single nodes add up.
+// Tests the DHT in a network large enough for errors of individual nodes to accumulate.
 
 import { test } from 'node:test'
-import { findInCrowd } from './crowd.case.ts'
+import { assertPeersFoundUnderAttack } from './crowd.case.ts'
 
 for (const seed of [1, 2])
-  test(`peers find each other among 200 nodes that come and go, and 80 that lie (seed ${seed})`, () =>
-    findInCrowd(seed, 200, 5))
+  test(`peers find each other among 200 nodes with churn and 80 Sybil nodes (seed ${seed})`, () =>
+    assertPeersFoundUnderAttack(seed, 200, 5))

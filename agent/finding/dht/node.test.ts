@@ -1,26 +1,27 @@
-// A DHT node among others: what a user or a neighbour would miss. The larger crowds are in node.slow.test.ts.
+// Tests a DHT node in small simulated networks. Larger networks are in node.slow.test.ts.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/random.ts'
 import { decode, encode } from '@skep/wire/bencode.ts'
-import { decodeDht, type Endpoint, encodeDhtAnswer } from '@skep/wire/dht.ts'
-import { findInCrowd, MINUTE, search, World } from './crowd.case.ts'
+import { decodeDht, type Endpoint, encodeDhtResponse } from '@skep/wire/dht.ts'
+import { assertPeersFoundUnderAttack, MINUTE, search, World } from './crowd.case.ts'
 import { Node } from './node.ts'
-import { idFor } from './node-id.ts'
+import { nodeIdFor } from './node-id.ts'
 import { K, keyOf } from './table.ts'
 
-test('peers find each other among 40 nodes that come and go, and 16 that lie', () => findInCrowd(1, 40, 1))
+test('peers find each other among 40 nodes with churn and 16 Sybil nodes', () =>
+  assertPeersFoundUnderAttack(1, 40, 1))
 
-test('nodes that found each other while no way in answered join the others once one does', () => {
+test('an isolated group of nodes joins the main network once the bootstrap node responds', () => {
   const world = new World(7)
-  const way = world.address()
-  const island = Array.from({ length: 2 * K }, () => world.join(way))
+  const bootstrap = world.address()
+  const island = Array.from({ length: 2 * K }, () => world.join(bootstrap))
   for (const { node } of island) for (const { at } of island) node.addNode(at, 0)
   world.clock.advance(MINUTE)
   assert.ok(island.every(({ node }) => node.size >= K))
-  const mainland = [world.join(null, false, way)]
-  while (mainland.length < 2 * K) mainland.push(world.join(way))
+  const mainland = [world.join(null, false, bootstrap)]
+  while (mainland.length < 2 * K) mainland.push(world.join(bootstrap))
   world.clock.advance(MINUTE)
   const infoHash = world.random.bytes(20)
   search(world, mainland[1]!.node, infoHash, 7000)
@@ -30,7 +31,7 @@ test('nodes that found each other while no way in answered join the others once 
   assert.deepEqual([...found], [`${mainland[1]!.at.address}|7000`])
 })
 
-test('two nodes are enough', () => {
+test('finds a peer in a network of two nodes', () => {
   const world = new World(8)
   const { node, at } = world.join(null)
   const other = world.join(at)
@@ -41,7 +42,7 @@ test('two nodes are enough', () => {
   assert.deepEqual([...search(world, other.node, infoHash, null).found], [`${at.address}|7000`])
 })
 
-test('who answers nobody says so and enters no table', () => {
+test('a read-only node is not added to routing tables', () => {
   const world = new World(4)
   const { node, at } = world.join(null)
   const quiet = world.join(at, true)
@@ -54,7 +55,7 @@ test('who answers nobody says so and enters no table', () => {
   assert.equal(open.node.size, 1)
 })
 
-test('an answer counts from where it was asked for, and by its transaction, only', () => {
+test('accepts a response only from the queried endpoint and with the matching transaction ID', () => {
   const sent: { bytes: Uint8Array; to: Endpoint }[] = []
   const send = (bytes: Uint8Array, to: Endpoint) => void sent.push({ bytes, to })
   const random = new Random(5)
@@ -62,24 +63,24 @@ test('an answer counts from where it was asked for, and by its transaction, only
     { family: 4, id: random.bytes(20), readOnly: false, random: (n) => random.bytes(n), send },
     0,
   )
-  const [asked, other] = [
+  const [queried, other] = [
     { address: '192.0.2.1', port: 1 },
     { address: '192.0.2.2', port: 1 },
   ]
-  node.addNode(asked, 0)
+  node.addNode(queried, 0)
   const query = decode(sent[0]!.bytes)
   assert.ok(query.ok && query.value instanceof Map)
-  const answer = encodeDhtAnswer(query.value.get('t') as Uint8Array, { id: random.bytes(20) }, asked)
-  node.receive(answer, other, 1)
-  node.receive(encodeDhtAnswer(random.bytes(4), { id: random.bytes(20) }, asked), asked, 1)
+  const response = encodeDhtResponse(query.value.get('t') as Uint8Array, { id: random.bytes(20) }, queried)
+  node.receive(response, other, 1)
+  node.receive(encodeDhtResponse(random.bytes(4), { id: random.bytes(20) }, queried), queried, 1)
   assert.deepEqual([node.size, node.counters.unasked], [0, 2])
-  node.receive(answer, asked, 1)
+  node.receive(response, queried, 1)
   assert.equal(node.size, 1)
-  node.receive(encode({ t: 'aa', y: 'q', q: 'ping', a: {} }), asked, 1)
+  node.receive(encode({ t: 'aa', y: 'q', q: 'ping', a: {} }), queried, 1)
   assert.match(Buffer.from(sent.at(-1)!.bytes).toString('latin1'), /^d1:eli203e/)
 })
 
-test('nobody outside sends us to a local network', () => {
+test('ignores local addresses returned by a public node', () => {
   const sent: { bytes: Uint8Array; to: Endpoint }[] = []
   const random = new Random(9)
   const node = new Node(
@@ -89,27 +90,27 @@ test('nobody outside sends us to a local network', () => {
     },
     0,
   )
-  const stranger = { address: '93.184.216.34', port: 1 }
+  const publicNode = { address: '93.184.216.34', port: 1 }
   const [near, far] = ['192.168.1.1', '81.2.69.142'].map((address) => ({ address, port: 80 })) as [
     Endpoint,
     Endpoint,
   ]
-  node.enter([stranger], 0)
+  node.enter([publicNode], 0)
   const found: Endpoint[] = []
   const search = { infoHash: random.bytes(20), port: null, wanted: () => true, onEnd: () => {} }
   node.search({ ...search, onPeers: (peers) => found.push(...peers) }, 0)
   const nodes4 = [near, far].map((at) => ({ id: random.bytes(20), ...at }))
   for (const { bytes } of sent.splice(0)) {
     const query = decodeDht(bytes)!
-    const answer = { id: search.infoHash, nodes4, peers: [near, far] }
-    node.receive(encodeDhtAnswer(query.transaction, answer, stranger), stranger, 1)
+    const response = { id: search.infoHash, nodes4, peers: [near, far] }
+    node.receive(encodeDhtResponse(query.transaction, response, publicNode), publicNode, 1)
   }
   assert.deepEqual(found, [far])
   assert.deepEqual(new Set(sent.map(({ to }) => to.address)), new Set([far.address]))
   assert.equal(node.counters.foreign, 3)
 })
 
-test('an ID that its address may not have is changed when many say what the address is', () => {
+test('changes to a valid BEP 42 ID once enough nodes report its external address', () => {
   const world = new World(6)
   const others = [world.join(null)]
   while (others.length < 50) others.push(world.join(others[0]!.at))
@@ -131,6 +132,6 @@ test('an ID that its address may not have is changed when many say what the addr
     node.tick(world.clock.now())
   }
   assert.notDeepEqual(node.id, id)
-  assert.deepEqual(idFor(at.address, node.id), node.id)
+  assert.deepEqual(nodeIdFor(at.address, node.id), node.id)
   assert.ok(node.size >= K, `${node.size} nodes are still known`)
 })

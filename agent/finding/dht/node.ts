@@ -1,71 +1,77 @@
-// A node of the DHT in one address family: answers others, searches for itself, keeps its table. It sends
-// by a function, and time and chance are arguments, so that hundreds of them run in one thread of a test.
-// Refuses: answers that nobody asked for or that come from elsewhere, to be sent to local networks from
-// outside of them, announces without our token, askers that ask too often; to send anything longer than
-// 1,024 bytes, or to enter read-only nodes (BEP 43).
+// A DHT node for one address family. It responds to queries, runs lookups and maintains the routing table.
+// Sending, time and randomness are injected, so tests can run hundreds of nodes in one thread.
+//
+// Rejects unsolicited responses, local addresses returned by public nodes, announces without a valid token
+// and queries over the rate limit. Datagrams sent are at most 1,024 bytes. Read-only nodes (BEP 43) are not
+// added to the routing table.
 
 import {
-  type Answer,
   type DhtMessage,
+  type DhtQuery,
+  type DhtResponse,
   decodeDht,
   type Endpoint,
-  encodeDhtAnswer,
   encodeDhtError,
+  encodeDhtResponse,
   encodeQuery,
   type Family,
   NODE_ID_BYTES,
   type NodeInfo,
-  type Question,
 } from '@skep/wire/dht.ts'
 import { type Candidate, Lookup } from './lookup.ts'
-import { idFor, isUnicast, mayHave, reaches, subnetOf } from './node-id.ts'
+import { isUnicast, isValidNodeId, nodeIdFor, reaches, subnetOf } from './node-id.ts'
 import { OwnAddress } from './own-address.ts'
-import { AskingRate } from './rate.ts'
+import { QueryRateLimiter } from './rate.ts'
 import { PeerStore } from './store.ts'
 import { K, keyOf, Table } from './table.ts'
 import { Tokens } from './tokens.ts'
 
-/** A query is given up after so long. */
-const ANSWER_MS = 6000
-const PENDING_MOST = 2048
-const SEARCHES_MOST = 256
-/** One node that was silent for long is asked how it is, and one thin bucket searched, in this time. */
+/** Query timeout in milliseconds. */
+const QUERY_TIMEOUT_MS = 6000
+const MAX_PENDING_QUERIES = 2048
+const MAX_SEARCHES = 256
+/** Interval at which the node pings its stalest contact and refreshes one sparse bucket. */
 const PING_MS = 3000
-/** Whoever asked us is pinged before it enters the table; so many at once. */
-const NEWCOMERS_MOST = 32
+/**
+ * Maximum number of concurrent pings to nodes that queried us. Such a node must respond before it is added to
+ * the table.
+ */
+const MAX_NEWCOMER_PINGS = 32
 const HOUSEKEEPING_MS = 60_000
-/** Peers taken from one answer, and of one search. */
-const ANSWER_PEERS_MOST = 150
-const ANSWER_NODES_MOST = 2 * K
-const SEARCH_PEERS_MOST = 2000
-/** Peers looked at for an answer; what does not fit a datagram stays out. */
-const TOLD_PEERS = 100
+/** Maximum number of peers accepted from one response. */
+const MAX_PEERS_PER_RESPONSE = 150
+const MAX_NODES_PER_RESPONSE = 2 * K
+const MAX_PEERS_PER_SEARCH = 2000
+/**
+ * Maximum number of stored peers selected for a response. Those that do not fit in the datagram are omitted.
+ */
+const MAX_PEERS_SENT = 100
 
 export type NodeOptions = {
   readonly family: Family
   readonly id: Uint8Array
-  /** Answer nobody, and say so (BEP 43). */
+  /** Do not respond to queries, and set `ro` in our own (BEP 43). */
   readonly readOnly: boolean
-  /** So many bytes that nobody can guess. */
+  /** Returns the given number of cryptographically random bytes. */
   readonly random: (bytes: number) => Uint8Array
   readonly send: (bytes: Uint8Array, to: Endpoint) => void
 }
 
 export type Search = {
   readonly infoHash: Uint8Array
-  /** Announce this port to the nearest nodes; null: only look. */
+  /** Port to announce to the closest nodes, or null to look up peers without announcing. */
   readonly port: number | null
-  /** Asked before each step: a torrent may stop, or turn out to be private, while others are asked. */
+  /** Checked before each step, because the torrent may stop or turn out to be private during the lookup. */
   readonly wanted: () => boolean
   readonly onPeers: (peers: Endpoint[]) => void
-  /** Called once, with how many nodes confirmed the announce. */
+  /** Called once, with the number of nodes that acknowledged the announce. */
   readonly onEnd: (announced: number) => void
 }
 
 type Pending = {
   readonly to: Endpoint
   readonly sentAt: number
-  readonly then: (answer: Answer | null, now: number) => void
+  readonly then: (answer: DhtResponse | null, now: number) => void
 }
 
 type Running = { readonly lookup: Lookup; readonly search: Search | null; readonly seen: Set<string> }
@@ -74,45 +80,48 @@ const COUNTERS = {
   received: 0,
   sent: 0,
   malformed: 0,
-  /** Answers that fit no query of ours, by transaction or by source. */
+  /** Responses whose transaction ID or source matches no pending query. */
   unasked: 0,
-  /** Queries that were not answered since their address, or all together, asked too often. */
+  /** Queries dropped by the per-address or global rate limit. */
   limited: 0,
   badTokens: 0,
-  /** Peers and torrents that were announced to us and had to make room for others. */
+  /** Announced peers and torrents evicted from the store. */
   dropped: 0,
-  /** Nodes and peers in answers that are on a network to which the answerer cannot send us, or on none. */
+  /**
+   * Nodes and peers ignored in responses because their address is not unicast, or is local while the
+   * responder is public.
+   */
   foreign: 0,
   timeouts: 0,
 }
 
 export class Node {
   readonly counters = { ...COUNTERS }
-  /** The node of the other family: BEP 32 lets askers want its nodes, too. */
+  /** The node for the other address family. Under BEP 32 a query can request nodes of both families. */
   sibling: Node | null = null
   private table: Table
   private readonly options: NodeOptions
   private readonly store = new PeerStore(() => this.counters.dropped++)
   private readonly tokens: Tokens
-  private readonly rate: AskingRate
+  private readonly rate: QueryRateLimiter
   private readonly ownAddress = new OwnAddress()
   private readonly pending = new Map<number, Pending>()
   private readonly running = new Set<Running>()
-  private waysIn: readonly Endpoint[] = []
-  /** A way in has answered, or a node of an earlier run. */
-  private entered = false
-  private heardAt = -1
+  private bootstrapNodes: readonly Endpoint[] = []
+  /** True once a bootstrap node or a saved node has responded. */
+  private bootstrapped = false
+  private lastResponseAt = -1
   private pingedAt: number
   private newcomers = 0
-  private keptAt: number
+  private housekeepingAt: number
 
   constructor(options: NodeOptions, now: number) {
     this.options = options
     this.table = new Table(options.id)
     this.tokens = new Tokens(options.random, now)
-    this.rate = new AskingRate(numberOf(options.random(4)))
+    this.rate = new QueryRateLimiter(numberOf(options.random(4)))
     this.pingedAt = now
-    this.keptAt = now
+    this.housekeepingAt = now
   }
 
   get id(): Uint8Array {
@@ -124,63 +133,74 @@ export class Node {
   }
 
   /**
-   * It should `enter`: it knows few nodes, or only such as came by themselves. Those may be an island that
-   * nobody else knows of, as machines of one network are whose line was down when they started.
+   * True if the node should bootstrap with `enter`: it knows fewer than K nodes, or no bootstrap or saved
+   * node has responded yet. In the latter case its contacts may form an isolated group, such as the hosts of
+   * a LAN that was offline when they started.
    */
   get lonely(): boolean {
-    return this.size < K || !this.entered
+    return this.size < K || !this.bootstrapped
   }
 
   view(now: number): { nodes: ReturnType<Table['counts']>; torrents: number; searches: number } {
     return { nodes: this.table.counts(now), torrents: this.store.size, searches: this.running.size }
   }
 
-  /** Up to `most` nodes near `target` that answered lately. */
-  near(target: Uint8Array, most: number, now: number): NodeInfo[] {
-    return this.table.good(target, most, now)
+  /** Returns up to `max` recently responsive nodes closest to `target`. */
+  near(target: Uint8Array, max: number, now: number): NodeInfo[] {
+    return this.table.good(target, max, now)
   }
 
-  /** Looks for its neighbours through nodes known by address, and through those of its table. */
-  enter(waysIn: readonly Endpoint[], now: number): void {
-    this.waysIn = waysIn
-    this.begin(this.id, null, now)
+  /** Bootstraps by looking up its own ID through the given endpoints and the routing table. */
+  enter(bootstrapNodes: readonly Endpoint[], now: number): void {
+    this.bootstrapNodes = bootstrapNodes
+    this.startLookup(this.id, null, now)
   }
 
-  /** Nodes of an earlier run: those that answer are as good as a way in. */
+  /** Pings the nodes saved by an earlier run. A response counts as a successful bootstrap. */
   recall(nodes: readonly Endpoint[], now: number): void {
     for (const node of nodes)
-      this.ask({ method: 'ping' }, node, (answer) => (this.entered ||= answer !== null), now)
+      this.sendQuery({ method: 'ping' }, node, (answer) => (this.bootstrapped ||= answer !== null), now)
   }
 
-  /** Somebody says that a node is there (the `port` message of BEP 5): it enters if it answers. */
+  /** Pings a node, for example one from a `port` message (BEP 5). It is added to the table if it responds. */
   addNode(to: Endpoint, now: number): void {
-    this.ask({ method: 'ping' }, to, () => {}, now)
+    this.sendQuery({ method: 'ping' }, to, () => {}, now)
   }
 
-  /** What others announced to us is found, too: in a small network there may be nobody else to ask. */
+  /**
+   * Starts a `get_peers` lookup. Peers from the local store are reported too, since a small network may have
+   * no other source.
+   */
   search(search: Search, now: number): void {
-    const told = this.store.get(search.infoHash, ANSWER_PEERS_MOST, 0)
-    if (told.length > 0) search.onPeers(told)
-    if (this.running.size >= SEARCHES_MOST) search.onEnd(0)
-    else this.begin(search.infoHash, search, now)
+    const onLookupResponse = this.store.get(search.infoHash, MAX_PEERS_PER_RESPONSE, 0)
+    if (onLookupResponse.length > 0) search.onPeers(onLookupResponse)
+    if (this.running.size >= MAX_SEARCHES) search.onEnd(0)
+    else this.startLookup(search.infoHash, search, now)
   }
 
-  private begin(target: Uint8Array, search: Search | null, now: number): void {
+  private startLookup(target: Uint8Array, search: Search | null, now: number): void {
     const seeds = this.table.seeds(target)
-    const lookup = new Lookup(target, seeds, seeds.length < K || !this.entered ? this.waysIn : [])
+    const lookup = new Lookup(
+      target,
+      seeds,
+      seeds.length < K || !this.bootstrapped ? this.bootstrapNodes : [],
+    )
     const running = { lookup, search, seen: new Set<string>() }
     this.running.add(running)
     this.advance(running, now)
   }
 
-  /** To be called several times a second while `busy`, else every second or so. */
+  /**
+   * Runs timeouts and maintenance. Call it several times per second while `busy`, otherwise about once per
+   * second.
+   */
   tick(now: number): void {
     for (const [transaction, { sentAt, to, then }] of this.pending) {
-      if (now - sentAt < ANSWER_MS) break
+      if (now - sentAt < QUERY_TIMEOUT_MS) break
       this.pending.delete(transaction)
       this.counters.timeouts++
-      // Where nobody was heard meanwhile, the fault may be our own network's.
-      if (this.heardAt >= sentAt) this.table.failed(to)
+      // If no node has responded since then, our own network may be down, so do not penalize this node.
+      if (this.lastResponseAt >= sentAt) this.table.failed(to)
       then(null, now)
     }
     for (const running of this.running) this.advance(running, now)
@@ -188,15 +208,15 @@ export class Node {
       this.pingedAt = now
       const silent = this.table.stalest(now)
       if (silent !== null) this.addNode(silent, now)
-      const thin = this.table.thin(now)
-      if (thin !== null) this.begin(this.idSharing(thin), null, now)
+      const sparseBucket = this.table.thin(now)
+      if (sparseBucket !== null) this.startLookup(this.idSharing(sparseBucket), null, now)
     }
-    if (now - this.keptAt < HOUSEKEEPING_MS) return
-    this.keptAt = now
+    if (now - this.housekeepingAt < HOUSEKEEPING_MS) return
+    this.housekeepingAt = now
     this.store.expire(now)
   }
 
-  /** Ends all searches. */
+  /** Ends all lookups. */
   close(): void {
     for (const { search } of this.running) search?.onEnd(0)
     this.running.clear()
@@ -207,7 +227,7 @@ export class Node {
     return this.running.size > 0
   }
 
-  /** A random ID that has so many bits in common with ours. */
+  /** Returns a random ID that shares exactly `bits` leading bits with ours. */
   private idSharing(bits: number): Uint8Array {
     const id = this.options.random(NODE_ID_BYTES)
     for (let bit = 0; bit <= bits; bit++) {
@@ -225,15 +245,15 @@ export class Node {
       return
     }
     for (;;) {
-      if (this.pending.size >= PENDING_MOST) return
+      if (this.pending.size >= MAX_PENDING_QUERIES) return
       const candidate = lookup.next(now)
       if (candidate === null) break
       const want = this.sibling !== null && this.sibling.size < K ? { 4: true, 6: true } : null
       const method = search === null ? 'find_node' : 'get_peers'
-      this.ask(
+      this.sendQuery(
         { method, target: lookup.target, want },
         candidate,
-        (answer, at) => this.told(running, candidate, answer, at),
+        (answer, at) => this.onLookupResponse(running, candidate, answer, at),
         now,
       )
     }
@@ -242,13 +262,18 @@ export class Node {
     if (search !== null) this.announce(search, lookup.holders(), now)
   }
 
-  private told(running: Running, candidate: Candidate, answer: Answer | null, now: number): void {
+  private onLookupResponse(
+    running: Running,
+    candidate: Candidate,
+    answer: DhtResponse | null,
+    now: number,
+  ): void {
     const { lookup, search } = running
     if (answer === null) lookup.silent(candidate)
     else {
-      if (candidate.id === null) this.entered = true
+      if (candidate.id === null) this.bootstrapped = true
       const named = (this.options.family === 4 ? answer.nodes4 : answer.nodes6) ?? []
-      const nodes = this.reachable(named.slice(0, ANSWER_NODES_MOST), candidate)
+      const nodes = this.reachable(named.slice(0, MAX_NODES_PER_RESPONSE), candidate)
       if (lookup.answered(candidate, answer.id, nodes, answer.token ?? null) && search !== null)
         this.found(running, search, candidate, answer.peers ?? [])
     }
@@ -256,9 +281,9 @@ export class Node {
   }
 
   private found({ seen }: Running, search: Search, from: Endpoint, peers: readonly Endpoint[]): void {
-    const fresh = this.reachable(peers.slice(0, ANSWER_PEERS_MOST), from).filter((peer) => {
+    const fresh = this.reachable(peers.slice(0, MAX_PEERS_PER_RESPONSE), from).filter((peer) => {
       const key = keyOf(peer)
-      if (seen.size >= SEARCH_PEERS_MOST || seen.has(key)) return false
+      if (seen.size >= MAX_PEERS_PER_SEARCH || seen.has(key)) return false
       seen.add(key)
       return true
     })
@@ -280,7 +305,7 @@ export class Node {
     let waiting = holders.length
     let announced = 0
     for (const holder of holders)
-      this.ask(
+      this.sendQuery(
         { method: 'announce_peer', target, port, token: holder.token! },
         holder,
         (answer) => {
@@ -291,9 +316,14 @@ export class Node {
       )
   }
 
-  private ask(question: Question, { address, port }: Endpoint, then: Pending['then'], now: number): void {
+  private sendQuery(
+    question: DhtQuery,
+    { address, port }: Endpoint,
+    then: Pending['then'],
+    now: number,
+  ): void {
     const transaction = this.options.random(4)
-    if (this.pending.size >= PENDING_MOST || this.pending.has(numberOf(transaction))) {
+    if (this.pending.size >= MAX_PENDING_QUERIES || this.pending.has(numberOf(transaction))) {
       then(null, now)
       return
     }
@@ -311,14 +341,14 @@ export class Node {
     this.counters.received++
     const message = decodeDht(bytes)
     if (message === null || from.port === 0 || !isUnicast(from.address)) this.counters.malformed++
-    else if (message.kind === 'answer' || message.kind === 'error') this.takeAnswer(message, from, now)
+    else if (message.kind === 'answer' || message.kind === 'error') this.handleResponse(message, from, now)
     else if (this.options.readOnly) return
     else if (!this.rate.allows(from.address, now)) this.counters.limited++
     else if (message.kind === 'refused') this.send(encodeDhtError(message.transaction, message.code), from)
-    else this.takeQuery(message, from, now)
+    else this.handleQuery(message, from, now)
   }
 
-  private takeAnswer(
+  private handleResponse(
     message: Extract<DhtMessage, { kind: 'answer' | 'error' }>,
     from: Endpoint,
     now: number,
@@ -330,7 +360,7 @@ export class Node {
       return
     }
     this.pending.delete(transaction)
-    this.heardAt = now
+    this.lastResponseAt = now
     if (message.kind === 'error') {
       pending.then(null, now)
       return
@@ -338,7 +368,8 @@ export class Node {
     const { answer, seenAs } = message
     const alone = this.table.size === 0
     this.table.answered({ id: answer.id, ...from }, now)
-    if (alone && ![...this.running].some(({ search }) => search === null)) this.begin(this.id, null, now)
+    if (alone && ![...this.running].some(({ search }) => search === null))
+      this.startLookup(this.id, null, now)
     const others = (this.options.family === 4 ? answer.nodes6 : answer.nodes4) ?? []
     if (this.sibling !== null && this.sibling.size < K)
       for (const node of this.reachable(others.slice(0, K), from)) this.sibling.addNode(node, now)
@@ -346,29 +377,32 @@ export class Node {
     pending.then(answer, now)
   }
 
-  /** An ID that our address may not have is changed for one that it may; the nodes known stay. */
+  /**
+   * Records a report of our external address. If our ID is invalid for the agreed address (BEP 42), picks a
+   * new ID and keeps the good nodes.
+   */
   private learnAddress(address: string, from: Endpoint, now: number): void {
-    const sure = this.ownAddress.heard(address, subnetOf(from.address))
-    if (sure === null || mayHave(sure, this.id)) return
+    const agreed = this.ownAddress.heard(address, subnetOf(from.address))
+    if (agreed === null || isValidNodeId(agreed, this.id)) return
     const known = this.table.good(this.id, this.table.size, now)
-    this.table = new Table(idFor(sure, this.options.random(NODE_ID_BYTES)))
+    this.table = new Table(nodeIdFor(agreed, this.options.random(NODE_ID_BYTES)))
     for (const node of known) this.table.answered(node, node.seenAt)
-    this.begin(this.id, null, now)
+    this.startLookup(this.id, null, now)
   }
 
-  private takeQuery(message: Extract<DhtMessage, { kind: 'query' }>, from: Endpoint, now: number): void {
+  private handleQuery(message: Extract<DhtMessage, { kind: 'query' }>, from: Endpoint, now: number): void {
     const { transaction, question, id, readOnly } = message
-    const answer = this.answerTo(question, from, now)
+    const answer = this.respondTo(question, from, now)
     this.send(
-      answer === null ? encodeDhtError(transaction, 203) : encodeDhtAnswer(transaction, answer, from),
+      answer === null ? encodeDhtError(transaction, 203) : encodeDhtResponse(transaction, answer, from),
       from,
     )
-    if (readOnly || !this.table.asked({ id, ...from }, now) || this.newcomers >= NEWCOMERS_MOST) return
+    if (readOnly || !this.table.asked({ id, ...from }, now) || this.newcomers >= MAX_NEWCOMER_PINGS) return
     this.newcomers++
-    this.ask({ method: 'ping' }, from, () => this.newcomers--, now)
+    this.sendQuery({ method: 'ping' }, from, () => this.newcomers--, now)
   }
 
-  private answerTo(question: Question, from: Endpoint, now: number): Answer | null {
+  private respondTo(question: DhtQuery, from: Endpoint, now: number): DhtResponse | null {
     const { id } = this
     if (question.method === 'ping') return { id }
     const { target } = question
@@ -388,10 +422,10 @@ export class Node {
             ?.near(target, K, now)
             .filter(({ address }) => reaches(from.address, address))
         : undefined
-    const answer: Answer = { id, nodes4: nodes(4), nodes6: nodes(6) }
+    const answer: DhtResponse = { id, nodes4: nodes(4), nodes6: nodes(6) }
     if (question.method === 'find_node') return answer
     const peers = this.store
-      .get(target, TOLD_PEERS, numberOf(this.options.random(4)))
+      .get(target, MAX_PEERS_SENT, numberOf(this.options.random(4)))
       .filter(({ address }) => reaches(from.address, address))
     return { ...answer, peers, token: this.tokens.make(from.address, target, now) }
   }

@@ -1,11 +1,11 @@
-// The parts of the DHT node, each by what a user or a neighbour would miss.
+// Unit tests for the components of the DHT node.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/random.ts'
 import { Lookup } from './lookup.ts'
-import { commonBits, idFor, mayHave } from './node-id.ts'
-import { AskingRate } from './rate.ts'
+import { commonBits, isValidNodeId, nodeIdFor } from './node-id.ts'
+import { QueryRateLimiter } from './rate.ts'
 import { readSaved, writeSaved } from './saved.ts'
 import { Schedule } from './schedule.ts'
 import { PeerStore } from './store.ts'
@@ -16,7 +16,7 @@ const MINUTE = 60_000
 const random = new Random(1)
 const hex = (text: string): Uint8Array => new Uint8Array(Buffer.from(text, 'hex'))
 
-test('node IDs fit their addresses as BEP 42 says, by its own examples', () => {
+test('validates and derives node IDs as in the BEP 42 test vectors', () => {
   const examples = [
     ['124.31.75.21', '5fbfbff10c5d6a4ec8a88e4c6ab4c28b95eee401'],
     ['21.75.31.124', '5a3ce9c14e7a08645677bbd1cfe7d8f956d53256'],
@@ -25,29 +25,29 @@ test('node IDs fit their addresses as BEP 42 says, by its own examples', () => {
     ['43.213.53.83', 'e56f6cbf5b7c4be0237986d5243b87aa6d51305a'],
   ] as const
   for (const [address, id] of examples) {
-    assert.ok(mayHave(address, hex(id)), address)
-    assert.ok(!mayHave('124.31.75.22', hex(id)), address)
-    // The first 21 bits follow from address and last byte.
-    assert.ok(commonBits(idFor(address, hex(`${'00'.repeat(19)}${id.slice(38)}`)), hex(id)) >= 21)
+    assert.ok(isValidNodeId(address, hex(id)), address)
+    assert.ok(!isValidNodeId('124.31.75.22', hex(id)), address)
+    // The address and the last byte determine the first 21 bits.
+    assert.ok(commonBits(nodeIdFor(address, hex(`${'00'.repeat(19)}${id.slice(38)}`)), hex(id)) >= 21)
   }
   const address = '2001:db8:85a3::8a2e:370:7334'
-  assert.ok(mayHave(address, idFor(address, random.bytes(20))))
-  assert.ok(!mayHave(address, new Uint8Array(20)))
-  assert.ok(mayHave('192.168.1.2', new Uint8Array(20)))
+  assert.ok(isValidNodeId(address, nodeIdFor(address, random.bytes(20))))
+  assert.ok(!isValidNodeId(address, new Uint8Array(20)))
+  assert.ok(isValidNodeId('192.168.1.2', new Uint8Array(20)))
 })
 
 const table = () => new Table(new Uint8Array(20))
-/** A public node in a subnet of its own, whose ID fits. */
-const stranger = (i: number, first = 0x80) => {
+/** Returns a node in a local network, where any ID is valid under BEP 42. */
+const makeNode = (i: number, first = 0x80) => {
   const id = random.bytes(20)
   id[0] = first
   return { id, address: `10.0.${i >> 8}.${i & 255}`, port: 6881 }
 }
 
-test('a full bucket keeps who is there; a spare takes the place of who was silent twice', () => {
+test('a full bucket keeps its nodes and promotes a replacement after two failures', () => {
   const known = table()
-  // Eight bits in common: a bucket of eight.
-  const nodes = Array.from({ length: 9 }, (_, i) => ({ ...stranger(i, 0), port: i + 1 }))
+  // Eight prefix bits in common, so all nodes fall into one bucket of size eight.
+  const nodes = Array.from({ length: 9 }, (_, i) => ({ ...makeNode(i, 0), port: i + 1 }))
   for (const node of nodes) node.id[1] = 0x80
   for (const node of nodes) known.answered(node, 0)
   assert.equal(known.size, 8)
@@ -59,14 +59,14 @@ test('a full bucket keeps who is there; a spare takes the place of who was silen
   assert.deepEqual([has(1), has(9)], [false, true])
 })
 
-test('nodes whose ID does not fit their address keep nobody out, and no bucket counts as full of them', () => {
+test('nodes with invalid BEP 42 IDs do not block valid nodes or make a bucket count as full', () => {
   const known = table()
-  const bucketOf = (node: ReturnType<typeof stranger>) => ({ ...node, id: node.id.with(0, 0).with(1, 0x80) })
-  for (let i = 0; i < 8; i++) known.answered({ ...bucketOf(stranger(i)), address: `93.184.${i}.1` }, 0)
+  const bucketOf = (node: ReturnType<typeof makeNode>) => ({ ...node, id: node.id.with(0, 0).with(1, 0x80) })
+  for (let i = 0; i < 8; i++) known.answered({ ...bucketOf(makeNode(i)), address: `93.184.${i}.1` }, 0)
   assert.equal(known.size, 8)
-  assert.ok(!known.asked({ ...bucketOf(stranger(9)), address: '93.184.9.1' }, 0))
-  assert.ok(known.asked(bucketOf(stranger(9)), 0))
-  // Buckets 0 to 8, one after the other, and all again a quarter of an hour later.
+  assert.ok(!known.asked({ ...bucketOf(makeNode(9)), address: '93.184.9.1' }, 0))
+  assert.ok(known.asked(bucketOf(makeNode(9)), 0))
+  // Buckets 0 to 8 are refreshed in order, and again 15 minutes later.
   for (const now of [0, 15 * MINUTE]) {
     assert.deepEqual(
       Array.from({ length: 10 }, () => known.thin(now)),
@@ -75,9 +75,9 @@ test('nodes whose ID does not fit their address keep nobody out, and no bucket c
   }
 })
 
-test('a search goes past nodes that do not answer, to the eight nearest that do', () => {
+test('a lookup skips unresponsive nodes and reaches the eight closest responsive ones', () => {
   const target = new Uint8Array(20)
-  const nodes = Array.from({ length: 20 }, (_, i) => stranger(i, i))
+  const nodes = Array.from({ length: 20 }, (_, i) => makeNode(i, i))
   const lookup = new Lookup(target, nodes, [])
   const dead = new Set([0, 1, 2, 3, 4, 5])
   const answered: number[] = []
@@ -91,39 +91,42 @@ test('a search goes past nodes that do not answer, to the eight nearest that do'
   assert.deepEqual(answered, [6, 7, 8, 9, 10, 11, 12, 13])
 })
 
-test('a subnet has one place in the table, and a known ID cannot be taken over from elsewhere', () => {
+test('the table holds one node per subnet, and another address cannot take over a known ID', () => {
   const known = table()
   for (let i = 1; i < 20; i++)
-    known.answered({ id: idFor(`93.184.216.${i}`, random.bytes(20)), address: `93.184.216.${i}`, port: 1 }, 0)
+    known.answered(
+      { id: nodeIdFor(`93.184.216.${i}`, random.bytes(20)), address: `93.184.216.${i}`, port: 1 },
+      0,
+    )
   assert.equal(known.size, 1)
-  const honest = stranger(1)
+  const honest = makeNode(1)
   known.answered(honest, 0)
   known.answered({ ...honest, address: '10.9.9.9' }, 0)
   assert.equal(known.seeds(honest.id)[0]!.address, honest.address)
 })
 
-test('a token holds for five minutes at least and ten at most, for its address and torrent only', () => {
+test('a token is valid for five to ten minutes, and only for its address and infohash', () => {
   const [hash, other] = [random.bytes(20), random.bytes(20)]
   for (let begin = 0; begin < 10; begin++) {
     const tokens = new Tokens((bytes) => random.bytes(bytes), 0)
-    const made = begin * MINUTE
-    const token = tokens.make('192.0.2.1', hash, made)
-    assert.ok(!tokens.holds(token, '192.0.2.2', hash, made))
-    assert.ok(!tokens.holds(token, '192.0.2.1', other, made))
-    assert.ok(tokens.holds(token, '192.0.2.1', hash, made + 5 * MINUTE))
-    assert.ok(!tokens.holds(token, '192.0.2.1', hash, made + 10 * MINUTE + 1))
+    const issuedAt = begin * MINUTE
+    const token = tokens.make('192.0.2.1', hash, issuedAt)
+    assert.ok(!tokens.holds(token, '192.0.2.2', hash, issuedAt))
+    assert.ok(!tokens.holds(token, '192.0.2.1', other, issuedAt))
+    assert.ok(tokens.holds(token, '192.0.2.1', hash, issuedAt + 5 * MINUTE))
+    assert.ok(!tokens.holds(token, '192.0.2.1', hash, issuedAt + 10 * MINUTE + 1))
   }
 })
 
-test('announced peers are forgotten in time, and no address pushes the others out', () => {
+test('announced peers expire, and one address cannot evict the others', () => {
   let dropped = 0
   const store = new PeerStore(() => dropped++)
   const hash = random.bytes(20)
   store.put(hash, { address: '192.0.2.1', port: 1 }, 0)
   for (let port = 1; port < 2000; port++) store.put(hash, { address: '198.51.100.9', port }, MINUTE)
-  const told = store.get(hash, 100, 7)
-  assert.equal(told.length, 5)
-  assert.ok(told.some(({ address }) => address === '192.0.2.1'))
+  const returned = store.get(hash, 100, 7)
+  assert.equal(returned.length, 5)
+  assert.ok(returned.some(({ address }) => address === '192.0.2.1'))
   store.expire(45 * MINUTE)
   assert.equal(store.get(hash, 100, 7).length, 4)
   store.expire(46 * MINUTE)
@@ -133,8 +136,8 @@ test('announced peers are forgotten in time, and no address pushes the others ou
   assert.equal(dropped, 1999 - 4 + 3000)
 })
 
-test('who asks without end is not answered without end, and others are', () => {
-  const rate = new AskingRate(5)
+test('rate-limits a flooding address and still serves other addresses', () => {
+  const rate = new QueryRateLimiter(5)
   let answered = 0
   for (let i = 0; i < 500; i++) if (rate.allows('198.51.100.9', 1)) answered++
   assert.equal(answered, 100)
@@ -144,8 +147,8 @@ test('who asks without end is not answered without end, and others are', () => {
   assert.equal(answered, 200, 'all of a /64 count as one')
 })
 
-test('what was saved is there again, and rubbish is nothing', () => {
-  const node = stranger(5)
+test('restores saved nodes and ignores a malformed file', () => {
+  const node = makeNode(5)
   const six = { ...node, address: '2001:db8::5' }
   const saved = writeSaved({ 4: { id: node.id, nodes: [node] }, 6: { id: six.id, nodes: [six] } })
   assert.deepEqual(readSaved(saved, 4), { id: node.id, nodes: [node] })
@@ -154,7 +157,7 @@ test('what was saved is there again, and rubbish is nothing', () => {
   assert.deepEqual(readSaved(writeSaved({ 4: null, 6: null }), 4), { id: null, nodes: [] })
 })
 
-test('torrents are searched for while their trackers fail, or always', () => {
+test('looks up a torrent only while its trackers fail in fallback mode, and always when on', () => {
   const torrent = { infoHash: new Uint8Array(20), port: 1, onPeers: () => {} }
   const schedule = new Schedule('fallback')
   const open = schedule.add({ ...torrent, trackersFail: false })

@@ -1,12 +1,12 @@
-// The routing table between two runs (BEP 5: it should be saved): a bencoded dictionary of `id`, `nodes` for
-// IPv4 and `id6`, `nodes6` for IPv6, nodes in compact form. Refuses: to believe a file; what does not fit is
-// left out, and whoever is in it has to answer first.
+// Persists the routing table between runs, as BEP 5 recommends. The format is a bencoded dictionary with `id`
+// and `nodes` for IPv4 and `id6` and `nodes6` for IPv6, with nodes in compact form. Malformed fields are
+// ignored, and a saved node must respond before it is used.
 
 import { decode, encode } from '@skep/wire/bencode.ts'
 import { type Family, NODE_ID_BYTES, type NodeInfo, readNodes, writeNodes } from '@skep/wire/dht.ts'
 
-/** Nodes kept of each family: as many as are asked at the next start. */
-export const SAVED_MOST = 128
+/** Maximum number of nodes saved per address family. All of them are pinged at the next start. */
+export const MAX_SAVED_NODES = 128
 const LIMITS = { depth: 2, bytes: 64 * 1024, values: 32 }
 
 export type Saved = { readonly id: Uint8Array | null; readonly nodes: readonly NodeInfo[] }
@@ -19,11 +19,11 @@ export function readSaved(bytes: Uint8Array | null, family: Family): Saved {
   const [id, nodes] = KEYS[family].map((key) => (decoded.value as ReadonlyMap<string, Uint8Array>).get(key))
   return {
     id: id instanceof Uint8Array && id.length === NODE_ID_BYTES ? id : null,
-    nodes: readNodes(nodes, family).slice(0, SAVED_MOST),
+    nodes: readNodes(nodes, family).slice(0, MAX_SAVED_NODES),
   }
 }
 
-/** Nothing of a family whose `Saved` is null. */
+/** Encodes the state, omitting an address family whose entry is null. */
 export function writeSaved(saved: { readonly [family in Family]: Saved | null }): Uint8Array {
   const members = ([4, 6] as const).flatMap((family) => {
     const one = saved[family]

@@ -1,23 +1,23 @@
-// When a torrent is searched and announced in the DHT: always, or only while its trackers fail, as the
-// user set it; first at once, then every quarter of an hour, and sooner while nobody is found. Pure; time
-// and chance are arguments. Refuses: more than a few searches at once, so thousands of torrents take their
-// turns, who waits for longest first. Private torrents never come here (agent/seeking.ts).
+// Schedules DHT lookups and announces for torrents. Depending on the mode, a torrent is looked up always or
+// only while its trackers fail. The first lookup is immediate. Later ones follow every 15 minutes, or sooner
+// while no peers are found. Only a few run concurrently, most overdue first. Time and randomness are
+// arguments. Private torrents are never added (see agent/seeking.ts).
 
 import type { Endpoint } from '@skep/wire/dht.ts'
 
-/** `fallback`: only while the torrent's trackers fail, or it has none. */
+/** `fallback` uses the DHT only while a torrent's trackers fail or it has none. */
 export type DhtMode = 'on' | 'fallback'
 
-/** As other clients announce, milliseconds. */
+/** Announce interval in milliseconds, the same as in other clients. */
 const INTERVAL_MS = 15 * 60_000
-/** Nobody found: again after this, then twice that, up to the interval. */
+/** Initial retry delay when no peers were found. It doubles up to the announce interval. */
 const RETRY_MS = 2000
-const AT_ONCE = 6
+const MAX_CONCURRENT_LOOKUPS = 6
 
-export type Followed = {
-  /** 20 bytes; of a v2 torrent the first 20 of its hash. */
+export type ScheduledTorrent = {
+  /** 20 bytes. For a v2 torrent, the truncated infohash. */
   readonly infoHash: Uint8Array
-  /** Where we take connections; it is announced. */
+  /** The listen port to announce. */
   readonly port: number
   trackersFail: boolean
   readonly onPeers: (peers: Endpoint[]) => void
@@ -28,7 +28,7 @@ export type Followed = {
 
 export class Schedule {
   private readonly mode: DhtMode
-  private readonly followed = new Set<Followed>()
+  private readonly followed = new Set<ScheduledTorrent>()
   private searching = 0
 
   constructor(mode: DhtMode) {
@@ -39,24 +39,24 @@ export class Schedule {
     return this.followed.size
   }
 
-  add(torrent: Pick<Followed, 'infoHash' | 'port' | 'trackersFail' | 'onPeers'>): Followed {
+  add(torrent: Pick<ScheduledTorrent, 'infoHash' | 'port' | 'trackersFail' | 'onPeers'>): ScheduledTorrent {
     const added = { ...torrent, searching: false, dueMs: 0, retryMs: RETRY_MS }
     this.followed.add(added)
     return added
   }
 
-  remove(torrent: Followed): void {
+  remove(torrent: ScheduledTorrent): void {
     this.followed.delete(torrent)
   }
 
-  wants(torrent: Followed): boolean {
+  wants(torrent: ScheduledTorrent): boolean {
     return this.followed.has(torrent) && (this.mode === 'on' || torrent.trackersFail)
   }
 
-  /** The torrent to search for now, if there is one; `ended` must follow. */
-  next(now: number): Followed | null {
-    if (this.searching >= AT_ONCE) return null
-    let found: Followed | null = null
+  /** Returns the next torrent that is due, or null. The caller must call `ended` after the lookup. */
+  next(now: number): ScheduledTorrent | null {
+    if (this.searching >= MAX_CONCURRENT_LOOKUPS) return null
+    let found: ScheduledTorrent | null = null
     for (const torrent of this.followed)
       if (
         !torrent.searching &&
@@ -71,12 +71,12 @@ export class Schedule {
     return found
   }
 
-  /** `chance`: 0 to 1, so that torrents that were added together part company. */
-  ended(torrent: Followed, peers: number, now: number, chance: number): void {
+  /** Schedules the next lookup. `jitter`, from 0 to 1, spreads out torrents that were added together. */
+  ended(torrent: ScheduledTorrent, peers: number, now: number, jitter: number): void {
     torrent.searching = false
     this.searching--
     const waitMs = peers > 0 ? INTERVAL_MS : Math.min(torrent.retryMs, INTERVAL_MS)
     torrent.retryMs = peers > 0 ? RETRY_MS : waitMs * 2
-    torrent.dueMs = now + waitMs * (0.9 + chance / 5)
+    torrent.dueMs = now + waitMs * (0.9 + jitter / 5)
   }
 }

@@ -1,26 +1,26 @@
-// Peers that others announced to us (announce_peer, BEP 5), until they are too old to be believed. Pure.
-// Refuses: more torrents, peers of one, or ports of one address than its limits; the oldest makes room.
+// Stores the peers announced to this node (`announce_peer`, BEP 5) until they expire. Torrents, peers per
+// torrent and ports per address are limited, and the oldest entry is evicted first.
 
 import { latin1 } from '@skep/wire/bencode.ts'
 import type { Endpoint } from '@skep/wire/dht.ts'
 import { isLocal } from './node-id.ts'
 import { keyOf } from './table.ts'
 
-/** Clients announce again every 15 to 30 minutes. */
-const PEER_MS = 45 * 60_000
-const TORRENTS_MOST = 2000
-const PEERS_MOST = 500
-/** Clients behind one address; more is somebody who pushes others out. */
-const PORTS_MOST = 4
+/** Peer lifetime. Clients re-announce every 15 to 30 minutes. */
+const PEER_TTL_MS = 45 * 60_000
+const MAX_TORRENTS = 2000
+const MAX_PEERS_PER_TORRENT = 500
+/** Maximum ports per address and torrent, so that one host cannot evict other peers. */
+const MAX_PORTS_PER_ADDRESS = 4
 
 type Stored = { readonly peer: Endpoint; readonly at: number }
 
-/** Maps keep the order of the last announces: the first is the oldest. */
+/** The maps are ordered by last announce, oldest first. */
 export class PeerStore {
   private readonly torrents = new Map<string, Map<string, Stored>>()
   private readonly dropped: () => void
 
-  /** `dropped`: a peer or a torrent had to make room. */
+  /** `dropped` is called when a peer or torrent is evicted. */
   constructor(dropped: () => void) {
     this.dropped = dropped
   }
@@ -37,11 +37,11 @@ export class PeerStore {
     peers.delete(keyOf(peer))
     if (!isLocal(peer.address)) {
       const same = [...peers].filter(([, stored]) => stored.peer.address === peer.address)
-      if (same.length >= PORTS_MOST) this.drop(peers, same[0]![0])
+      if (same.length >= MAX_PORTS_PER_ADDRESS) this.drop(peers, same[0]![0])
     }
     peers.set(keyOf(peer), { peer, at: now })
-    if (peers.size > PEERS_MOST) this.drop(peers, peers.keys().next().value!)
-    if (this.torrents.size > TORRENTS_MOST) this.drop(this.torrents, this.torrents.keys().next().value!)
+    if (peers.size > MAX_PEERS_PER_TORRENT) this.drop(peers, peers.keys().next().value!)
+    if (this.torrents.size > MAX_TORRENTS) this.drop(this.torrents, this.torrents.keys().next().value!)
   }
 
   private drop(from: Map<string, unknown>, key: string): void {
@@ -49,18 +49,20 @@ export class PeerStore {
     this.dropped()
   }
 
-  /** Up to `most` of the torrent's peers, others each time: from a place on that `draw` (any number) says. */
-  get(infoHash: Uint8Array, most: number, draw: number): Endpoint[] {
+  /**
+   * Returns up to `max` of the torrent's peers, starting at an offset derived from the random number `draw`.
+   */
+  get(infoHash: Uint8Array, max: number, draw: number): Endpoint[] {
     const peers = [...(this.torrents.get(latin1(infoHash))?.values() ?? [])]
-    const from = peers.length > most ? draw % peers.length : 0
-    return [...peers.slice(from), ...peers.slice(0, from)].slice(0, most).map(({ peer }) => peer)
+    const from = peers.length > max ? draw % peers.length : 0
+    return [...peers.slice(from), ...peers.slice(0, from)].slice(0, max).map(({ peer }) => peer)
   }
 
-  /** Forgets what is too old; to be called every minute or so. */
+  /** Removes expired peers. Call it about once per minute. */
   expire(now: number): void {
     for (const [name, peers] of this.torrents) {
       for (const [key, { at }] of peers) {
-        if (now - at < PEER_MS) break
+        if (now - at < PEER_TTL_MS) break
         peers.delete(key)
       }
       if (peers.size === 0) this.torrents.delete(name)

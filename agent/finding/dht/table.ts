@@ -1,30 +1,32 @@
-// The routing table (BEP 5): nodes that answered us, in buckets by how many bits their ID shares with ours.
-// Pure; the time is an argument. Refuses: nodes that never answered, two nodes of one subnet (who has one
-// would fill the table otherwise), and to let who says a known ID from elsewhere take its place.
+// The DHT routing table (BEP 5). Nodes are bucketed by the length of the prefix that their ID shares with
+// ours. The time is an argument.
 //
-// Good: answered within 15 minutes, or asked us within them and has ever answered. Bad: was silent
-// twice in a row. Questionable: the others. A full bucket keeps newcomers as spares for whoever turns bad.
+// Only nodes that have responded are added. The table holds one node per public subnet, and another address
+// cannot take over a known ID unless the existing node is bad.
+//
+// A node is good if it has responded or queried us within 15 minutes, bad after two consecutive timeouts, and
+// otherwise questionable. A full bucket keeps new nodes as replacements for nodes that go bad.
 
 import type { NodeInfo } from '@skep/wire/dht.ts'
-import { commonBits, ID_BITS, isLocal, mayHave, nearer, subnetOf } from './node-id.ts'
+import { commonBits, compareDistance, ID_BITS, isLocal, isValidNodeId, subnetOf } from './node-id.ts'
 
-/** Nodes asked or told of at once: K of BEP 5. */
+/** K of BEP 5: the bucket size, and the number of nodes in a response. */
 export const K = 8
-/** The first buckets hold more, which spares lookups a step or two; the others K. */
-const FIRST_BUCKET = 128
-const SPARES_MOST = 8
+/** Size of the first bucket. Sizes halve down to K. Larger buckets save lookups a hop or two. */
+const FIRST_BUCKET_SIZE = 128
+const MAX_REPLACEMENTS = 8
 export const FRESH_MS = 15 * 60_000
 const BAD_FAILURES = 2
-/** Who was silent once is asked again after this: the datagram may have been lost. */
-const AGAIN_MS = 15_000
-/** Silent so often with nobody to take its place, a node is forgotten all the same. */
-const GONE_FAILURES = 6
+/** Delay before retrying a node after one timeout, which may have been packet loss. */
+const RETRY_MS = 15_000
+/** A node is removed after this many failures even if there is no replacement. */
+const MAX_FAILURES = 6
 
 export type TableNode = NodeInfo & {
-  /** BEP 42 lets this address have this ID. */
+  /** True if the ID is valid for the address under BEP 42. */
   readonly fits: boolean
   readonly subnet: string
-  /** When it answered, or asked after it had answered once. */
+  /** Time of the node's last response or query. */
   seenAt: number
   triedAt: number
   failures: number
@@ -33,7 +35,7 @@ export type TableNode = NodeInfo & {
 type Bucket = {
   nodes: TableNode[]
   spares: TableNode[]
-  /** When it was last chosen by `thin`. */
+  /** Time when `thin` last selected this bucket for a refresh. */
   searchedAt: number
 }
 
@@ -50,21 +52,21 @@ export class Table {
     return this.byEndpoint.size
   }
 
-  /** `node` answered a query of ours that went to where its answer came from. */
+  /** Records a response from `node`. The caller has verified that it came from the queried endpoint. */
   answered(node: NodeInfo, now: number): void {
     const known = this.byEndpoint.get(keyOf(node))
     if (known !== undefined) {
-      if (nearer(this.id, known.id, node.id) === 0) {
+      if (compareDistance(this.id, known.id, node.id) === 0) {
         known.seenAt = now
         known.failures = 0
         return
       }
-      // Another node stands there now, or it says other things to others.
+      // The endpoint has a new ID: it is a different node, or it uses several IDs.
       this.remove(known)
     }
     if (commonBits(this.id, node.id) === ID_BITS) return
     const { id, address, port } = node
-    const fits = mayHave(address, id)
+    const fits = isValidNodeId(address, id)
     this.insert({
       id,
       address,
@@ -77,21 +79,24 @@ export class Table {
     })
   }
 
-  /** A query came from there. True: it might have a place here, if it answered. */
+  /**
+   * Records a query from `node`. Returns true if the table could take the node, so that it is worth pinging.
+   */
   asked(node: NodeInfo, now: number): boolean {
     const known = this.byEndpoint.get(keyOf(node))
     if (known !== undefined) {
-      if (known.failures === 0 && nearer(this.id, known.id, node.id) === 0) known.seenAt = now
+      if (known.failures === 0 && compareDistance(this.id, known.id, node.id) === 0) known.seenAt = now
       return false
     }
     const shared = commonBits(this.id, node.id)
     if (shared === ID_BITS) return false
     const bucket = this.buckets[shared]
-    if (bucket === undefined || bucket.nodes.length < roomOf(shared) || bucket.nodes.some(isBad)) return true
-    return bucket.nodes.some(({ fits }) => !fits) && mayHave(node.address, node.id)
+    if (bucket === undefined || bucket.nodes.length < bucketCapacity(shared) || bucket.nodes.some(isBad))
+      return true
+    return bucket.nodes.some(({ fits }) => !fits) && isValidNodeId(node.address, node.id)
   }
 
-  /** A query to there was not answered. */
+  /** Records a query timeout. */
   failed(endpoint: { readonly address: string; readonly port: number }): void {
     const node = this.byEndpoint.get(keyOf(endpoint))
     if (node === undefined) return
@@ -100,43 +105,48 @@ export class Table {
     if (isBad(node) && bucket.spares.length > 0) {
       this.remove(node)
       this.insert(bucket.spares.pop()!)
-    } else if (node.failures >= GONE_FAILURES) this.remove(node)
+    } else if (node.failures >= MAX_FAILURES) this.remove(node)
   }
 
-  /** What others are told: good nodes near `target`. Those that BEP 42 refuses only fill up the rest. */
-  good(target: Uint8Array, most: number, now: number): TableNode[] {
-    const fitting = this.nearest(target, most, (node) => node.fits && isGood(node, now))
-    if (fitting.length === most) return fitting
-    const odd = this.nearest(target, most - fitting.length, (node) => !node.fits && isGood(node, now))
-    return [...fitting, ...odd]
+  /**
+   * Returns the good nodes closest to `target`. Nodes with an invalid BEP 42 ID only fill remaining slots.
+   */
+  good(target: Uint8Array, max: number, now: number): TableNode[] {
+    const valid = this.nearest(target, max, (node) => node.fits && isGood(node, now))
+    if (valid.length === max) return valid
+    const invalid = this.nearest(target, max - valid.length, (node) => !node.fits && isGood(node, now))
+    return [...valid, ...invalid]
   }
 
-  /** Where a search begins. Half the places are for each sort: liars around a torrent fill one half. */
+  /**
+   * Returns the starting nodes for a lookup: up to K with a valid BEP 42 ID and K without, so that Sybil
+   * nodes cannot displace the valid ones.
+   */
   seeds(target: Uint8Array): TableNode[] {
     return [true, false].flatMap((fits) =>
       this.nearest(target, K, (node) => node.fits === fits && !isBad(node)),
     )
   }
 
-  private nearest(target: Uint8Array, most: number, accept: (node: TableNode) => boolean): TableNode[] {
+  private nearest(target: Uint8Array, max: number, accept: (node: TableNode) => boolean): TableNode[] {
     const found: TableNode[] = []
     for (const node of this.byEndpoint.values()) {
       if (!accept(node)) continue
       let at = found.length
-      while (at > 0 && nearer(target, node.id, found[at - 1]!.id) < 0) at--
-      if (at === most) continue
+      while (at > 0 && compareDistance(target, node.id, found[at - 1]!.id) < 0) at--
+      if (at === max) continue
       found.splice(at, 0, node)
-      if (found.length > most) found.pop()
+      if (found.length > max) found.pop()
     }
     return found
   }
 
-  /** The node that has been silent for longest, if that is long enough to ask how it is. */
+  /** Returns the least recently contacted node that is due for a ping, or null, and marks it as tried. */
   stalest(now: number): TableNode | null {
     let found: TableNode | null = null
     for (const node of this.byEndpoint.values()) {
       const at = Math.max(node.seenAt, node.triedAt)
-      const due = node.failures === 0 ? FRESH_MS : isBad(node) ? FRESH_MS / 3 : AGAIN_MS
+      const due = node.failures === 0 ? FRESH_MS : isBad(node) ? FRESH_MS / 3 : RETRY_MS
       if (now - at >= due && (found === null || at < Math.max(found.seenAt, found.triedAt))) found = node
     }
     if (found !== null) found.triedAt = now
@@ -144,14 +154,14 @@ export class Table {
   }
 
   /**
-   * A bucket that could hold more nodes whose ID fits, and was not searched for 15 minutes, or ever: how many
-   * bits it shares with us. Who only looks for its own neighbours when it enters knows too few of the others
-   * to send anybody on, and a search ends among such nodes far from its target.
+   * Returns the index of a bucket to refresh, or null. A bucket qualifies if it has space for more valid
+   * nodes and has not been refreshed for 15 minutes. Without refreshes, a node knows only its own
+   * neighborhood and cannot route other nodes' lookups.
    */
   thin(now: number): number | null {
     const found = this.buckets.findIndex(
       ({ nodes, searchedAt }, shared) =>
-        now - searchedAt >= FRESH_MS && nodes.filter(({ fits }) => fits).length < roomOf(shared),
+        now - searchedAt >= FRESH_MS && nodes.filter(({ fits }) => fits).length < bucketCapacity(shared),
     )
     if (found < 0) return null
     this.buckets[found]!.searchedAt = now
@@ -168,20 +178,20 @@ export class Table {
 
   private insert(node: TableNode): void {
     const bucket = this.bucketOf(node.id)
-    const same = bucket.nodes.find((other) => nearer(this.id, other.id, node.id) === 0)
+    const same = bucket.nodes.find((other) => compareDistance(this.id, other.id, node.id) === 0)
     const neighbour = isLocal(node.address) ? undefined : this.inSubnet(node.subnet)
     for (const other of new Set([same, neighbour])) {
       if (other === undefined) continue
       if (!isBad(other)) return
       this.remove(other)
     }
-    if (bucket.nodes.length >= roomOf(commonBits(this.id, node.id))) {
+    if (bucket.nodes.length >= bucketCapacity(commonBits(this.id, node.id))) {
       const worse =
         bucket.nodes.find(isBad) ?? (node.fits ? bucket.nodes.find(({ fits }) => !fits) : undefined)
       if (worse === undefined) {
         bucket.spares = bucket.spares.filter(({ subnet }) => subnet !== node.subnet || isLocal(node.address))
         bucket.spares.push(node)
-        if (bucket.spares.length > SPARES_MOST) bucket.spares.shift()
+        if (bucket.spares.length > MAX_REPLACEMENTS) bucket.spares.shift()
         return
       }
       this.remove(worse)
@@ -214,8 +224,8 @@ const isBad = ({ failures }: TableNode): boolean => failures >= BAD_FAILURES
 
 const isGood = (node: TableNode, now: number): boolean => !isBad(node) && now - node.seenAt < FRESH_MS
 
-/** Nodes that the bucket of so many common bits holds. */
-const roomOf = (shared: number): number => Math.max(K, FIRST_BUCKET / 2 ** shared)
+/** Returns the capacity of the bucket for the given common prefix length. */
+const bucketCapacity = (shared: number): number => Math.max(K, FIRST_BUCKET_SIZE / 2 ** shared)
 
 export const keyOf = ({ address, port }: { readonly address: string; readonly port: number }): string =>
   `${address}|${port}`

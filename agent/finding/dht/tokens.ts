@@ -1,5 +1,5 @@
-// Tokens of get_peers (BEP 5): who asked may announce from the same address for the next 5 to 10 minutes.
-// Nothing is kept of them but two secrets. Refuses: another address, another torrent, an older token.
+// Write tokens for `get_peers` (BEP 5). A token allows `announce_peer` from the same address and for the same
+// infohash for 5 to 10 minutes. The only state is the current and the previous secret.
 
 import { hash } from 'node:crypto'
 import { addressBytes } from '@skep/wire/dht.ts'
@@ -11,24 +11,24 @@ const TOKEN_BYTES = 8
 export class Tokens {
   private readonly random: (bytes: number) => Uint8Array
   private secret: Uint8Array
-  private before: Uint8Array
+  private previousSecret: Uint8Array
   private sinceMs: number
 
   constructor(random: (bytes: number) => Uint8Array, now: number) {
     this.random = random
     this.secret = random(SECRET_BYTES)
-    this.before = random(SECRET_BYTES)
+    this.previousSecret = random(SECRET_BYTES)
     this.sinceMs = now
   }
 
-  /** Draws new secrets in time: call it before the two below. */
+  /** Rotates the secrets if due. Must be called before issuing or checking a token. */
   private rotate(now: number): void {
-    const turns = Math.floor((now - this.sinceMs) / SECRET_MS)
-    for (let turn = 0; turn < Math.min(turns, 2); turn++) {
-      this.before = this.secret
+    const rotations = Math.floor((now - this.sinceMs) / SECRET_MS)
+    for (let turn = 0; turn < Math.min(rotations, 2); turn++) {
+      this.previousSecret = this.secret
       this.secret = this.random(SECRET_BYTES)
     }
-    this.sinceMs += turns * SECRET_MS
+    this.sinceMs += rotations * SECRET_MS
   }
 
   make(address: string, infoHash: Uint8Array, now: number): Uint8Array {
@@ -38,7 +38,7 @@ export class Tokens {
 
   holds(given: Uint8Array, address: string, infoHash: Uint8Array, now: number): boolean {
     this.rotate(now)
-    return [this.secret, this.before].some(
+    return [this.secret, this.previousSecret].some(
       (secret) => Buffer.compare(token(secret, address, infoHash), given) === 0,
     )
   }

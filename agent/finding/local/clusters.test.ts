@@ -1,4 +1,4 @@
-// Trackers that nobody configured are found by the group of a cluster, if they are on this network.
+// Tests multicast discovery of trackers on the local network.
 
 import assert from 'node:assert/strict'
 import { createSocket } from 'node:dgram'
@@ -6,16 +6,16 @@ import { once } from 'node:events'
 import { type TestContext, test } from 'node:test'
 import {
   DISCOVERY_GROUP_4,
+  DISCOVERY_QUERY,
   type Discovered,
   encodeDiscovered,
   kindOf,
-  QUESTION,
 } from '@skep/wire/discovery.ts'
 import { type AnnounceTiers, openClusters } from './clusters.ts'
 
 const LINKS = [{ name: 'lo', family: 4, address: '127.0.0.1' }] as const
 
-/** Answers as the sidecar of a cluster does; its port. */
+/** Starts a fake sidecar that responds to discovery queries. Returns its port. */
 async function sidecar(t: TestContext, announceList: Discovered['announceList']): Promise<number> {
   const socket = createSocket('udp4').bind(0)
   t.after(() => socket.close())
@@ -23,9 +23,9 @@ async function sidecar(t: TestContext, announceList: Discovered['announceList'])
   socket.addMembership(DISCOVERY_GROUP_4, '127.0.0.1')
   const found = { announceList, cluster: 'c1'.repeat(16), leader: 'r0', leaderId: 1, members: ['r0'] }
   socket.on('message', (bytes, { address, port }) => {
-    if (kindOf(bytes, 0, bytes.length) !== QUESTION) return
+    if (kindOf(bytes, 0, bytes.length) !== DISCOVERY_QUERY) return
     const transaction = bytes.readUInt32BE(8)
-    // First what was never asked for: it is passed over.
+    // First send a response with the wrong transaction ID, which must be ignored.
     const wrong = { ...found, announceList: [['udp://127.0.0.1:1/announce']] }
     socket.send(encodeDiscovered(transaction ^ 1, wrong), port, address)
     socket.send(encodeDiscovered(transaction, found), port, address)
@@ -33,19 +33,19 @@ async function sidecar(t: TestContext, announceList: Discovered['announceList'])
   return socket.address().port
 }
 
-test('a tracker of this network is found; what leads out of it is left out', async (t) => {
+test('discovers a local tracker and drops URLs outside the local network', async (t) => {
   const groupPort = await sidecar(t, [
     ['udp://127.0.0.1:6969/announce', 'http://198.51.100.1:80/announce'],
     ['http://198.51.100.1:80/announce'],
     ['wss://127.0.0.1:8168/announce'],
   ])
-  const told: AnnounceTiers[] = []
+  const updates: AnnounceTiers[] = []
   const found = Promise.withResolvers<AnnounceTiers>()
   const saved = [['udp://127.0.0.1:7/announce']]
   const clusters = openClusters({ saved, onFound: found.resolve, groupPort, links: () => LINKS })
   t.after(() => clusters.stop())
-  clusters.follow((tiers) => told.push(tiers))
+  clusters.follow((tiers) => updates.push(tiers))
   assert.deepEqual(await found.promise, [['udp://127.0.0.1:6969/announce']])
-  clusters.follow((tiers) => told.push(tiers))
-  assert.deepEqual(told, [saved, [['udp://127.0.0.1:6969/announce']], [['udp://127.0.0.1:6969/announce']]])
+  clusters.follow((tiers) => updates.push(tiers))
+  assert.deepEqual(updates, [saved, [['udp://127.0.0.1:6969/announce']], [['udp://127.0.0.1:6969/announce']]])
 })

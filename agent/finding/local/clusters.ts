@@ -1,7 +1,6 @@
-// Trackers on the same network that nobody configured: the multicast group of Skep's clusters is asked
-// (wire/discovery.ts), for as long as a torrent needs one. Whoever is on the network can answer, so an
-// answer leads to machines of this network only, and is used for torrents that have no tracker of their own.
-// Refuses: to ask while nobody needs it.
+// Discovers Skep trackers on the local network by multicast (wire/discovery.ts). Queries are sent only while
+// a torrent needs a tracker. Any host on the network can respond, so only URLs on the local network are
+// accepted, and they are used only for torrents without trackers of their own.
 
 import { randomInt } from 'node:crypto'
 import {
@@ -10,89 +9,94 @@ import {
   DISCOVERY_PORT,
   type Discovered,
   decodeDiscovered,
-  encodeQuestion,
+  encodeDiscoveryQuery,
 } from '@skep/wire/discovery.ts'
-import { isNeighbour, placeOf } from '../reach.ts'
-import { type Link, linksNow, Speakers } from './speakers.ts'
+import { hostPortOf, isNeighbour } from '../reach.ts'
+import { currentLinks, type Link, MulticastSenders } from './speakers.ts'
 
-/** Asked again after half a second, then after twice as long each time, up to the most. */
-const AGAIN_MS = 500
-/** Replicas come and go, so what is known is asked anew, too. */
-const AGAIN_MOST_MS = 300_000
-const CLUSTERS_MOST = 8
-/** Of all clusters together. */
-const TIERS_MOST = 16
+/** Initial query interval. It doubles up to the maximum. */
+const MIN_QUERY_INTERVAL_MS = 500
+/** Queries continue at this interval after a response, because cluster membership changes. */
+const MAX_QUERY_INTERVAL_MS = 300_000
+const MAX_CLUSTERS = 8
+/** Maximum number of tiers across all clusters. */
+const MAX_TIERS = 16
 
 export type AnnounceTiers = readonly (readonly string[])[]
 
 export type ClustersOptions = {
-  /** What was found in an earlier life: good until somebody answers. */
+  /** Tiers found in an earlier run. They are used until a cluster responds. */
   readonly saved: AnnounceTiers
-  /** They are others than before. */
+  /** Called when the tiers change. */
   onFound(tiers: AnnounceTiers): void
-  /** For tests: the group's port is everybody's. */
+  /** Overrides the well-known multicast port in tests. */
   readonly groupPort?: number
   readonly links?: () => readonly Link[]
 }
 
 export type Clusters = {
-  /** Told at once of what is known, then of each change. The function that is returned ends it. */
-  follow(told: (tiers: AnnounceTiers) => void): () => void
+  /**
+   * Calls the listener with the known tiers, if any, and again on each change. Returns a function that
+   * unsubscribes.
+   */
+  follow(listener: (tiers: AnnounceTiers) => void): () => void
   stop(): void
 }
 
 export function openClusters(options: ClustersOptions): Clusters {
-  const { saved, onFound, groupPort = DISCOVERY_PORT, links = linksNow } = options
+  const { saved, onFound, groupPort = DISCOVERY_PORT, links = currentLinks } = options
   const group = { 4: DISCOVERY_GROUP_4, 6: DISCOVERY_GROUP_6, port: groupPort }
   const transaction = randomInt(2 ** 32)
   const clusters = new Map<string, AnnounceTiers>()
-  const followers = new Set<(tiers: AnnounceTiers) => void>()
+  const listeners = new Set<(tiers: AnnounceTiers) => void>()
   let tiers = saved
-  let againMs = AGAIN_MS
+  let intervalMs = MIN_QUERY_INTERVAL_MS
   let timer: NodeJS.Timeout | undefined
 
-  const speakers = new Speakers((bytes, from) => {
-    const answer = decodeDiscovered(bytes)
-    if (answer?.transaction !== transaction || !isNeighbour(from)) return
-    const { cluster } = answer.found
-    if (clusters.size >= CLUSTERS_MOST && !clusters.has(cluster)) return
-    clusters.set(cluster, nearTiers(answer.found))
-    againMs = AGAIN_MOST_MS
-    const now = [...clusters.values()].flat().slice(0, TIERS_MOST)
+  const senders = new MulticastSenders((bytes, from) => {
+    const response = decodeDiscovered(bytes)
+    if (response?.transaction !== transaction || !isNeighbour(from)) return
+    const { cluster } = response.found
+    if (clusters.size >= MAX_CLUSTERS && !clusters.has(cluster)) return
+    clusters.set(cluster, localTiers(response.found))
+    intervalMs = MAX_QUERY_INTERVAL_MS
+    const now = [...clusters.values()].flat().slice(0, MAX_TIERS)
     if (JSON.stringify(now) === JSON.stringify(tiers)) return
     tiers = now
     onFound(tiers)
-    for (const told of followers) told(tiers)
+    for (const listener of listeners) listener(tiers)
   })
-  const ask = (): void => {
-    speakers.use(links())
-    const question = encodeQuestion(transaction)
-    speakers.say(group, () => question)
-    timer = setTimeout(ask, againMs)
-    againMs = Math.min(AGAIN_MOST_MS, againMs * 2)
+  const sendQuery = (): void => {
+    senders.use(links())
+    const question = encodeDiscoveryQuery(transaction)
+    senders.say(group, () => question)
+    timer = setTimeout(sendQuery, intervalMs)
+    intervalMs = Math.min(MAX_QUERY_INTERVAL_MS, intervalMs * 2)
   }
-  const rest = (): void => {
+  const stopQuerying = (): void => {
     clearTimeout(timer)
     timer = undefined
-    againMs = AGAIN_MS
-    speakers.close()
+    intervalMs = MIN_QUERY_INTERVAL_MS
+    senders.close()
   }
   return {
-    follow(told) {
-      followers.add(told)
-      if (tiers.length > 0) told(tiers)
-      if (timer === undefined) ask()
+    follow(listener) {
+      listeners.add(listener)
+      if (tiers.length > 0) listener(tiers)
+      if (timer === undefined) sendQuery()
       return () => {
-        followers.delete(told)
-        if (followers.size === 0) rest()
+        listeners.delete(listener)
+        if (listeners.size === 0) stopQuerying()
       }
     },
-    stop: rest,
+    stop: stopQuerying,
   }
 }
 
-/** Without what leads out of this network, and without trackers for browsers. */
-const nearTiers = ({ announceList }: Discovered): AnnounceTiers =>
+/** Keeps only UDP and HTTP(S) tracker URLs on the local network. */
+const localTiers = ({ announceList }: Discovered): AnnounceTiers =>
   announceList
-    .map((urls) => urls.filter((url) => /^(udp|https?):/.test(url) && isNeighbour(placeOf(url)?.host ?? '')))
+    .map((urls) =>
+      urls.filter((url) => /^(udp|https?):/.test(url) && isNeighbour(hostPortOf(url)?.host ?? '')),
+    )
     .filter((urls) => urls.length > 0)

@@ -1,5 +1,4 @@
-// Peers of one network find each other by real multicast on loopback, over each family, and are told of by
-// rules that spare the network.
+// Tests local service discovery (BEP 14) over real IPv4 and IPv6 multicast, and its announce schedule.
 
 import assert from 'node:assert/strict'
 import { createSocket } from 'node:dgram'
@@ -8,16 +7,16 @@ import { type TestContext, test } from 'node:test'
 import type { Peer } from '@skep/wire/compact.ts'
 import { encodeLocalAnnounce, LSD_GROUP_4 } from '@skep/wire/lsd.ts'
 import { type LocalPeers, openLocal } from './local.ts'
-import { Rounds } from './rounds.ts'
-import { type Link, linksNow } from './speakers.ts'
+import { LsdSchedule } from './rounds.ts'
+import { currentLinks, type Link } from './speakers.ts'
 
 const HASH = new Uint8Array(20).fill(0xab)
 const OTHER = new Uint8Array(20).fill(0xcd)
 const LOOPBACK: Link = { name: 'lo', family: 4, address: '127.0.0.1' }
-/** Linux has no way for multicast of IPv6 on loopback: it needs another interface. */
-const OUTER = linksNow().find(({ name, family }) => family === 6 && name !== 'lo')
+/** Linux has no IPv6 multicast route on loopback, so another interface is needed. */
+const EXTERNAL_LINK = currentLinks().find(({ name, family }) => family === 6 && name !== 'lo')
 
-/** Nobody else's group. */
+/** Returns an unused port, to isolate the test from other LSD traffic. */
 async function freePort(): Promise<number> {
   const socket = createSocket('udp4').bind(0)
   await once(socket, 'listening')
@@ -34,39 +33,41 @@ function agent(t: TestContext, groupPort: number, port: number, link = LOOPBACK)
 
 for (const [family, link] of [
   [4, LOOPBACK],
-  [6, OUTER],
+  [6, EXTERNAL_LINK],
 ] as const)
-  test(`two agents find each other over IPv${family}, and not themselves`, { skip: !link }, async (t) => {
+  test(`two agents discover each other over IPv${family} and ignore their own announces`, {
+    skip: !link,
+  }, async (t) => {
     const groupPort = await freePort()
     const [first, second] = [agent(t, groupPort, 7001, link), agent(t, groupPort, 7002, link)]
-    const heard: Peer[] = []
+    const received: Peer[] = []
     const found = Promise.withResolvers<void>()
     first.follow([OTHER, HASH], (peers) => {
-      heard.push(...peers)
+      received.push(...peers)
       found.resolve()
     })
     second.follow([HASH], () => {})
     await found.promise
     assert.deepEqual(
-      heard.map(({ port }) => port),
+      received.map(({ port }) => port),
       [7002],
     )
   })
 
-test('what is no message, or not for us, changes nothing', async (t) => {
+test('ignores malformed messages and announces for other torrents', async (t) => {
   const groupPort = await freePort()
   const local = agent(t, groupPort, 7001)
   const found = Promise.withResolvers<readonly Peer[]>()
   local.follow([HASH], found.resolve)
-  const stranger = createSocket('udp4').bind(0, '127.0.0.1')
-  t.after(() => stranger.close())
-  await once(stranger, 'listening')
-  stranger.setMulticastInterface('127.0.0.1')
-  const say = (infoHash: Uint8Array, port: number): Uint8Array =>
+  const sender = createSocket('udp4').bind(0, '127.0.0.1')
+  t.after(() => sender.close())
+  await once(sender, 'listening')
+  sender.setMulticastInterface('127.0.0.1')
+  const encodeAnnounce = (infoHash: Uint8Array, port: number): Uint8Array =>
     encodeLocalAnnounce('x', { port, infoHashes: [infoHash], cookie: '' })
   const timer = setInterval(() => {
-    for (const bytes of [Buffer.from('BT-SEARCH'), say(OTHER, 1), say(HASH, 7003)])
-      stranger.send(bytes, groupPort, LSD_GROUP_4)
+    for (const bytes of [Buffer.from('BT-SEARCH'), encodeAnnounce(OTHER, 1), encodeAnnounce(HASH, 7003)])
+      sender.send(bytes, groupPort, LSD_GROUP_4)
   }, 20)
   t.after(() => clearInterval(timer))
   assert.deepEqual(await found.promise, [{ address: '127.0.0.1', port: 7003 }])
@@ -75,13 +76,14 @@ test('what is no message, or not for us, changes nothing', async (t) => {
 
 const MINUTE = 60_000
 
-test('a few torrents are told one by one at once, then each every five minutes', () => {
-  const rounds = new Rounds()
+test('announces a few torrents individually right away, then every five minutes', () => {
+  const rounds = new LsdSchedule()
   for (const torrent of ['a', 'b', 'c']) rounds.add(torrent)
   const at = (nowMs: number): string[] => {
-    const said: string[] = []
-    for (let next = rounds.next(nowMs); next.length > 0; next = rounds.next(nowMs)) said.push(next.join('+'))
-    return said
+    const announced: string[] = []
+    for (let next = rounds.next(nowMs); next.length > 0; next = rounds.next(nowMs))
+      announced.push(next.join('+'))
+    return announced
   }
   assert.deepEqual(at(0), ['a', 'b', 'c'])
   assert.deepEqual(at(1000), [])
@@ -99,16 +101,16 @@ test('a few torrents are told one by one at once, then each every five minutes',
   assert.deepEqual(at(5 * MINUTE + 1), ['c', 'd', 'a'])
 })
 
-test('a thousand torrents take turns, at one message a minute', () => {
-  const rounds = new Rounds()
+test('rotates through 1,000 torrents at about one message per minute', () => {
+  const rounds = new LsdSchedule()
   for (let i = 0; i < 1000; i++) rounds.add(`torrent ${i}`)
-  const said = new Set<string>()
+  const announced = new Set<string>()
   let messages = 0
   for (let nowMs = 0; nowMs < 60 * MINUTE; nowMs += 5000)
     for (let next = rounds.next(nowMs); next.length > 0; next = rounds.next(nowMs)) {
       messages++
-      for (const torrent of next) said.add(torrent)
+      for (const torrent of next) announced.add(torrent)
     }
-  assert.equal(said.size, 1000)
+  assert.equal(announced.size, 1000)
   assert.ok(messages <= 65, `${messages} messages an hour`)
 })

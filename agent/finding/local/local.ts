@@ -1,6 +1,5 @@
-// Peers on the same network, by local service discovery (BEP 14): this agent says there which torrents it
-// has, and hears who else has them. Refuses: to believe who is not on a network of this machine; more
-// messages than a network of people makes.
+// Local service discovery (BEP 14). The agent announces its torrents by multicast and listens for peers that
+// have the same ones. Messages from outside the local networks or above a rate limit are ignored.
 
 import { randomBytes } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
@@ -13,112 +12,118 @@ import {
   LSD_PORT,
 } from '@skep/wire/lsd.ts'
 import { isNeighbour } from '../reach.ts'
-import { Rounds } from './rounds.ts'
-import { type Group, interfaceOf, type Link, linksNow, Speakers } from './speakers.ts'
+import { LsdSchedule } from './rounds.ts'
+import { currentLinks, type Group, interfaceOf, type Link, MulticastSenders } from './speakers.ts'
 
-/** Between two looks at what is to be said, and at the networks there are, milliseconds. */
-const LOOK_MS = 5000
-/** Torrents that come at once go into one message, milliseconds. */
-const GATHER_MS = 200
-/** Messages that are read in a second. */
-const HEARD_MOST = 200
+/** Interval for checking due announces and network interfaces, in milliseconds. */
+const TICK_MS = 5000
+/** Delay that batches torrents added at the same time, in milliseconds. */
+const BATCH_DELAY_MS = 200
+/** Maximum number of incoming messages processed per second. */
+const MAX_MESSAGES_PER_SECOND = 200
 
 export type LocalOptions = {
-  /** Where peers connect to, at this moment. */
+  /** Returns the current peer listen port. */
   port(): number
-  /** For tests: that of BEP 14 is everybody's. */
+  /** Overrides the BEP 14 multicast port in tests. */
   readonly groupPort?: number
   readonly links?: () => readonly Link[]
 }
 
 export type LocalPeers = {
-  /** `infoHashes`: 20 bytes each. The function that is returned ends it. */
+  /**
+   * Announces a torrent and reports its local peers. Each infohash is 20 bytes. Returns a function that stops
+   * this.
+   */
   follow(infoHashes: readonly Uint8Array[], onPeers: (peers: readonly Peer[]) => void): () => void
-  /** Messages that were passed over since the start: too many, no message, or from elsewhere. */
+  /** Returns the number of messages ignored so far as rate-limited, malformed or non-local. */
   ignored(): number
   stop(): void
 }
 
-export function openLocal({ port, groupPort = LSD_PORT, links = linksNow }: LocalOptions): LocalPeers {
+export function openLocal({ port, groupPort = LSD_PORT, links = currentLinks }: LocalOptions): LocalPeers {
   const group: Group = { 4: LSD_GROUP_4, 6: LSD_GROUP_6, port: groupPort }
   const cookie = randomBytes(8).toString('hex')
-  const rounds = new Rounds()
+  const schedule = new LsdSchedule()
   const followers = new Map<string, (peers: readonly Peer[]) => void>()
-  const speakers = new Speakers()
-  const listeners = new Listeners(group, heard)
+  const senders = new MulticastSenders()
+  const listeners = new Listeners(group, onMessage)
   let [seen, ignored, second, count] = ['', 0, 0, 0]
-  let gathering: NodeJS.Timeout | undefined
+  let batchTimer: NodeJS.Timeout | undefined
 
-  function heard(bytes: Uint8Array, from: string): void {
+  function onMessage(bytes: Uint8Array, from: string): void {
     const now = Math.floor(performance.now() / 1000)
     if (now !== second) [second, count] = [now, 0]
-    const said = ++count > HEARD_MOST || !isNeighbour(from) ? null : decodeLocalAnnounce(bytes)
-    if (said === null) ignored++
-    else if (said.cookie !== cookie)
-      for (const infoHash of said.infoHashes)
-        followers.get(infoHash.toHex())?.([{ address: from, port: said.port }])
+    const announce =
+      ++count > MAX_MESSAGES_PER_SECOND || !isNeighbour(from) ? null : decodeLocalAnnounce(bytes)
+    if (announce === null) ignored++
+    else if (announce.cookie !== cookie)
+      for (const infoHash of announce.infoHashes)
+        followers.get(infoHash.toHex())?.([{ address: from, port: announce.port }])
   }
-  const look = (): void => {
+  const tick = (): void => {
     const now = links()
     const text = JSON.stringify(now)
     if (text !== seen) {
       seen = text
-      speakers.use(now)
+      senders.use(now)
       listeners.use(now)
-      rounds.anew()
+      schedule.anew()
     }
     for (;;) {
-      const torrents = rounds.next(performance.now())
+      const torrents = schedule.next(performance.now())
       if (torrents.length === 0) return
       const infoHashes = torrents.map((torrent) => Uint8Array.fromHex(torrent))
-      const host = (family: 4 | 6): string => (family === 6 ? `[${group[6]}]` : group[4])
-      speakers.say(group, (family) =>
-        encodeLocalAnnounce(`${host(family)}:${group.port}`, { port: port(), infoHashes, cookie }),
+      senders.say(group, (family) =>
+        encodeLocalAnnounce(hostHeader(group, family), { port: port(), infoHashes, cookie }),
       )
     }
   }
-  // Listens before anybody can be missed.
-  look()
-  const timer = setInterval(look, LOOK_MS)
+  // Start listening right away, so that no announce is missed.
+  tick()
+  const timer = setInterval(tick, TICK_MS)
   return {
     follow(infoHashes, onPeers) {
       const torrents = infoHashes.map((infoHash) => infoHash.toHex())
       for (const torrent of torrents) {
         followers.set(torrent, onPeers)
-        rounds.add(torrent)
+        schedule.add(torrent)
       }
-      gathering ??= setTimeout(() => {
-        gathering = undefined
-        look()
-      }, GATHER_MS)
+      batchTimer ??= setTimeout(() => {
+        batchTimer = undefined
+        tick()
+      }, BATCH_DELAY_MS)
       return () => {
         for (const torrent of torrents) {
-          // It may have begun anew meanwhile.
+          // The torrent may have been registered again since.
           if (followers.get(torrent) !== onPeers) continue
           followers.delete(torrent)
-          rounds.remove(torrent)
+          schedule.remove(torrent)
         }
       }
     },
     ignored: () => ignored,
     stop() {
       clearInterval(timer)
-      clearTimeout(gathering)
-      speakers.close()
+      clearTimeout(batchTimer)
+      senders.close()
       listeners.close()
     },
   }
 }
 
-/** A socket a family on the group's port, which other programs have, too; a member on each link. */
+/**
+ * One listening socket per address family. Each shares the multicast port with other programs and joins the
+ * group on every interface.
+ */
 class Listeners {
   private readonly group: Group
-  private readonly heard: (bytes: Uint8Array, from: string) => void
+  private readonly onMessage: (bytes: Uint8Array, from: string) => void
   private sockets: Socket[] = []
 
-  constructor(group: Group, heard: (bytes: Uint8Array, from: string) => void) {
+  constructor(group: Group, onMessage: (bytes: Uint8Array, from: string) => void) {
     this.group = group
-    this.heard = heard
+    this.onMessage = onMessage
   }
 
   use(links: readonly Link[]): void {
@@ -132,15 +137,15 @@ class Listeners {
   private open(family: 4 | 6, links: readonly Link[]): void {
     const socket = createSocket({ type: `udp${family}`, reuseAddr: true, ipv6Only: family === 6 })
     this.sockets.push(socket)
-    socket.on('message', (bytes, { address }) => this.heard(bytes, address))
-    // A port that another program keeps to itself: peers are found in other ways.
+    socket.on('message', (bytes, { address }) => this.onMessage(bytes, address))
+    // Another program may hold the port exclusively. Other peer sources still work.
     socket.on('error', () => {})
     socket.bind(this.group.port, () => {
       for (const link of links)
         try {
           socket.addMembership(this.group[family], interfaceOf(link))
         } catch {
-          // It has gone just now, or knows no multicast.
+          // The interface has just disappeared or does not support multicast.
         }
     })
   }
@@ -149,3 +154,7 @@ class Listeners {
     for (const socket of this.sockets.splice(0)) socket.close()
   }
 }
+
+/** Returns the `Host` header of an announce to the group (BEP 14). */
+const hostHeader = (group: Group, family: 4 | 6): string =>
+  `${family === 6 ? `[${group[6]}]` : group[4]}:${group.port}`

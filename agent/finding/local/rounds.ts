@@ -1,32 +1,32 @@
-// Which torrents are told to the local network, and when (BEP 14): each at once, then every five minutes, in
-// one message a minute at most; what was not used of that may be used at once when torrents come. Datagrams
-// get lost, above all by radio: unless there are many, what is new is said three times, as libtorrent does
-// it. Decided without sockets or clock. Refuses: to be faster when there are many; they take turns.
+// Schedules LSD announces (BEP 14). A torrent is announced when added and then every five minutes. A token
+// bucket allows one message per minute, with a small burst. If there are many torrents, they rotate instead
+// of exceeding that rate. If there are few, a first announce is sent three times, as in libtorrent, because
+// multicast is lossy on Wi-Fi. The time is an argument.
 
-/** Each torrent is told again after so long, milliseconds. */
-const AGAIN_MS = 300_000
-/** BEP 14 allows a message in so long, milliseconds. */
-const MESSAGE_MS = 60_000
-/** Messages at once, after as many minutes without any. */
-const BURST_MOST = 5
-/** Torrents a message: about 1,400 bytes. */
-const TORRENTS_MOST = 24
-/** A first message comes again so often, each time after so long, milliseconds. */
+/** Announce interval per torrent, in milliseconds. */
+const ANNOUNCE_INTERVAL_MS = 300_000
+/** BEP 14 allows one message per this interval, in milliseconds. */
+const MESSAGE_INTERVAL_MS = 60_000
+/** Capacity of the token bucket, in messages. */
+const MAX_BURST = 5
+/** Maximum torrents per message, which then has about 1,400 bytes. */
+const MAX_TORRENTS_PER_MESSAGE = 24
+/** Number of times a first announce is repeated, at intervals of `REPEAT_MS`. */
 const REPEATS = 2
 const REPEAT_MS = 4000
 
-export class Rounds {
-  /** Not told yet, in their order. */
+export class LsdSchedule {
+  /** Torrents not yet announced, in insertion order. */
   private readonly fresh = new Set<string>()
-  /** When each was told last; the oldest first. */
-  private readonly told = new Map<string, number>()
-  /** First messages that come again. */
+  /** Time of each torrent's last announce, oldest first. */
+  private readonly announcedAt = new Map<string, number>()
+  /** First announces that still have repeats pending. */
   private repeats: { readonly torrents: readonly string[]; left: number; dueMs: number }[] = []
-  private messages = BURST_MOST
+  private messages = MAX_BURST
   private countedMs = 0
 
   has(torrent: string): boolean {
-    return this.fresh.has(torrent) || this.told.has(torrent)
+    return this.fresh.has(torrent) || this.announcedAt.has(torrent)
   }
 
   add(torrent: string): void {
@@ -35,50 +35,57 @@ export class Rounds {
 
   remove(torrent: string): void {
     this.fresh.delete(torrent)
-    this.told.delete(torrent)
+    this.announcedAt.delete(torrent)
   }
 
-  /** There is another network, where nobody has heard anything. */
+  /** Marks all torrents as unannounced. Called when the network interfaces change. */
   anew(): void {
-    for (const torrent of this.told.keys()) this.fresh.add(torrent)
-    this.told.clear()
+    for (const torrent of this.announcedAt.keys()) this.fresh.add(torrent)
+    this.announcedAt.clear()
   }
 
-  /** Torrents of one message to send now; none: nothing is to be said. */
+  /** Returns the torrents for the next message, or an empty list if nothing is due. */
   next(nowMs: number): string[] {
-    const again = this.again(nowMs)
-    if (again.length > 0) return again
-    this.messages = Math.min(BURST_MOST, this.messages + (nowMs - this.countedMs) / MESSAGE_MS)
+    const dueRepeat = this.dueRepeat(nowMs)
+    if (dueRepeat.length > 0) return dueRepeat
+    this.messages = Math.min(MAX_BURST, this.messages + (nowMs - this.countedMs) / MESSAGE_INTERVAL_MS)
     this.countedMs = nowMs
     if (this.messages < 1) return []
-    // Some clients read only the first of a message: few torrents have one each.
-    const most = Math.min(TORRENTS_MOST, Math.ceil((this.fresh.size + this.told.size) / BURST_MOST))
+    // Some clients read only the first infohash of a message, so use one message per torrent when there are
+    // few.
+    const max = Math.min(
+      MAX_TORRENTS_PER_MESSAGE,
+      Math.ceil((this.fresh.size + this.announcedAt.size) / MAX_BURST),
+    )
     const due: string[] = []
     for (const torrent of this.fresh) {
-      if (due.length === most) break
+      if (due.length === max) break
       due.push(torrent)
     }
-    for (const [torrent, atMs] of this.told) {
-      if (due.length === most || nowMs - atMs < AGAIN_MS) break
+    for (const [torrent, atMs] of this.announcedAt) {
+      if (due.length === max || nowMs - atMs < ANNOUNCE_INTERVAL_MS) break
       due.push(torrent)
     }
     if (due.length === 0) return due
-    if (this.fresh.size + this.told.size <= TORRENTS_MOST && due.some((torrent) => this.fresh.has(torrent)))
+    if (
+      this.fresh.size + this.announcedAt.size <= MAX_TORRENTS_PER_MESSAGE &&
+      due.some((torrent) => this.fresh.has(torrent))
+    )
       this.repeats.push({ torrents: due, left: REPEATS, dueMs: nowMs + REPEAT_MS })
     this.messages--
     for (const torrent of due) {
       this.remove(torrent)
-      this.told.set(torrent, nowMs)
+      this.announcedAt.set(torrent, nowMs)
     }
     return due
   }
 
-  private again(nowMs: number): string[] {
+  private dueRepeat(nowMs: number): string[] {
     for (const repeat of this.repeats) {
       if (repeat.dueMs > nowMs) continue
       repeat.dueMs = nowMs + REPEAT_MS
       if (--repeat.left === 0) this.repeats = this.repeats.filter((one) => one !== repeat)
-      const torrents = repeat.torrents.filter((torrent) => this.told.has(torrent))
+      const torrents = repeat.torrents.filter((torrent) => this.announcedAt.has(torrent))
       if (torrents.length > 0) return torrents
     }
     return []

@@ -1,17 +1,17 @@
-// Sockets that say something to everybody on each network of this machine, and hear what is answered to
-// them alone. Networks come and go: they are looked at each time. Refuses: to reach farther than the link.
+// Sockets that send link-local multicast (TTL 1) on each network interface and receive the unicast responses.
+// The caller updates the interfaces as they change.
 
 import { createSocket, type Socket } from 'node:dgram'
 import { networkInterfaces } from 'node:os'
 
-/** A multicast group of each family, with one port. */
+/** An IPv4 and an IPv6 multicast group that share a port. */
 export type Group = { readonly 4: string; readonly 6: string; readonly port: number }
 
-/** An interface that speaks a family. */
+/** A network interface together with one of its address families. */
 export type Link = { readonly name: string; readonly family: 4 | 6; readonly address: string }
 
-/** Without loopback, unless there is nothing else. */
-export function linksNow(): Link[] {
+/** Returns the current interfaces. Loopback is included only if there is no other. */
+export function currentLinks(): Link[] {
   const links = new Map<string, Link & { readonly internal: boolean }>()
   for (const [name, addresses] of Object.entries(networkInterfaces()))
     for (const { address, family: text, internal } of addresses ?? []) {
@@ -19,26 +19,30 @@ export function linksNow(): Link[] {
       if (!links.has(`${name} ${family}`)) links.set(`${name} ${family}`, { name, family, address, internal })
     }
   const all = [...links.values()]
-  const outer = all.filter(({ internal }) => !internal)
-  return (outer.length > 0 ? outer : all).map(({ name, family, address }) => ({ name, family, address }))
+  const external = all.filter(({ internal }) => !internal)
+  return (external.length > 0 ? external : all).map(({ name, family, address }) => ({
+    name,
+    family,
+    address,
+  }))
 }
 
-/** How node:dgram names the interface of a link. */
+/** Returns the interface identifier that node:dgram expects. */
 export const interfaceOf = ({ family, name, address }: Link): string =>
   family === 6 ? `::%${name}` : address
 
-export class Speakers {
+export class MulticastSenders {
   private readonly sockets = new Map<
     string,
     { readonly link: Link; readonly socket: Promise<Socket | null> }
   >()
-  private readonly heard: (bytes: Uint8Array, from: string) => void
+  private readonly onMessage: (bytes: Uint8Array, from: string) => void
 
-  constructor(heard: (bytes: Uint8Array, from: string) => void = () => {}) {
-    this.heard = heard
+  constructor(onMessage: (bytes: Uint8Array, from: string) => void = () => {}) {
+    this.onMessage = onMessage
   }
 
-  /** On these links from now on. */
+  /** Opens and closes sockets to match the given interfaces. */
   use(links: readonly Link[]): void {
     const before = new Set(this.sockets.keys())
     for (const link of links) {
@@ -52,7 +56,7 @@ export class Speakers {
   }
 
   say(group: Group, bytes: (family: 4 | 6) => Uint8Array): void {
-    // What cannot be sent now (a cable is out) is said again later.
+    // Send errors, such as from an unplugged cable, are ignored because messages repeat.
     for (const { link, socket } of this.sockets.values())
       void socket.then((open) => open?.send(bytes(link.family), group.port, group[link.family], () => {}))
   }
@@ -61,10 +65,10 @@ export class Speakers {
     this.use([])
   }
 
-  /** Null: not there any more, or without multicast. */
+  /** Resolves to null if the interface is gone or does not support multicast. */
   private open(link: Link): Promise<Socket | null> {
     const socket = createSocket({ type: `udp${link.family}`, ipv6Only: link.family === 6 })
-    socket.on('message', (bytes, { address }) => this.heard(bytes, address))
+    socket.on('message', (bytes, { address }) => this.onMessage(bytes, address))
     return new Promise((resolve) => {
       socket.once('error', () => {
         socket.close()

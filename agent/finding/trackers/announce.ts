@@ -1,13 +1,13 @@
-// One announce of a torrent at one tracker, by UDP (BEP 15, 41) or HTTP (BEP 3, 7, 23): for each of its
-// hashes (a hybrid torrent has two) and over each family that the tracker has, since each tells its own
-// peers. The first answer is the tracker's; what the others bring comes later. Refuses: to reach what `Reach`
-// refuses, and to believe a tracker about peers that are nearer to us than he is.
+// Performs one announce to one tracker over UDP (BEP 15, 41) or HTTP (BEP 3, 7, 23). A request is sent for
+// each infohash (a hybrid torrent has two) and each address family of the tracker, since each returns
+// different peers. The first response decides the outcome, and peers from later ones are still delivered.
+// Tracker and peer addresses are subject to the SSRF policy in reach.ts.
 
 import type { Agent } from 'node:http'
-import { ticketOf } from '@skep/wire/announce-url.ts'
+import { skepPasskeyOf } from '@skep/wire/announce-url.ts'
 import type { Peer } from '@skep/wire/compact.ts'
 import { announceQuery, decodeAnnounceReply, externalIpText, REPLY_LIMITS } from '@skep/wire/http-tracker.ts'
-import { heed } from '@skep/wire/tracker-records.ts'
+import { applyTrackerRecord } from '@skep/wire/tracker-records.ts'
 import {
   EVENT_COMPLETED,
   EVENT_NONE,
@@ -17,24 +17,24 @@ import {
   type Request,
 } from '@skep/wire/udp-tracker.ts'
 import { type Fetched, fetchWithin } from '../fetch.ts'
-import { mayTellOf, placeOf, type Reach } from '../reach.ts'
+import { hostPortOf, mayReferTo, type Reach } from '../reach.ts'
 import type { TrackerRecords } from '../records.ts'
 import type { Hosts } from './hosts.ts'
 import type { PeerNames } from './peer-names.ts'
 import type { Signer } from './signer.ts'
-import type { Event, Facts, Reply } from './tiers.ts'
+import type { AnnounceStats, Event, Reply } from './tiers.ts'
 import type { UdpTrackers } from './udp.ts'
 
-/** After the first answer the others have so long to count with it, milliseconds. */
-const OTHERS_MS = 500
-const HTTP_MS = 30_000
-/** A host that says that it runs no tracker is asked again after so long. */
-const NONE_SECONDS = 6 * 3600
+/** Time to wait for the remaining requests after the first successful response, in milliseconds. */
+const MERGE_WINDOW_MS = 500
+const HTTP_TIMEOUT_MS = 30_000
+/** Retry delay for a host whose DNS record says that it runs no tracker. */
+const NO_TRACKER_RETRY_SECONDS = 6 * 3600
 const EVENTS = { '': EVENT_NONE, started: EVENT_STARTED, completed: EVENT_COMPLETED, stopped: EVENT_STOPPED }
-/** Of what a tracker says to people. */
-const TEXT_MOST = 300
+/** Maximum length of a tracker's failure or warning message. */
+const MAX_TEXT_LENGTH = 300
 
-export type Ways = {
+export type AnnounceContext = {
   readonly reach: Reach
   readonly udp: UdpTrackers
   readonly hosts: Hosts
@@ -43,7 +43,7 @@ export type Ways = {
   readonly agents: Readonly<Record<string, Agent>>
   readonly userAgent: string
   readonly key: number
-  /** Null: nothing is signed. */
+  /** Signs announces. Null disables signing. */
   readonly signer: Signer | null
 }
 
@@ -54,9 +54,12 @@ export type Announce = {
   readonly peerId: Uint8Array
   readonly port: number
   readonly event: Event
-  readonly facts: Facts
+  readonly facts: AnnounceStats
   readonly numwant: number
-  /** `tracker id` by info_hash and family, as this tracker said it: it is told again. */
+  /**
+   * The `tracker id` values that this tracker returned, by infohash and address family. They are sent back in
+   * later announces.
+   */
   readonly trackerIds: Map<string, string>
   readonly signal: AbortSignal
   onPeers(peers: readonly Peer[]): void
@@ -67,104 +70,119 @@ export type Announce = {
 
 export const isUdp = (url: string): boolean => /^udp:/i.test(url)
 
-/** Why a URL is none that can be announced to; null: it is. */
-export function refusalOf(url: string): string | null {
+/** Returns the reason why a tracker URL is unsupported, or null if it is supported. */
+export function trackerUrlError(url: string): string | null {
   if (/^wss?:/i.test(url)) return 'WebTorrent trackers are not supported: the agent has no WebRTC'
   if (!/^(udp|https?):\/\//i.test(url))
     return 'the tracker URL does not start with udp://, http:// or https://'
-  return placeOf(url) === null ? 'the tracker URL has no valid host and port' : null
+  return hostPortOf(url) === null ? 'the tracker URL has no valid host and port' : null
 }
 
 /**
- * For trackers that the user named, and those of private torrents; never beside a ticket. A stranger's
- * tracker could show the signature to another one.
+ * Returns the signer to use for a tracker, or null. Only announces to trackers that the user configured and,
+ * optionally, to trackers of private torrents are signed, because an untrusted tracker could replay the
+ * signature elsewhere. URLs with a passkey are never signed.
  */
-export const signerFor = ({ reach, signer }: Ways, url: string, isPrivate: boolean): Signer | null =>
-  ticketOf(url) === null && ((isPrivate && signer?.forPrivate) || reach.isNamed(placeOf(url)!))
+export const signerFor = (
+  { reach, signer }: AnnounceContext,
+  url: string,
+  isPrivate: boolean,
+): Signer | null =>
+  skepPasskeyOf(url) === null && ((isPrivate && signer?.forPrivate) || reach.isNamed(hostPortOf(url)!))
     ? signer
     : null
 
-/** Where the tracker's host says that it runs (BEP 34), if it says so. Never rejects. */
-export async function announce(ways: Ways, asked: Announce): Promise<Reply> {
-  const place = placeOf(asked.url)!
-  const urls = heed(asked.url, await ways.records.of(place.host))
-  if (ways.reach.isNamed(place)) ways.reach.name(urls)
-  const signer = signerFor(ways, asked.url, asked.private)
+/**
+ * Announces to a tracker, at the protocols and ports in its host's BEP 34 record if there is one. Never
+ * rejects.
+ */
+export async function announce(context: AnnounceContext, asked: Announce): Promise<Reply> {
+  const hostPort = hostPortOf(asked.url)!
+  const urls = applyTrackerRecord(asked.url, await context.records.of(hostPort.host))
+  if (context.reach.isNamed(hostPort)) context.reach.name(urls)
+  const signer = signerFor(context, asked.url, asked.private)
   let reply: Reply = {
     kind: 'refused',
-    reason: `${place.host} runs no such tracker, according to its DNS record (BEP 34)`,
-    retrySeconds: NONE_SECONDS,
+    reason: `${hostPort.host} runs no such tracker, according to its DNS record (BEP 34)`,
+    retrySeconds: NO_TRACKER_RETRY_SECONDS,
   }
   for (const url of urls) {
-    reply = await announceAt(ways, { ...asked, url, signer })
+    reply = await announceAt(context, { ...asked, url, signer })
     if (reply.kind !== 'silent') break
   }
   return reply
 }
 
-type What = Announce & { readonly signer: Signer | null }
+type SignedAnnounce = Announce & { readonly signer: Signer | null }
 
-async function announceAt(ways: Ways, what: What): Promise<Reply> {
-  const place = placeOf(what.url)!
-  const resolved = await ways.reach.resolve(place)
+async function announceAt(context: AnnounceContext, params: SignedAnnounce): Promise<Reply> {
+  const hostPort = hostPortOf(params.url)!
+  const resolved = await context.reach.resolve(hostPort)
   if (!resolved.ok) return { kind: 'silent', reason: resolved.reason }
   const { addresses } = resolved
-  if (what.signal.aborted) return { kind: 'silent', reason: 'canceled' }
-  // By HTTP many trackers that have nothing in common share the address of one front end.
-  if (isUdp(what.url)) for (const address of addresses) ways.hosts.join(place.host, address)
+  if (params.signal.aborted) return { kind: 'silent', reason: 'canceled' }
+  // Only for UDP: unrelated HTTP trackers often share the address of one reverse proxy.
+  if (isUdp(params.url)) for (const address of addresses) context.hosts.join(hostPort.host, address)
   const families = ([4, 6] as const).filter((one) => addresses.some((a) => a.includes(':') === (one === 6)))
-  const one = isUdp(what.url) ? announceUdp : announceHttp
-  const replies = what.infoHashes.flatMap((infoHash) =>
+  const one = isUdp(params.url) ? announceUdp : announceHttp
+  const replies = params.infoHashes.flatMap((infoHash) =>
     families.map((family) => {
       const own = addresses.filter((address) => address.includes(':') === (family === 6))
-      return one(ways, what, { infoHash, family, port: place.port, addresses: own })
+      return one(context, params, { infoHash, family, port: hostPort.port, addresses: own })
     }),
   )
-  for (const reply of replies) what.onRequest(reply)
-  return firstReply(replies)
+  for (const reply of replies) params.onRequest(reply)
+  return mergeReplies(replies)
 }
 
-/** One hash over one family. */
-type Lane = {
+/** One request of an announce: one infohash over one address family. */
+type AnnounceTarget = {
   readonly infoHash: Uint8Array
   readonly family: 4 | 6
   readonly port: number
   readonly addresses: readonly string[]
 }
 
-/** Counts are the largest that came in time; what failed counts only where nothing was answered. */
-async function firstReply(replies: readonly Promise<Reply>[]): Promise<Reply> {
-  const come: Reply[] = []
+/**
+ * Merges the replies that arrive in time, taking the maximum of each count. Returns a failure only if no
+ * request succeeded.
+ */
+async function mergeReplies(replies: readonly Promise<Reply>[]): Promise<Reply> {
+  const arrived: Reply[] = []
   await new Promise<void>((done) => {
     for (const reply of replies)
       void reply.then((one) => {
-        come.push(one)
-        if (come.length === replies.length) done()
-        else if (one.kind === 'answered') setTimeout(done, OTHERS_MS)
+        arrived.push(one)
+        if (arrived.length === replies.length) done()
+        else if (one.kind === 'answered') setTimeout(done, MERGE_WINDOW_MS)
       })
   })
-  const answered = come.filter((one) => one.kind === 'answered')
-  const most = (value: (reply: (typeof answered)[number]) => number): number =>
+  const answered = arrived.filter((one) => one.kind === 'answered')
+  const maxOf = (value: (reply: (typeof answered)[number]) => number): number =>
     Math.max(...answered.map(value))
   if (answered.length > 0)
     return {
       ...answered[0]!,
-      intervalSeconds: most((reply) => reply.intervalSeconds),
-      seeders: most((reply) => reply.seeders),
-      leechers: most((reply) => reply.leechers),
-      peersCount: most((reply) => reply.peersCount),
+      intervalSeconds: maxOf((reply) => reply.intervalSeconds),
+      seeders: maxOf((reply) => reply.seeders),
+      leechers: maxOf((reply) => reply.leechers),
+      peersCount: maxOf((reply) => reply.peersCount),
     }
-  return come.find((one) => one.kind === 'refused') ?? come[0]!
+  return arrived.find((one) => one.kind === 'refused') ?? arrived[0]!
 }
 
-function announceUdp(ways: Ways, what: What, lane: Lane): Promise<Reply> {
+function announceUdp(
+  context: AnnounceContext,
+  params: SignedAnnounce,
+  target: AnnounceTarget,
+): Promise<Reply> {
   const { promise, resolve } = Promise.withResolvers<Reply>()
-  const takeBack = ways.udp.ask({
-    endpoints: lane.addresses.map((address) => ({ address, port: lane.port })),
-    make: (connectionId, transactionId) => requestOf(ways, what, lane, connectionId, transactionId),
+  const cancel = context.udp.ask({
+    endpoints: target.addresses.map((address) => ({ address, port: target.port })),
+    make: (connectionId, transactionId) => requestOf(context, params, target, connectionId, transactionId),
     done(outcome) {
       if (outcome.kind === 'error')
-        resolve({ kind: 'refused', reason: plain(outcome.message), retrySeconds: null })
+        resolve({ kind: 'refused', reason: sanitize(outcome.message), retrySeconds: null })
       else if (outcome.kind !== 'answered' || outcome.answer.kind !== 'announce')
         resolve({
           kind: 'silent',
@@ -172,7 +190,7 @@ function announceUdp(ways: Ways, what: What, lane: Lane): Promise<Reply> {
         })
       else {
         const { intervalSeconds, seeders, leechers, peers } = outcome.answer
-        const peersCount = tell(what, peers, outcome.from.address)
+        const peersCount = deliverPeers(params, peers, outcome.from.address)
         resolve({
           ...{ kind: 'answered', intervalSeconds, minIntervalSeconds: null, warning: '' },
           ...{ seeders, leechers, peersCount, from: endpointOf(outcome.from) },
@@ -181,22 +199,22 @@ function announceUdp(ways: Ways, what: What, lane: Lane): Promise<Reply> {
     },
   })
   const end = (): void => {
-    takeBack()
+    cancel()
     resolve({ kind: 'silent', reason: 'canceled' })
   }
-  what.signal.addEventListener('abort', end, { once: true })
+  params.signal.addEventListener('abort', end, { once: true })
   return promise
 }
 
 function requestOf(
-  ways: Ways,
-  { url, peerId, port, event, facts, numwant, signer }: What,
-  { infoHash }: Lane,
+  context: AnnounceContext,
+  { url, peerId, port, event, facts, numwant, signer }: SignedAnnounce,
+  { infoHash }: AnnounceTarget,
   connectionId: bigint,
   transactionId: number,
 ): Request {
   const { pathname, search } = new URL(url)
-  const { key } = ways
+  const { key } = context
   const request: Request = {
     ...{ kind: 'announce', connectionId, transactionId, infoHash, peerId, port, key, ip: 0 },
     ...{ uploaded: BigInt(facts.uploaded), downloaded: BigInt(facts.downloaded), left: BigInt(facts.left) },
@@ -206,33 +224,37 @@ function requestOf(
   return { ...request, urlData: new TextEncoder().encode(urlData) }
 }
 
-async function announceHttp(ways: Ways, what: What, lane: Lane): Promise<Reply> {
-  const { url, facts, numwant, peerId, port, signal, trackerIds } = what
-  // BEP 21; BEP 15 has no such event.
-  const event = what.event === '' && facts.partial === true ? 'paused' : what.event
-  const { infoHash, family } = lane
-  const lanesId = `${Buffer.from(infoHash).toString('hex')} ${family}`
-  const query = announceQuery({ ...facts, infoHash, peerId, port, event, numwant, key: ways.key })
+async function announceHttp(
+  context: AnnounceContext,
+  params: SignedAnnounce,
+  target: AnnounceTarget,
+): Promise<Reply> {
+  const { url, facts, numwant, peerId, port, signal, trackerIds } = params
+  // A partial seed announces `event=paused` (BEP 21). UDP (BEP 15) has no such event.
+  const event = params.event === '' && facts.partial === true ? 'paused' : params.event
+  const { infoHash, family } = target
+  const targetKey = `${Buffer.from(infoHash).toString('hex')} ${family}`
+  const query = announceQuery({ ...facts, infoHash, peerId, port, event, numwant, key: context.key })
   const [whole] = url.split('#') as [string]
-  const id = trackerIds.get(lanesId)
+  const id = trackerIds.get(targetKey)
   const asked = `${whole}${whole.includes('?') ? '&' : '?'}${query}${id === undefined ? '' : `&trackerid=${encodeURIComponent(id)}`}`
-  const fetched = await fetchWithin(what.signer?.url(asked) ?? asked, {
-    ...{ reach: ways.reach, agents: ways.agents, family, signal, timeoutMs: HTTP_MS },
-    ...{ bytesMost: REPLY_LIMITS.bytes, headers: { 'user-agent': ways.userAgent } },
+  const fetched = await fetchWithin(params.signer?.url(asked) ?? asked, {
+    ...{ reach: context.reach, agents: context.agents, family, signal, timeoutMs: HTTP_TIMEOUT_MS },
+    ...{ bytesMost: REPLY_LIMITS.bytes, headers: { 'user-agent': context.userAgent } },
   })
   if (!fetched.ok) return { kind: 'silent', reason: fetched.reason }
-  const from = endpointOf({ address: fetched.address, port: lane.port })
+  const from = endpointOf({ address: fetched.address, port: target.port })
   return httpReply(fetched, {
-    ...what,
+    ...params,
     from,
-    onTrackerId: (said) => trackerIds.set(lanesId, said),
+    onTrackerId: (trackerId) => trackerIds.set(targetKey, trackerId),
     resolveNames: (peers) =>
-      event === 'stopped' ? 0 : ways.peerNames.resolve(peers, fetched.address, signal, what.onPeers),
+      event === 'stopped' ? 0 : context.peerNames.resolve(peers, fetched.address, signal, params.onPeers),
   })
 }
 
-type Listening = Pick<Announce, 'event' | 'onPeers' | 'onExternalAddress'> & {
-  /** As `Reply.from`. */
+type ReplyHandlers = Pick<Announce, 'event' | 'onPeers' | 'onExternalAddress'> & {
+  /** See `Reply.from`. */
   readonly from: string
   onTrackerId(id: string): void
   /** Starts to resolve the peers that have a host name, and returns their number. */
@@ -242,44 +264,48 @@ type Listening = Pick<Announce, 'event' | 'onPeers' | 'onExternalAddress'> & {
 const endpointOf = ({ address, port }: Peer): string =>
   address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`
 
-/** What an answer by HTTP says, whatever it is. */
+/** Interprets an HTTP tracker response, including failures and malformed bodies. */
 export function httpReply(
   { status, retryAfterSeconds, bytes, address }: Omit<Extract<Fetched, { ok: true }>, 'ok' | 'type'>,
-  what: Listening,
+  params: ReplyHandlers,
 ): Reply {
   const reply = decodeAnnounceReply(bytes)
   if (reply.kind === 'failure') {
     const { retryIn, intervalSeconds = null } = reply
     const retrySeconds = typeof retryIn === 'number' ? retryIn * 60 : (retryIn ?? intervalSeconds)
-    return { kind: 'refused', reason: plain(reply.reason), retrySeconds }
+    return { kind: 'refused', reason: sanitize(reply.reason), retrySeconds }
   }
   if (status !== 200)
     return { kind: 'refused', reason: `HTTP status ${status}`, retrySeconds: retryAfterSeconds }
   if (reply.kind === 'malformed')
     return { kind: 'refused', reason: `invalid tracker response: ${reply.reason}`, retrySeconds: null }
-  if (reply.trackerId !== undefined) what.onTrackerId(reply.trackerId)
+  if (reply.trackerId !== undefined) params.onTrackerId(reply.trackerId)
   const external = reply.externalIp === undefined ? null : externalIpText(reply.externalIp)
-  if (external !== null) what.onExternalAddress(external)
+  if (external !== null) params.onExternalAddress(external)
   return {
-    ...{ kind: 'answered', intervalSeconds: reply.intervalSeconds, warning: plain(reply.warning ?? '') },
+    ...{ kind: 'answered', intervalSeconds: reply.intervalSeconds, warning: sanitize(reply.warning ?? '') },
     ...{ minIntervalSeconds: reply.minIntervalSeconds ?? null },
     ...{ seeders: reply.complete ?? 0, leechers: reply.incomplete ?? 0 },
-    peersCount: tell(what, reply.peers, address) + what.resolveNames(reply.peers),
-    from: what.from,
+    peersCount: deliverPeers(params, reply.peers, address) + params.resolveNames(reply.peers),
+    from: params.from,
   }
 }
 
-/** Hands on those that may be dialled; how many these are. */
-function tell(what: Pick<Announce, 'event' | 'onPeers'>, peers: readonly Peer[], from: string): number {
-  const good = peers.filter(({ address, port }) => port > 0 && mayTellOf(from, address))
-  if (good.length > 0 && what.event !== 'stopped')
-    what.onPeers(good.map(({ address, port }) => ({ address, port })))
+/** Passes on the peers that may be dialed and returns their number. */
+function deliverPeers(
+  params: Pick<Announce, 'event' | 'onPeers'>,
+  peers: readonly Peer[],
+  from: string,
+): number {
+  const good = peers.filter(({ address, port }) => port > 0 && mayReferTo(from, address))
+  if (good.length > 0 && params.event !== 'stopped')
+    params.onPeers(good.map(({ address, port }) => ({ address, port })))
   return good.length
 }
 
-/** What a stranger wrote, fit to be shown: no control characters, not long. */
-const plain = (text: string): string =>
+/** Sanitizes untrusted text for display: removes control characters and truncates it. */
+const sanitize = (text: string): string =>
   text
     .replace(/[\p{C}\p{Z}]+/gu, ' ')
     .trim()
-    .slice(0, TEXT_MOST)
+    .slice(0, MAX_TEXT_LENGTH)

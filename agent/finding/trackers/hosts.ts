@@ -1,34 +1,40 @@
-// What one torrent learns of a tracker's host and the others profit by: which hosts are one tracker (a name
-// and its addresses, replicas of a cluster), and who is silent just now. Refuses: to be a reason to announce
-// anywhere; a torrent's own list of trackers is the only one.
+// Knowledge about tracker hosts that all torrents share: which hosts belong to one tracker (a name and its
+// addresses, or the replicas of a cluster), and which are currently unresponsive. It never adds trackers to a
+// torrent's list.
 
-/** Hosts that are remembered; then it all begins anew. */
-const HOSTS_MOST = 10_000
+/** Maximum number of hosts remembered. The groups are cleared when it is reached. */
+const MAX_HOSTS = 10_000
 
 export class Hosts {
   private readonly parents = new Map<string, string>()
   private readonly silent = new Set<string>()
 
   join(a: string, b: string): void {
-    if (this.parents.size >= HOSTS_MOST) this.parents.clear()
+    if (this.parents.size >= MAX_HOSTS) this.parents.clear()
     const [first, second] = [this.rootOf(a), this.rootOf(b)]
     if (first !== second) this.parents.set(first, second)
   }
 
-  /** Replicas all know the same peers: where one is silent another one is as good, and soon asked. */
+  /**
+   * True if both hosts belong to one tracker. Replicas serve the same peers, so failover between them can be
+   * quick.
+   */
   same(a: string, b: string): boolean {
     return this.rootOf(a) === this.rootOf(b)
   }
 
-  /** `place`: host and port, since programs fall silent one by one. */
-  setSilent(place: string, is: boolean): void {
-    if (!is) this.silent.delete(place)
-    else if (this.silent.size < HOSTS_MOST) this.silent.add(place)
+  /**
+   * Marks an endpoint as unresponsive or not. The key includes the port, because processes on one host fail
+   * independently.
+   */
+  setSilent(endpoint: string, is: boolean): void {
+    if (!is) this.silent.delete(endpoint)
+    else if (this.silent.size < MAX_HOSTS) this.silent.add(endpoint)
   }
 
-  /** Nobody waits for it before he asks the next one. */
-  isSilent(place: string): boolean {
-    return this.silent.has(place)
+  /** True if the endpoint is unresponsive, in which case the next tracker is tried without waiting for it. */
+  isSilent(endpoint: string): boolean {
+    return this.silent.has(endpoint)
   }
 
   private rootOf(host: string): string {

@@ -1,9 +1,9 @@
-// When many torrents have the same tracker, they come to it one after the other: who looks for peers first,
-// then seeders. Refuses: to hold back a torrent that is alone.
+// Paces the requests of many torrents to the same tracker. Leechers go before seeders. A request to an idle
+// tracker is not delayed.
 
-/** Between two requests to one tracker, milliseconds: a thousand torrents take 25 s. */
+/** Gap between requests to one tracker, in milliseconds. 1,000 torrents take 25 s. */
 const GAP_MS = 25
-/** Those that leave are many at once, and nobody waits long for them. */
+/** Gap between `stopped` announces. It is short because they come in bulk and shutdown waits only briefly. */
 const LEAVING_GAP_MS = 0.5
 
 export type Clock = {
@@ -11,49 +11,49 @@ export type Clock = {
   after(ms: number, run: () => void): unknown
 }
 
-/** `leaving` first, then `leecher`, then `seeder`. */
+/** Priority, from highest to lowest: `leaving`, `leecher`, `seeder`. */
 export type Urgency = 'leaving' | 'leecher' | 'seeder'
 
-type Line = {
+type TrackerQueue = {
   readonly waiting: Readonly<Record<Urgency, (() => void)[]>>
-  /** When the next may go. */
+  /** Earliest time for the next request. */
   freeMs: number
   waking: boolean
 }
 
-export class Pace {
-  private readonly lines = new Map<string, Line>()
+export class AnnouncePacer {
+  private readonly queues = new Map<string, TrackerQueue>()
   private readonly clock: Clock
 
   constructor(clock: Clock) {
     this.clock = clock
   }
 
-  /** Runs `go` when it is its turn at that tracker: at once where nobody is there. */
+  /** Queues `go` for the tracker. It runs synchronously if the tracker is idle. */
   take(tracker: string, urgency: Urgency, go: () => void): void {
-    let line = this.lines.get(tracker)
-    if (line === undefined) {
-      line = { waiting: { leaving: [], leecher: [], seeder: [] }, freeMs: 0, waking: false }
-      this.lines.set(tracker, line)
+    let queue = this.queues.get(tracker)
+    if (queue === undefined) {
+      queue = { waiting: { leaving: [], leecher: [], seeder: [] }, freeMs: 0, waking: false }
+      this.queues.set(tracker, queue)
     }
-    line.waiting[urgency].push(go)
-    if (!line.waking) this.serve(tracker, line)
+    queue.waiting[urgency].push(go)
+    if (!queue.waking) this.serve(tracker, queue)
   }
 
-  private serve(tracker: string, line: Line): void {
-    const { leaving, leecher, seeder } = line.waiting
-    line.waking = false
-    while (line.freeMs <= this.clock.now()) {
+  private serve(tracker: string, queue: TrackerQueue): void {
+    const { leaving, leecher, seeder } = queue.waiting
+    queue.waking = false
+    while (queue.freeMs <= this.clock.now()) {
       const gapMs = leaving.length > 0 ? LEAVING_GAP_MS : GAP_MS
       const go = leaving.shift() ?? leecher.shift() ?? seeder.shift()
       if (go === undefined) {
-        this.lines.delete(tracker)
+        this.queues.delete(tracker)
         return
       }
-      line.freeMs = this.clock.now() + gapMs
+      queue.freeMs = this.clock.now() + gapMs
       go()
     }
-    line.waking = true
-    this.clock.after(line.freeMs - this.clock.now(), () => this.serve(tracker, line))
+    queue.waking = true
+    this.clock.after(queue.freeMs - this.clock.now(), () => this.serve(tracker, queue))
   }
 }

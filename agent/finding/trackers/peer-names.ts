@@ -1,8 +1,8 @@
 // Resolves peers that a tracker lists by host name, which BEP 3 allows in the dictionary format.
 
 import type { Peer } from '@skep/wire/compact.ts'
-import { type Lookup, newNames } from '../names.ts'
-import { mayTellOf } from '../reach.ts'
+import { createDnsCache, type Lookup } from '../names.ts'
+import { mayReferTo } from '../reach.ts'
 
 /** Names beyond these limits are dropped; the next announce brings them again. */
 const MAX_PER_RESPONSE = 32
@@ -16,13 +16,13 @@ export class PeerNames {
   private queue = Promise.resolve()
   private queued = 0
 
-  constructor(lookup: Lookup = newNames()) {
+  constructor(lookup: Lookup = createDnsCache()) {
     this.lookup = lookup
   }
 
   /**
    * Queues those of `peers` that have a host name, and returns their number. `onPeers` later gets the
-   * addresses that a tracker at `trackerAddress` may refer to (`mayTellOf`), unless `signal` has aborted.
+   * addresses that a tracker at `trackerAddress` may refer to (see reach.ts), unless `signal` has aborted.
    */
   resolve(
     peers: readonly Peer[],
@@ -38,7 +38,7 @@ export class PeerNames {
       this.queue = this.queue.then(async () => {
         const addresses = signal.aborted ? [] : await this.lookup(host)
         this.queued--
-        const allowed = addresses.filter((address) => mayTellOf(trackerAddress, address))
+        const allowed = addresses.filter((address) => mayReferTo(trackerAddress, address))
         if (allowed.length > 0 && !signal.aborted)
           onPeers(allowed.slice(0, MAX_ADDRESSES_PER_NAME).map((address) => ({ address, port })))
       })

@@ -8,7 +8,7 @@ import { type TestContext, test } from 'node:test'
 import { deflateSync } from 'node:zlib'
 import { encode, latin1 } from '@skep/wire/bencode.ts'
 import type { Peer } from '@skep/wire/compact.ts'
-import { decodeRequest, encodeAnswer } from '@skep/wire/udp-tracker.ts'
+import { decodeRequest, encodeUdpResponse } from '@skep/wire/udp-tracker.ts'
 import { newReach } from '../reach.ts'
 import { PeerNames } from './peer-names.ts'
 import { openTrackers } from './trackers.ts'
@@ -64,7 +64,7 @@ test('a UDP response that ends with a truncated peer yields its whole peers', as
   const socket = createSocket('udp4').unref()
   socket.on('message', (bytes, { port }) => {
     const { kind, transactionId } = decodeRequest(bytes) as { kind: string; transactionId: number }
-    const response = encodeAnswer(
+    const response = encodeUdpResponse(
       kind === 'connect'
         ? { kind, transactionId, connectionId: 1n }
         : { kind: 'announce', transactionId, intervalSeconds: 60, leechers: 0, seeders: 1, peers: [PEER] },

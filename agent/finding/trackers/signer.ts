@@ -1,5 +1,5 @@
-// Signs what an agent with a client key asks of its trackers (wire/signing.ts). Refuses: to show the key, and
-// to sign for trackers that strangers have named: they could use the signature elsewhere.
+// Signs tracker requests with the agent's client key (wire/signing.ts). The key itself is never sent. The
+// caller decides which trackers get signatures.
 
 import { createHmac, randomBytes } from 'node:crypto'
 import {
@@ -16,10 +16,10 @@ const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest(
 
 export class Signer {
   private readonly key: ClientKey
-  /** Milliseconds since 1970. */
+  /** Returns Unix time in milliseconds. */
   private readonly now: () => number
 
-  /** Also for trackers of private torrents that the user has not named. */
+  /** True to also sign for trackers of private torrents that the user has not configured. */
   readonly forPrivate: boolean
 
   constructor(key: ClientKey, forPrivate = true, now: () => number = Date.now) {
@@ -33,19 +33,22 @@ export class Signer {
     return { hmac, atSeconds: Math.floor(this.now() / 1000), nonce }
   }
 
-  /** URL data (BEP 41) of a UDP announce: `announce` is what stands before it. */
+  /**
+   * Returns the signed URL data (BEP 41) of a UDP announce. `announce` is the part of the packet that
+   * precedes it.
+   */
   urlData(announce: Uint8Array, target: string): string {
     return signedUrlData(this.key, announce, target, hmac)
   }
 
-  /** An announce or a scrape by HTTP; `url` has a query and no fragment. */
+  /** Signs an HTTP announce or scrape URL, which must have a query and no fragment. */
   url(url: string): string {
     const { href, pathname, search } = new URL(url)
     const target = pathname + search
     return href.slice(0, href.length - target.length) + signedTarget(this.key, target, this.signing())
   }
 
-  /** Headers of a typed call. */
+  /** Returns the signature headers for a gRPC/Connect API call. */
   headers(path: string, body: Uint8Array): Record<string, string> {
     return signedHeaders(this.key, path, body, this.signing())
   }

@@ -1,5 +1,4 @@
-// Whom a torrent asks, and when: text cases with trackers that do as they are told, and random lives of
-// which only the promises are known.
+// Tests tracker selection and announce timing, with data-driven cases and randomized invariant checks.
 
 import assert from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
@@ -7,7 +6,7 @@ import { test } from 'node:test'
 import { VirtualClock } from '@skep/testing/clock.ts'
 import { type Case, integerOption, runCases } from '@skep/testing/datadriven.ts'
 import { Random } from '@skep/testing/random.ts'
-import { type Ask, type Facts, type Reply, Tiers } from './tiers.ts'
+import { type AnnounceStats, type PendingAnnounce, type Reply, Tiers } from './tiers.ts'
 
 const FOLDER = new URL('testdata/', import.meta.url)
 
@@ -20,21 +19,21 @@ const answered = (c?: Case): Reply => ({
   ...{ seeders: 0, leechers: 0, warning: '', peersCount: c === undefined ? 3 : integerOption(c, 'peers', 3) },
 })
 
-/** A torrent in a world where time passes when it is told to. */
+/** One torrent with scripted trackers and a virtual clock. */
 class World {
   readonly clock = new VirtualClock()
   readonly lines: string[] = []
   readonly behaviours = new Map<string, Behaviour>()
   readonly tiers: Tiers
-  facts: Facts = { uploaded: 0, downloaded: 0, left: 100, wanted: 50 }
-  /** Other torrents wait for these. */
+  facts: AnnounceStats = { uploaded: 0, downloaded: 0, left: 100, wanted: 50 }
+  /** Trackers that other torrents have found unresponsive. */
   readonly silent = new Set<string>()
-  onAsk: (ask: Ask) => void = () => {}
-  private life = 0
+  onAsk: (ask: PendingAnnounce) => void = () => {}
+  private generation = 0
 
-  constructor(isPrivate: boolean, chance: () => number) {
-    // Trackers r1, r2, ... are replicas of one.
-    this.tiers = new Tiers(isPrivate, chance, {
+  constructor(isPrivate: boolean, random01: () => number) {
+    // Trackers r1, r2, ... are replicas of one cluster.
+    this.tiers = new Tiers(isPrivate, random01, {
       same: (a, b) => a === b || (a.startsWith('r') && b.startsWith('r')),
       silent: (url) => this.silent.has(url),
     })
@@ -45,14 +44,14 @@ class World {
   }
 
   turn(): void {
-    const life = ++this.life
+    const generation = ++this.generation
     for (const ask of this.tiers.due(this.clock.now(), this.facts)) this.ask(ask)
     const next = this.tiers.nextMs(this.clock.now(), this.facts)
     if (next < Number.POSITIVE_INFINITY)
-      this.clock.after(next - this.clock.now(), () => life === this.life && this.turn())
+      this.clock.after(next - this.clock.now(), () => generation === this.generation && this.turn())
   }
 
-  private ask(ask: Ask): void {
+  private ask(ask: PendingAnnounce): void {
     const { url } = ask.tracker
     const { reply, afterMs } = this.behaviours.get(url) ?? { reply: answered(), afterMs: 100 }
     this.say(`asks ${url}${ask.event === '' ? '' : `: ${ask.event}`}`)
@@ -83,7 +82,7 @@ const reply = (c: Case): Reply => {
 }
 
 for (const file of readdirSync(FOLDER).filter((name) => name.startsWith('tiers-')))
-  test(`trackers of a torrent: ${file}`, async () => {
+  test(`tracker tiers: ${file}`, async () => {
     let world = new World(false, () => 0)
     const commands: Record<string, (c: Case) => void> = {
       torrent(c) {
@@ -130,8 +129,8 @@ for (const file of readdirSync(FOLDER).filter((name) => name.startsWith('tiers-'
     })
   })
 
-/** Trackers by chance, which change their ways while time passes. */
-function randomLife(seed: number): void {
+/** Runs a torrent against random trackers whose behavior changes over time. */
+function runRandomScenario(seed: number): void {
   const random = new Random(seed)
   const world = new World(random.chance(0.3), () => random.unit())
   const urls = ['a', 'b', 'c', 'd', 'r1', 'r2', 'r3'].slice(0, random.between(1, 7))
@@ -145,12 +144,12 @@ function randomLife(seed: number): void {
   world.tiers.set(tiers, () => null)
   const change = (): void => {
     const interval = random.between(60, 3600)
-    const answers: Reply = {
+    const success: Reply = {
       ...(answered() as Reply & { kind: 'answered' }),
       intervalSeconds: interval,
       peersCount: random.below(3),
     }
-    const reply = random.chance(0.6) ? answers : random.chance(0.5) ? silent : refuses
+    const reply = random.chance(0.6) ? success : random.chance(0.5) ? silent : refuses
     world.behaviours.set(random.pick(urls), { reply, afterMs: random.chance(0.2) ? 40_000 : 100 })
   }
   const known = new Map<string, { untilMs: number; completed: number }>()
@@ -159,15 +158,15 @@ function randomLife(seed: number): void {
     const { reply, afterMs } = world.behaviours.get(tracker.url) ?? { reply: answered(), afterMs: 100 }
     const now = world.clock.now()
     const before = known.get(tracker.url)
-    const place = `seed ${seed}, ${now / 1000} s: ${tracker.url}`
+    const label = `seed ${seed}, ${now / 1000} s: ${tracker.url}`
     const first = event === 'started' || (event === 'completed' && completions === 0)
     assert.ok(
       before === undefined ? first : event !== 'started',
-      `${place}: ${event} where it is known, or not`,
+      `${label}: ${event} where it is known, or not`,
     )
-    if (event === '') assert.ok(now >= before!.untilMs, `${place}: asked before its interval is over`)
-    if (event === 'completed') assert.equal(before?.completed ?? 0, 0, `${place}: completed twice`)
-    // Who fails is asked again sooner.
+    if (event === '') assert.ok(now >= before!.untilMs, `${label}: asked before its interval is over`)
+    if (event === 'completed') assert.equal(before?.completed ?? 0, 0, `${label}: completed twice`)
+    // A failing tracker may be retried before its interval ends.
     if (reply.kind !== 'answered') {
       if (before !== undefined) before.untilMs = 0
       return
@@ -195,13 +194,14 @@ function randomLife(seed: number): void {
     world.tiers.trackers.some(({ state }) => state === 'working'),
     `seed ${seed}: no tracker works`,
   )
-  const told = world.tiers.leave().map(({ url }) => url)
-  for (const url of known.keys()) assert.ok(told.includes(url), `seed ${seed}: ${url} hears no stopped`)
+  const stoppedUrls = world.tiers.leave().map(({ url }) => url)
+  for (const url of known.keys())
+    assert.ok(stoppedUrls.includes(url), `seed ${seed}: ${url} hears no stopped`)
 }
 
 const silent: Reply = { kind: 'silent', reason: '' }
 const refuses: Reply = { kind: 'refused', reason: '', retrySeconds: null }
 
-test('whatever trackers do: intervals are kept, completed is said once, stopped to all who know us', () => {
-  for (let seed = 1; seed <= 60; seed++) randomLife(seed)
+test('with random trackers, respects intervals, sends completed once and sends stopped to every joined tracker', () => {
+  for (let seed = 1; seed <= 60; seed++) runRandomScenario(seed)
 })

@@ -1,18 +1,20 @@
-// A torrent's trackers (BEP 12): whom to ask next, when, and which event to say. Decided without sockets,
-// clock or chance. One tracker is asked at a time, those of a tier before the next tier's, and who answered
-// moves to the front of his tier. Who says nothing for a few seconds has the next one asked beside him.
-// Refuses: to come before a tracker's interval is over, and to say `completed` twice.
+// Multitracker logic for one torrent (BEP 12): which tracker to announce to, when, and with which event. It
+// does no I/O, and time and randomness are injected.
+//
+// Trackers are tried one at a time in tier order, and one that responds moves to the front of its tier. If a
+// tracker is slow, the next one is tried in parallel. Announce intervals are respected, and `completed` is
+// not repeated.
 
-/** What the torrent is, as trackers must know it. */
-export type Facts = {
-  /** Bytes, since `started`. */
+/** The torrent statistics that an announce reports. */
+export type AnnounceStats = {
+  /** Bytes transferred since `started`. */
   readonly uploaded: number
   readonly downloaded: number
-  /** Bytes still missing; 0 makes a seeder. */
+  /** Bytes still missing. 0 means the torrent is seeding. */
   readonly left: number
-  /** A partial seed (BEP 21): something is missing, and not wanted. */
+  /** True for a partial seed (BEP 21), whose missing pieces are all unwanted. */
   readonly partial?: boolean
-  /** Peers that would be of use beyond those that are known; 0: none. */
+  /** Number of additional peers wanted. */
   readonly wanted: number
 }
 
@@ -22,159 +24,168 @@ export type Reply =
   | {
       readonly kind: 'answered'
       readonly intervalSeconds: number
-      /** Null: none was said. */
+      /** Null if the tracker sent no `min interval`. */
       readonly minIntervalSeconds: number | null
       readonly seeders: number
       readonly leechers: number
       readonly peersCount: number
       readonly warning: string
-      /** `ADDRESS:PORT`: which of several that one name leads to. */
+      /** The `ADDRESS:PORT` that responded. A host name may have several addresses. */
       readonly from: string
     }
-  /** The tracker says no. `retrySeconds`: when he may be asked again; null: he did not say. */
+  /** The tracker returned a failure. `retrySeconds` is the requested retry delay, or null if it gave none. */
   | { readonly kind: 'refused'; readonly reason: string; readonly retrySeconds: number | 'never' | null }
   | { readonly kind: 'silent'; readonly reason: string }
 
 export type Tracker = {
   readonly url: string
   tier: number
-  /** `queued`: its turn is near; `unusable`: never asked, `message` says why. */
+  /**
+   * `queued`: an announce is waiting to be sent. `unusable`: the URL is unsupported, and `message` says why.
+   */
   state: 'idle' | 'queued' | 'asking' | 'working' | 'failing' | 'unusable'
-  /** Of the last answer: a warning, or what went wrong. For people. */
+  /** Warning or error from the last announce, for display. */
   message: string
-  /** Who gave the last answer, as `Reply.from`; '': nobody yet. */
+  /** Endpoint of the last successful response (see `Reply.from`), or empty if there was none. */
   answeredBy: string
   seeders: number
   leechers: number
   peersCount: number
-  /** When it was asked last; LONG_AGO: never. */
+  /** Time of the last announce, or -Infinity if there was none. */
   askedMs: number
-  /** Not to be asked before. */
+  /** Time at which the next announce is due. */
   dueMs: number
-  /** Not even if there is news. */
+  /** Earliest time for a forced re-announce. */
   earliestMs: number
   failures: number
-  /** It may know us: `stopped` is owed. */
+  /** True if the tracker may list this peer and must receive `stopped`. */
   joined: boolean
-  /** `completed` is owed. */
+  /** True if the tracker still has to receive `completed`. */
   owed: boolean
 }
 
 const NEVER = Number.POSITIVE_INFINITY
 const LONG_AGO = Number.NEGATIVE_INFINITY
 const DAY_MS = 86_400_000
-/** After a failure so long times 2^n (BEP 15 has this for datagrams), up to the most. */
-const AGAIN_MS = 15_000
-const AGAIN_MOST_MS = 1_800_000
-/** Trackers that ask for less, or for more than a day, get this. */
-const INTERVAL_LEAST_MS = 10_000
-/** Longer than a good tracker takes, shorter than people wait: then the next one is asked beside it. */
-const SILENT_MS = 3000
-/** The same where the next one is another replica of the same tracker. */
-const SILENT_REPLICA_MS = 1000
-/** Announces are spread over this much more than the interval. */
+/** Retry delay after n earlier failures is this times 2^n, as in BEP 15, up to the maximum. */
+const RETRY_MS = 15_000
+const MAX_RETRY_MS = 1_800_000
+/** Announce intervals are clamped between this and one day. */
+const MIN_INTERVAL_MS = 10_000
+/** If a tracker has not responded after this long, the next one is tried in parallel. */
+const FAILOVER_MS = 3000
+/** The same delay when the next tracker is a replica of the same cluster. */
+const REPLICA_FAILOVER_MS = 1000
+/** Maximum random extension of an interval, as a fraction. */
 const JITTER = 0.05
-/** A tracker that does not say how soon it may be asked again is left alone for so long. */
-const UNASKED_LEAST_MS = 60_000
-const TRACKERS_MOST = 64
+/** Minimum time between announces if the tracker sent no `min interval`. */
+const DEFAULT_MIN_INTERVAL_MS = 60_000
+const MAX_TRACKERS = 64
 
-/** What other torrents learnt of trackers. */
-export type Known = {
-  /** Both URLs lead to replicas of one tracker. */
+/** Knowledge about trackers that is shared between torrents. */
+export type SharedTrackerInfo = {
+  /** True if both URLs lead to replicas of one tracker. */
   same(a: string, b: string): boolean
-  /** It leaves others waiting just now. */
+  /** True if the tracker is currently unresponsive. */
   silent(url: string): boolean
 }
 
-export type Ask = { readonly tracker: Tracker; readonly event: Event }
+export type PendingAnnounce = { readonly tracker: Tracker; readonly event: Event }
 
 export class Tiers {
   trackers: Tracker[] = []
   private completion: 'none' | 'untold' | 'told' = 'none'
   private readonly isPrivate: boolean
-  private readonly chance: () => number
-  private readonly known: Known
+  private readonly randomUnit: () => number
+  private readonly known: SharedTrackerInfo
 
-  /** `chance`: from 0 to below 1. */
-  constructor(isPrivate: boolean, chance: () => number, known: Known) {
+  /** The second argument returns a random number in [0, 1). */
+  constructor(isPrivate: boolean, randomUnit: () => number, known: SharedTrackerInfo) {
     this.isPrivate = isPrivate
-    this.chance = chance
+    this.randomUnit = randomUnit
     this.known = known
   }
 
-  /** Those that stay keep what is known of them. `refusal`: why a URL cannot be asked, or null. */
+  /**
+   * Replaces the tracker list. Existing trackers keep their state, unless they are in `reset` and have not
+   * been joined. `refusal` returns why a URL is unsupported, or null.
+   */
   set(
     tiers: readonly (readonly string[])[],
     refusal: (url: string) => string | null,
-    anew: readonly string[] = [],
+    reset: readonly string[] = [],
   ): void {
     const old = new Map(this.trackers.map((one) => [one.url, one]))
-    const made = new Map<string, Tracker>()
+    const updated = new Map<string, Tracker>()
     tiers.forEach((urls, tier) => {
       for (const url of this.shuffled(urls)) {
-        if (made.has(url) || made.size === TRACKERS_MOST) continue
+        if (updated.has(url) || updated.size === MAX_TRACKERS) continue
         const known = old.get(url)
-        const stays = known !== undefined && (known.joined || !anew.includes(url))
+        const stays = known !== undefined && (known.joined || !reset.includes(url))
         const tracker = stays ? known : newTracker(url, refusal(url))
         tracker.tier = tier
-        made.set(url, tracker)
+        updated.set(url, tracker)
       }
     })
-    this.trackers = [...made.values()]
+    this.trackers = [...updated.values()]
   }
 
-  /** Whom to ask now. Each that is returned is `queued` until `asked` and `heard`. */
-  due(nowMs: number, facts: Facts): Ask[] {
-    const asks: Ask[] = []
-    const ask = (tracker: Tracker): void => {
+  /**
+   * Returns the announces to send now and marks their trackers `queued`. The caller must follow up with
+   * `asked` and `heard`.
+   */
+  due(nowMs: number, stats: AnnounceStats): PendingAnnounce[] {
+    const announces: PendingAnnounce[] = []
+    const enqueue = (tracker: Tracker): void => {
       tracker.state = 'queued'
-      // Many count only those downloads of whose end they hear before they know a seeder.
+      // Many trackers count a download only if `completed` arrives before they see the peer as a seeder.
       const first = this.completion === 'untold' ? 'completed' : 'started'
-      asks.push({ tracker, event: !tracker.joined ? first : tracker.owed ? 'completed' : '' })
+      announces.push({ tracker, event: !tracker.joined ? first : tracker.owed ? 'completed' : '' })
     }
-    for (const tracker of this.trackers) if (tracker.owed && tracker.state === 'working') ask(tracker)
-    for (const tracker of this.walk(nowMs, facts))
-      if (tracker.state !== 'queued' && tracker.state !== 'asking' && tracker.dueMs <= nowMs) ask(tracker)
-    return asks
+    for (const tracker of this.trackers) if (tracker.owed && tracker.state === 'working') enqueue(tracker)
+    for (const tracker of this.walk(nowMs, stats))
+      if (tracker.state !== 'queued' && tracker.state !== 'asking' && tracker.dueMs <= nowMs) enqueue(tracker)
+    return announces
   }
 
-  /** When `due` will have something to say, if nothing happens before. */
-  nextMs(nowMs: number, facts: Facts): number {
+  /** Returns the time at which `due` should be called next, unless an event occurs earlier. */
+  nextMs(nowMs: number, stats: AnnounceStats): number {
     let next = NEVER
-    for (const tracker of this.walk(nowMs, facts)) {
+    for (const tracker of this.walk(nowMs, stats)) {
       if (tracker.state === 'queued') continue
-      const at = tracker.state === 'asking' ? this.silentMs(tracker) : tracker.dueMs
+      const at = tracker.state === 'asking' ? this.failoverAtMs(tracker) : tracker.dueMs
       if (at > nowMs) next = Math.min(next, at)
       else if (tracker.state !== 'asking') return nowMs
     }
     return next
   }
 
-  /** The request leaves now. */
+  /** Records that the announce is being sent. */
   asked(tracker: Tracker, nowMs: number): void {
     tracker.state = 'asking'
     tracker.askedMs = nowMs
   }
 
-  heard({ tracker, event }: Ask, reply: Reply, nowMs: number, facts: Facts): void {
+  heard({ tracker, event }: PendingAnnounce, reply: Reply, nowMs: number, stats: AnnounceStats): void {
     if (reply.kind !== 'answered') {
       this.failed(tracker, reply, nowMs)
       return
     }
-    const leastMs = Math.min(DAY_MS, Math.max(INTERVAL_LEAST_MS, (reply.minIntervalSeconds ?? 0) * 1000))
-    const wholeMs = Math.max(leastMs, Math.min(DAY_MS, reply.intervalSeconds * 1000))
+    const minIntervalMs = Math.min(DAY_MS, Math.max(MIN_INTERVAL_MS, (reply.minIntervalSeconds ?? 0) * 1000))
+    const intervalMs = Math.max(minIntervalMs, Math.min(DAY_MS, reply.intervalSeconds * 1000))
     Object.assign(tracker, {
       ...{ state: 'working', failures: 0, joined: true, message: reply.warning, answeredBy: reply.from },
       ...{ seeders: reply.seeders, leechers: reply.leechers, peersCount: reply.peersCount },
     })
-    // Who says how soon he may be asked again means those who found nobody.
-    const soon = isLonely(tracker, facts) && reply.minIntervalSeconds !== null
-    tracker.dueMs = tracker.askedMs + (soon ? leastMs : wholeMs) * (1 + this.chance() * JITTER)
+    // If peers are needed and none were returned, re-announce after `min interval`.
+    const soon = returnedNoPeers(tracker, stats) && reply.minIntervalSeconds !== null
+    tracker.dueMs = tracker.askedMs + (soon ? minIntervalMs : intervalMs) * (1 + this.randomUnit() * JITTER)
     tracker.earliestMs =
-      tracker.askedMs + (reply.minIntervalSeconds === null ? Math.min(wholeMs, UNASKED_LEAST_MS) : leastMs)
+      tracker.askedMs +
+      (reply.minIntervalSeconds === null ? Math.min(intervalMs, DEFAULT_MIN_INTERVAL_MS) : minIntervalMs)
     if (event === 'completed') {
       this.completion = 'told'
-      // Whoever does not answer now may be a replica of this one, and would count it twice.
+      // A tracker that is not working now may be a replica of this one and would count the download twice.
       for (const other of this.trackers)
         if (other === tracker || other.state !== 'working') other.owed = false
     } else if (event === 'started' && this.completion === 'untold') tracker.owed = true
@@ -184,24 +195,25 @@ export class Tiers {
   }
 
   private failed(tracker: Tracker, reply: Exclude<Reply, { kind: 'answered' }>, nowMs: number): void {
-    const againMs = Math.min(AGAIN_MOST_MS, AGAIN_MS * 2 ** tracker.failures++)
-    const saidMs = reply.kind === 'refused' && reply.retrySeconds !== null ? reply.retrySeconds : null
+    const backoffMs = Math.min(MAX_RETRY_MS, RETRY_MS * 2 ** tracker.failures++)
+    const requestedSeconds =
+      reply.kind === 'refused' && reply.retrySeconds !== null ? reply.retrySeconds : null
     tracker.state = 'failing'
     tracker.message = reply.reason
     tracker.earliestMs = nowMs
     tracker.dueMs =
       nowMs +
-      (saidMs === null
-        ? againMs
-        : saidMs === 'never'
+      (requestedSeconds === null
+        ? backoffMs
+        : requestedSeconds === 'never'
           ? NEVER
-          : Math.max(AGAIN_MS, Math.min(DAY_MS, saidMs * 1000)))
-    tracker.dueMs += (tracker.dueMs - nowMs) * this.chance() * JITTER || 0
+          : Math.max(RETRY_MS, Math.min(DAY_MS, requestedSeconds * 1000)))
+    tracker.dueMs += (tracker.dueMs - nowMs) * this.randomUnit() * JITTER || 0
   }
 
   /**
-   * Everything was just loaded: those who know us as a leecher hear it at once, others as the first
-   * that they hear of us.
+   * Records that the download finished. Joined trackers get `completed` immediately, and others as their
+   * first event.
    */
   completed(): void {
     if (this.completion !== 'none') return
@@ -209,7 +221,7 @@ export class Tiers {
     for (const tracker of this.trackers) tracker.owed = tracker.joined
   }
 
-  /** They should hear from us now: as soon as they allow it, and those that failed at once. */
+  /** Forces a re-announce: as early as each tracker allows, and immediately for failed trackers. */
   again(nowMs: number): void {
     for (const tracker of this.trackers) {
       tracker.failures = 0
@@ -217,16 +229,16 @@ export class Tiers {
     }
   }
 
-  /** None is of use now: they do not answer, or know nobody who is needed. */
-  failing(facts: Facts): boolean {
+  /** True if every tracker is unusable, failing, or returned no peers although peers are needed. */
+  failing(stats: AnnounceStats): boolean {
     return this.trackers.every(
-      (one) => one.state === 'unusable' || one.failures > 0 || (one.joined && isLonely(one, facts)),
+      (one) => one.state === 'unusable' || one.failures > 0 || (one.joined && returnedNoPeers(one, stats)),
     )
   }
 
   /** Ends the session. Returns copies of the trackers that may know this peer and must receive `stopped`. */
   leave(): Tracker[] {
-    const told = this.trackers
+    const toNotify = this.trackers
       .filter(({ joined, state }) => joined || state === 'asking')
       .map((tracker) => ({ ...tracker, owed: tracker.owed || this.completion === 'untold' }))
     for (const tracker of this.trackers) {
@@ -235,41 +247,45 @@ export class Tiers {
       tracker.state = 'idle'
       tracker.dueMs = tracker.earliestMs = LONG_AGO
     }
-    return told
+    return toNotify
   }
 
-  /** The trackers that count now: those before one that does its work, and that one. */
-  private *walk(nowMs: number, facts: Facts): Generator<Tracker> {
-    const lonely: Tracker[] = []
+  /**
+   * Yields the trackers to consider, in order, up to and including the first one that is working or still
+   * worth waiting for.
+   */
+  private *walk(nowMs: number, stats: AnnounceStats): Generator<Tracker> {
+    const withoutPeers: Tracker[] = []
     for (const tracker of this.trackers) {
       if (tracker.state === 'unusable') continue
-      // Another tracker may know somebody; a replica of the same one does not.
-      if (lonely.some((one) => one.tier === tracker.tier || this.known.same(one.url, tracker.url))) continue
+      // A different tracker may know other peers, but a replica or a tracker of the same tier will not.
+      if (withoutPeers.some((one) => one.tier === tracker.tier || this.known.same(one.url, tracker.url)))
+        continue
       yield tracker
       if (tracker.state === 'working') {
-        if (this.isPrivate || !isLonely(tracker, facts)) return
-        lonely.push(tracker)
-      } else if (tracker.failures === 0 && (tracker.state !== 'asking' || nowMs < this.silentMs(tracker)))
+        if (this.isPrivate || !returnedNoPeers(tracker, stats)) return
+        withoutPeers.push(tracker)
+      } else if (tracker.failures === 0 && (tracker.state !== 'asking' || nowMs < this.failoverAtMs(tracker)))
         return
     }
   }
 
-  /** Until when nobody else is asked. */
-  private silentMs(tracker: Tracker): number {
+  /** Returns the time after which the next tracker is tried in parallel. */
+  private failoverAtMs(tracker: Tracker): number {
     if (this.known.silent(tracker.url)) return tracker.askedMs
     const next = this.trackers[this.trackers.indexOf(tracker) + 1]
     const replica = next !== undefined && this.known.same(tracker.url, next.url)
-    return tracker.askedMs + (replica ? SILENT_REPLICA_MS : SILENT_MS)
+    return tracker.askedMs + (replica ? REPLICA_FAILOVER_MS : FAILOVER_MS)
   }
 
   private shuffled(urls: readonly string[]): string[] {
     const rest = [...urls]
-    return urls.map(() => rest.splice(Math.floor(this.chance() * rest.length), 1)[0]!)
+    return urls.map(() => rest.splice(Math.floor(this.randomUnit() * rest.length), 1)[0]!)
   }
 }
 
-/** It looks for peers, and this tracker knew nobody. */
-const isLonely = (tracker: Tracker, { left, wanted }: Facts): boolean =>
+/** True if the torrent needs peers and this tracker returned none. */
+const returnedNoPeers = (tracker: Tracker, { left, wanted }: AnnounceStats): boolean =>
   left > 0 && wanted > 0 && tracker.peersCount === 0
 
 const newTracker = (url: string, refusal: string | null): Tracker => ({

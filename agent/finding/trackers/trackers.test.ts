@@ -1,4 +1,4 @@
-// Torrents at real sockets: a small tracker on loopback answers, errs, or says nothing.
+// Tests the tracker client over real sockets against a fake tracker that responds, fails or drops requests.
 
 import assert from 'node:assert/strict'
 import { createHmac } from 'node:crypto'
@@ -9,9 +9,9 @@ import type { Peer } from '@skep/wire/compact.ts'
 import { decodeDns, encodeDns } from '@skep/wire/dns.ts'
 import { type Hmac, signedTarget, signedUrlData } from '@skep/wire/signing.ts'
 import { newReach } from '../reach.ts'
-import { signerFor, type Ways } from './announce.ts'
+import { type AnnounceContext, signerFor } from './announce.ts'
 import { Signer } from './signer.ts'
-import { type SmallTracker, startSmallTracker } from './sim/tracker.ts'
+import { type FakeTracker, startFakeTracker } from './sim/tracker.ts'
 import {
   openTrackers,
   type TorrentOptions,
@@ -26,8 +26,8 @@ const SECOND = new Uint8Array(20).fill(0x20)
 const opened: (() => Promise<void>)[] = []
 after(() => Promise.all(opened.map((close) => close())))
 
-async function small(host?: string): Promise<SmallTracker> {
-  const tracker = await startSmallTracker(host)
+async function fakeTracker(host?: string): Promise<FakeTracker> {
+  const tracker = await startFakeTracker(host)
   opened.push(() => tracker.close())
   return tracker
 }
@@ -52,9 +52,9 @@ const torrent = (
   ...more,
 })
 
-test('two agents find each other by UDP and by HTTP, and say when they come, complete and go', async () => {
+test('two agents find each other over UDP and HTTP, and announce started, completed and stopped', async () => {
   for (const way of ['udp', 'http'] as const) {
-    const tracker = await small()
+    const tracker = await fakeTracker()
     const url = `${tracker[way]}?ticket=secret`
     const seeder = agent([url], 7001)
     seeder.add(torrent([[url]], { infoHashes: [HASH, SECOND] }))
@@ -80,8 +80,8 @@ test('two agents find each other by UDP and by HTTP, and say when they come, com
   }
 })
 
-test('a partial seed says so by HTTP, in place of no event (BEP 21)', async (t) => {
-  const tracker = await small()
+test('a partial seed announces event=paused over HTTP (BEP 21)', async (t) => {
+  const tracker = await fakeTracker()
   const facts = () => ({ uploaded: 0, downloaded: 0, left: 100, partial: true, wanted: 0 })
   const answered = Promise.withResolvers<void>()
   const onState = (): void => void (its.view()[0]?.state === 'working' && answered.resolve())
@@ -91,14 +91,14 @@ test('a partial seed says so by HTTP, in place of no event (BEP 21)', async (t) 
   t.mock.method(performance, 'now', () => now() + 3_600_000)
   its.setTiers([[tracker.http]])
   assert.equal((await tracker.until(({ event }) => event !== 'started')).event, 'paused')
-  // While the clock is ahead.
+  // Stop while the mocked clock is still in effect.
   await its.stop()
 })
 
-test('with a client key each announce is signed, so that its bytes are good nowhere else', async () => {
+test('signs UDP and HTTP announces when a client key is set', async () => {
   const key = { name: 'a', number: 65_541, secret: new Uint8Array(32).fill(5) }
   const hmac: Hmac = (secret, data) => createHmac('sha256', secret).update(data).digest()
-  const tracker = await small()
+  const tracker = await fakeTracker()
   let datagram = new Uint8Array()
   tracker.onUdp = (bytes) => {
     datagram = new Uint8Array(bytes)
@@ -117,11 +117,11 @@ test('with a client key each announce is signed, so that its bytes are good nowh
   assert.equal(http.url, signedTarget(key, before!, { hmac, atSeconds: 1_800_000_000, nonce: nonce! }))
 })
 
-test('nothing is signed for trackers that only a torrent names, unless it is private, nor beside a ticket', () => {
+test('signs only for configured trackers and private torrents, and never with a passkey', () => {
   const key = { name: 'a', number: 1, secret: new Uint8Array(32) }
   const reach = newReach(['https://mine.example/announce'])
   const signs = (url: string, isPrivate = false, signer = new Signer(key)): boolean =>
-    signerFor({ reach, signer } as unknown as Ways, url, isPrivate) !== null
+    signerFor({ reach, signer } as unknown as AnnounceContext, url, isPrivate) !== null
   assert.equal(signs('https://mine.example/announce'), true)
   assert.equal(signs('https://mine.example:444/announce'), false)
   assert.equal(signs('udp://other.example:6969/announce'), false)
@@ -130,7 +130,7 @@ test('nothing is signed for trackers that only a torrent names, unless it is pri
   assert.equal(signs(`https://mine.example/t/${'A'.repeat(27)}/announce`, true), false)
 })
 
-/** Answers with the TXT records that it is given by host; what is returned is its `ADDRESS:PORT`. */
+/** Starts a DNS server with the given TXT records by host. Returns its `ADDRESS:PORT`. */
 async function nameServer(records: Readonly<Record<string, string>>): Promise<string> {
   const socket = createSocket('udp4').bind(0, '127.0.0.1')
   await once(socket, 'listening')
@@ -145,8 +145,8 @@ async function nameServer(records: Readonly<Record<string, string>>): Promise<st
   return `127.0.0.1:${socket.address().port}`
 }
 
-test('a host says by DNS where its tracker runs, or that it runs none (BEP 34)', async () => {
-  const tracker = await small()
+test('follows a DNS record that redirects to a tracker or declares that there is none (BEP 34)', async () => {
+  const tracker = await fakeTracker()
   const { port } = new URL(tracker.udp)
   const server = await nameServer({ 'moved.example': `BITTORRENT UDP:${port}`, 'web.example': 'BITTORRENT' })
   const urls = ['http://moved.example/announce', 'http://web.example/announce', tracker.http]
@@ -165,26 +165,26 @@ test('a host says by DNS where its tracker runs, or that it runs none (BEP 34)',
   )
 })
 
-test('the swarm of a torrent that rests is asked about, at the next tracker where one refuses', async () => {
-  const [deaf, tracker] = [await small(), await small()]
-  deaf.onHttp = (_url, response) => {
+test('scrapes a paused torrent and falls back to the next tracker on failure', async () => {
+  const [failing, tracker] = [await fakeTracker(), await fakeTracker()]
+  failing.onHttp = (_url, response) => {
     response.writeHead(404).end()
     return true
   }
-  const urls = [deaf.http, tracker.udp, tracker.http]
+  const urls = [failing.http, tracker.udp, tracker.http]
   const trackers = agent(urls)
   for (const from of [0, 1, 2]) {
-    const told = Promise.withResolvers<TrackerView>()
-    const stop = trackers.watch(HASH, urls.slice(from), told.resolve)
-    const { tracker: by, seeders, leechers } = await told.promise
+    const scraped = Promise.withResolvers<TrackerView>()
+    const stop = trackers.watch(HASH, urls.slice(from), scraped.resolve)
+    const { tracker: by, seeders, leechers } = await scraped.promise
     assert.deepEqual([by, seeders, leechers], [urls[Math.max(1, from)]!.replace('/announce', ''), 7, 1])
     stop()
   }
-  assert.deepEqual([...deaf.heard, ...tracker.heard], [], 'nobody was announced')
+  assert.deepEqual([...failing.heard, ...tracker.heard], [], 'nobody was announced')
 })
 
-test('the end waits until a tracker has heard of every torrent that was stopped just before', async () => {
-  const tracker = await small()
+test('shutdown waits for the `stopped` announces of torrents that were just stopped', async () => {
+  const tracker = await fakeTracker()
   const trackers = agent([tracker.udp])
   const torrents = [HASH, SECOND].map((infoHash) =>
     trackers.add(torrent([[tracker.udp]], { infoHashes: [infoHash] })),
@@ -195,8 +195,8 @@ test('the end waits until a tracker has heard of every torrent that was stopped 
   assert.equal(tracker.heard.filter(({ event }) => event === 'stopped').length, 2)
 })
 
-test('where the tracker that knows us has gone, the next one hears that we leave', async () => {
-  const [gone, replica] = [await small(), await small()]
+test('sends `stopped` to the next tracker when the joined one is unresponsive', async () => {
+  const [gone, replica] = [await fakeTracker(), await fakeTracker()]
   const one = agent([gone.udp, replica.udp]).add(torrent([[gone.udp], [replica.udp]], { private: true }))
   await gone.until(({ event }) => event === 'started')
   gone.onUdp = () => null
@@ -208,7 +208,7 @@ test('where the tracker that knows us has gone, the next one hears that we leave
 })
 
 /** Holds back the first HTTP announce with this event. Resolves to the function that lets it be processed. */
-function holdFirst(tracker: SmallTracker, event: string): Promise<() => Promise<void>> {
+function holdFirst(tracker: FakeTracker, event: string): Promise<() => Promise<void>> {
   return new Promise((resolve) => {
     tracker.onHttp = (url, response) => {
       if (!url.includes(`event=${event}`)) return false
@@ -226,7 +226,7 @@ async function roundTrip(trackers: Trackers, url: string): Promise<void> {
   await answered.promise
 }
 
-const eventsOf = ({ heard }: SmallTracker, hash = HASH): string[] =>
+const eventsOf = ({ heard }: FakeTracker, hash = HASH): string[] =>
   heard.filter(({ infoHash }) => infoHash === hash.toHex()).map(({ event }) => event)
 
 /** Adds a torrent; `answered` resolves with the first response of a tracker. */
@@ -237,7 +237,7 @@ function session(trackers: Trackers, url: string, more: Partial<TorrentOptions> 
 
 for (const slow of ['started', 'stopped'])
   test(`announces keep their order across a pause when the HTTP tracker is slow with ${slow}`, async () => {
-    const tracker = await small()
+    const tracker = await fakeTracker()
     const trackers = agent([tracker.http])
     const held = holdFirst(tracker, slow)
     const first = session(trackers, tracker.http)
@@ -254,7 +254,7 @@ for (const slow of ['started', 'stopped'])
   })
 
 test('`started` waits for the UDP retransmission of `stopped`, for each info-hash', async () => {
-  const tracker = await small()
+  const tracker = await fakeTracker()
   const trackers = agent([tracker.udp])
   const hybrid = { infoHashes: [HASH, SECOND] }
   const first = session(trackers, tracker.udp, hybrid)
@@ -270,7 +270,7 @@ test('`started` waits for the UDP retransmission of `stopped`, for each info-has
 })
 
 test('a `completed` that is in flight during a pause is not repeated', async () => {
-  const tracker = await small()
+  const tracker = await fakeTracker()
   const trackers = agent([tracker.http])
   const first = session(trackers, tracker.http)
   await first.answered
@@ -286,7 +286,7 @@ test('a `completed` that is in flight during a pause is not repeated', async () 
 })
 
 test('a download that ends just before the session does sends `completed` before `stopped`', async () => {
-  const tracker = await small()
+  const tracker = await fakeTracker()
   const trackers = agent([tracker.udp])
   const { its, answered } = session(trackers, tracker.udp)
   await answered

@@ -1,121 +1,136 @@
-// The trackers of all torrents of this process: each torrent comes, says `started`, comes again when its
-// interval is over, says `completed` once and `stopped` whenever it rests or ends. Who decides is tiers.ts.
-// Refuses: trackers for browsers (no WebRTC here), and to name more than a tracker's host in what it shows or
-// logs: the rest of an announce URL may be somebody's ticket.
+// The tracker client for all torrents of this process. Each torrent announces `started`, re-announces at the
+// tracker's interval, and sends `completed` once and `stopped` when it is paused or removed. tiers.ts decides
+// when and where. WebTorrent trackers are not supported. Views and logs show only a tracker's origin, because
+// the rest of an announce URL may contain a passkey.
 
 import { Agent } from 'node:http'
 import { Agent as SecureAgent } from 'node:https'
 import type { Peer } from '@skep/wire/compact.ts'
-import { watchMoves } from '../moves.ts'
-import { placeOf, type Reach } from '../reach.ts'
+import { watchNetworkChanges } from '../moves.ts'
+import { hostPortOf, type Reach } from '../reach.ts'
 import { TrackerRecords } from '../records.ts'
-import { announce, isUdp, refusalOf, type Ways } from './announce.ts'
+import { type AnnounceContext, announce, isUdp, trackerUrlError } from './announce.ts'
 import { type Departure, Departures } from './departures.ts'
 import { Hosts } from './hosts.ts'
-import { Pace } from './pace.ts'
+import { AnnouncePacer } from './pace.ts'
 import { PeerNames } from './peer-names.ts'
 import { Scrapes } from './scrapes.ts'
 import type { Signer } from './signer.ts'
-import { type Ask, type Event, type Facts, type Reply, Tiers, type Tracker } from './tiers.ts'
+import {
+  type AnnounceStats,
+  type Event,
+  type PendingAnnounce,
+  type Reply,
+  Tiers,
+  type Tracker,
+} from './tiers.ts'
 import { openUdpTrackers } from './udp.ts'
 
-/** For `stopped` of one torrent, and of all when the process ends. */
-const GOODBYE_MS = 4000
-/** Trackers that are tried in that time where the first is silent. */
-const GOODBYES_MOST = 3
+/** Timeout for one torrent's `stopped`, and for all torrents at shutdown. */
+const STOPPED_TIMEOUT_MS = 4000
+/** Maximum number of trackers tried for `stopped` within that timeout. */
+const MAX_STOPPED_ATTEMPTS = 3
 /** How long `stopped` waits for an earlier announce; longer for `completed`, which must not be repeated. */
 const IN_FLIGHT_MS = 1000
 const IN_FLIGHT_COMPLETED_MS = 2500
-/** Peers that are asked for at most. */
-const WANTED_MOST = 200
-/** Connections to one HTTP tracker, and how long one is kept without use. */
-const SOCKETS_MOST = 8
-const SOCKET_KEPT_MS = 15_000
-const EXTERNAL_MOST = 8
-/** A tracker that takes longer than this is not waited for by other torrents. */
-const SILENT_MS = 1000
-/** Whether a torrent needs peers is looked at that often. */
-const SLEEP_MOST_MS = 60_000
+/** Maximum `numwant`. */
+const MAX_NUMWANT = 200
+/** Maximum number of connections to one HTTP tracker. */
+const MAX_SOCKETS = 8
+const SOCKET_IDLE_TIMEOUT_MS = 15_000
+const MAX_EXTERNAL_ADDRESSES = 8
+/**
+ * A tracker that takes longer than this is marked unresponsive, so that other torrents do not wait for it.
+ */
+const UNRESPONSIVE_MS = 1000
+/** Maximum interval between checks of whether a torrent needs peers. */
+const MAX_SLEEP_MS = 60_000
 
 export type TrackersOptions = {
   readonly reach: Reach
-  /** 32 bits, the same for as long as the process lives, and nobody else's: by it trackers know us again. */
+  /**
+   * The announce `key`: 32 secret bits, constant for the life of the process, by which trackers recognize
+   * this client.
+   */
   readonly key: number
-  /** Where peers connect to, at this moment. */
+  /** Returns the current peer listen port. */
   port(): number
   readonly userAgent: string
-  /** By a client key; null: there is none. */
+  /** Signs announces with a client key. Null disables signing. */
   readonly signer?: Signer | null
-  /** As `ADDRESS:PORT`; unsaid: those of the system. */
+  /** DNS servers as `ADDRESS:PORT`. The default is the system's servers. */
   readonly nameServers?: readonly string[]
 }
 
 export type TorrentOptions = {
-  /** 20 bytes, as in handshakes. */
+  /** The 20-byte peer ID used in handshakes. */
   readonly peerId: Uint8Array
-  /** 20 bytes each (`swarmHashes` of wire/metainfo.ts): a hybrid torrent has two. */
+  /** 20 bytes each (see wire/metainfo.ts). A hybrid torrent has two. */
   readonly infoHashes: readonly Uint8Array[]
-  /** Its own (BEP 12): the next is asked only where those before are of no use. */
+  /** The torrent's own tracker tiers (BEP 12). A tier is used only if the earlier ones fail. */
   readonly tiers: readonly (readonly string[])[]
-  /** Announced to whatever its own do. */
+  /** Additional tiers, announced to independently of the torrent's own. */
   readonly beside?: readonly (readonly string[])[]
-  /** BEP 27: only one of its trackers at a time. */
+  /** True for a private torrent (BEP 27), which uses one tracker at a time. */
   readonly private: boolean
   /** An earlier session finished the download, and no tracker has acknowledged `completed` yet. */
   readonly completed?: boolean
   /** A tracker acknowledged `completed`. May be called after `stop`, which waits for it. Must not reject. */
   onCompletedAcknowledged?(): Promise<void>
-  facts(): Facts
+  facts(): AnnounceStats
   onPeers(peers: readonly Peer[]): void
-  /** Something of `view` is different. */
+  /** Called when the result of `view` has changed. */
   onState?(): void
 }
 
 export type TrackerView = {
-  /** Protocol, host and port; never path and query. */
+  /** Protocol, host and port, without path or query. */
   readonly tracker: string
   readonly tier: number
   readonly state: Tracker['state']
-  /** What it warned of or why it failed; '': nothing to say. A stranger's text. */
+  /** The tracker's warning or failure message, or empty. This is untrusted text. */
   readonly message: string
-  /** Which of several that its name leads to gave the last answer, as `ADDRESS:PORT`; '': nobody yet. */
+  /** The `ADDRESS:PORT` of the last successful response, or empty if there was none. */
   readonly answeredBy: string
   readonly seeders: number
   readonly leechers: number
-  /** Milliseconds until it is asked next; null: nobody knows. */
+  /** Milliseconds until the next announce, or null if unknown. */
   readonly nextMs: number | null
 }
 
 export type TorrentTrackers = {
-  /** All was just loaded (not: was found complete). */
+  /** Reports that the download just finished. Not for a torrent that was found complete. */
   completed(): void
-  /** Those that stay are not asked anew, but for those of `anew` that have only failed. */
-  setTiers(tiers: Urls, beside?: Urls, anew?: readonly string[]): void
-  /** There is no tracker, it does not answer, or it knows nobody: other ways to peers are needed. */
+  /**
+   * Replaces the trackers. Existing ones keep their schedule, except those in the third argument that have
+   * never succeeded.
+   */
+  setTiers(tiers: Urls, beside?: Urls, reset?: readonly string[]): void
+  /** True if there is no tracker, or they fail or return no peers, so that other peer sources are needed. */
   failing(): boolean
   view(): TrackerView[]
   /** Ends the session. Resolves when each tracker has responded to `stopped` or timed out. */
   stop(): Promise<void>
 }
 
-/** By tier. */
+/** Announce URLs grouped by tier. */
 type Urls = readonly (readonly string[])[]
 
 export type Trackers = {
-  /** URLs that the user gave a torrent: they may lead anywhere. */
+  /** Exempts tracker URLs that the user configured from the SSRF policy. */
   name(urls: readonly string[]): void
   add(torrent: TorrentOptions): TorrentTrackers
-  /** The swarm of a torrent that rests, as one of these trackers tells; what is returned ends it. */
-  watch(infoHash: Uint8Array, urls: readonly string[], told: (view: TrackerView) => void): () => void
-  /** How trackers see us (BEP 24), newest last. */
+  /** Scrapes the swarm of a paused torrent from one of these trackers. Returns a function that stops it. */
+  watch(infoHash: Uint8Array, urls: readonly string[], onView: (view: TrackerView) => void): () => void
+  /** Returns our external addresses as reported by trackers (BEP 24), newest last. */
   externalAddresses(): readonly string[]
-  /** Every torrent says `stopped`; takes some seconds at most. */
+  /** Sends `stopped` for every torrent and shuts down. Takes at most a few seconds. */
   stop(): Promise<void>
 }
 
 export function openTrackers(options: TrackersOptions): Trackers {
-  const kept = { keepAlive: true, maxSockets: SOCKETS_MOST, timeout: SOCKET_KEPT_MS }
-  const agents = { 'http:': new Agent(kept), 'https:': new SecureAgent(kept) }
+  const agentOptions = { keepAlive: true, maxSockets: MAX_SOCKETS, timeout: SOCKET_IDLE_TIMEOUT_MS }
+  const agents = { 'http:': new Agent(agentOptions), 'https:': new SecureAgent(agentOptions) }
   const hosts = new Hosts()
   const records = new TrackerRecords(options.nameServers)
   const udp = openUdpTrackers(hosts)
@@ -125,18 +140,18 @@ export function openTrackers(options: TrackersOptions): Trackers {
     ...{
       ways: { signer: null, ...options, udp, agents, hosts, records, peerNames: new PeerNames() },
       port: options.port,
-      pace: new Pace(clock),
+      pace: new AnnouncePacer(clock),
     },
     departures: new Departures(),
     onExternalAddress(address) {
       external.delete(address)
       external.add(address)
-      if (external.size > EXTERNAL_MOST) external.delete(external.values().next().value!)
+      if (external.size > MAX_EXTERNAL_ADDRESSES) external.delete(external.values().next().value!)
     },
   }
   const torrents = new Set<Torrent>()
   const scrapes = new Scrapes(shared.ways)
-  const settle = watchMoves(() => {
+  const stopWatchingNetwork = watchNetworkChanges(() => {
     for (const torrent of torrents) torrent.again()
   })
   return {
@@ -146,18 +161,25 @@ export function openTrackers(options: TrackersOptions): Trackers {
       torrents.add(added)
       return added
     },
-    watch: (infoHash, urls, told) =>
+    watch: (infoHash, urls, onView) =>
       scrapes.follow(infoHash, urls, (url, counts) =>
-        told({
-          ...{ tracker: shown(url), tier: 0, state: 'working', message: '', answeredBy: '', nextMs: null },
+        onView({
+          ...{
+            tracker: trackerOrigin(url),
+            tier: 0,
+            state: 'working',
+            message: '',
+            answeredBy: '',
+            nextMs: null,
+          },
           ...counts,
         }),
       ),
     externalAddresses: () => [...external],
     async stop() {
       scrapes.stop()
-      settle()
-      await within(GOODBYE_MS, Promise.all([...torrents].map((torrent) => torrent.stopForExit())))
+      stopWatchingNetwork()
+      await within(STOPPED_TIMEOUT_MS, Promise.all([...torrents].map((torrent) => torrent.stopForExit())))
       for (const torrent of torrents) torrent.abort()
       udp.close()
       records.stop()
@@ -167,8 +189,8 @@ export function openTrackers(options: TrackersOptions): Trackers {
 }
 
 type Shared = {
-  readonly ways: Ways
-  readonly pace: Pace
+  readonly ways: AnnounceContext
+  readonly pace: AnnouncePacer
   readonly departures: Departures
   port(): number
   onExternalAddress(address: string): void
@@ -187,9 +209,9 @@ type Exchange = {
 class Torrent implements TorrentTrackers {
   private readonly shared: Shared
   private readonly options: TorrentOptions
-  /** Its own, and those beside them: each list works whatever the other does. */
+  /** The torrent's own tiers and the additional ones. The two lists are announced to independently. */
   private readonly lists: readonly Tiers[]
-  private readonly gone: () => void
+  private readonly onClosed: () => void
   private readonly trackerIds = new Map<string, Map<string, string>>()
   private timer: NodeJS.Timeout | undefined
   /** `superseded`: it is leaving, and a later session of the torrent has begun. */
@@ -202,17 +224,17 @@ class Torrent implements TorrentTrackers {
   /** The tracker URLs that acknowledged `completed`. */
   private readonly acknowledged: Set<string>
 
-  constructor(shared: Shared, options: TorrentOptions, gone: () => void) {
+  constructor(shared: Shared, options: TorrentOptions, onClosed: () => void) {
     this.shared = shared
     this.options = options
-    this.gone = gone
+    this.onClosed = onClosed
     const { hosts } = shared.ways
     const known = {
       same: (a: string, b: string) => {
-        const [first, second] = [placeOf(a), placeOf(b)]
+        const [first, second] = [hostPortOf(a), hostPortOf(b)]
         return first !== null && second !== null && hosts.same(first.host, second.host)
       },
-      silent: (url: string) => hosts.isSilent(shown(url)),
+      silent: (url: string) => hosts.isSilent(trackerOrigin(url)),
     }
     this.lists = [0, 1].map(() => new Tiers(options.private, Math.random, known))
     const earlier = shared.departures.of(options.infoHashes)
@@ -225,13 +247,13 @@ class Torrent implements TorrentTrackers {
 
   completed(): void {
     for (const tiers of this.lists) tiers.completed()
-    this.turn()
+    this.tick()
   }
 
-  /** The machine is elsewhere, or was away: as soon as trackers allow it they hear so. */
+  /** Re-announces as soon as the trackers allow, after a suspend or address change. */
   again(): void {
     for (const tiers of this.lists) tiers.again(performance.now())
-    this.turn()
+    this.tick()
   }
 
   stop(): Promise<void> {
@@ -257,14 +279,14 @@ class Torrent implements TorrentTrackers {
     this.phase = 'leaving'
     // The caller may discard the torrent's state as soon as this returns.
     const facts = this.options.facts()
-    const goodbyes = this.lists.flatMap((tiers) => {
+    const stops = this.lists.flatMap((tiers) => {
       const all = tiers.trackers.filter(({ state }) => state !== 'unusable').map(({ url }) => url)
       const contacted = tiers.leave().filter(({ url }) => this.latest.has(url))
-      return contacted.map((tracker) => ({ tracker, done: this.sayGoodbye(tracker, all, facts) }))
+      return contacted.map((tracker) => ({ tracker, done: this.announceStopped(tracker, all, facts) }))
     })
     // Any other tracker may be a replica with the same swarm, so all of them wait for a short time.
     const grace = Promise.all(
-      goodbyes.map(({ tracker, done }) => within(tracker.joined ? GOODBYE_MS : SILENT_MS, done)),
+      stops.map(({ tracker, done }) => within(tracker.joined ? STOPPED_TIMEOUT_MS : UNRESPONSIVE_MS, done)),
     )
     const departure: Departure = {
       acknowledged: this.acknowledged,
@@ -272,28 +294,30 @@ class Torrent implements TorrentTrackers {
         if (this.phase === 'leaving') this.phase = 'superseded'
       },
       cleared: async (url) => {
-        const isSame = (other: { readonly url: string }): boolean => shown(other.url) === shown(url)
-        await Promise.all([
-          grace,
-          ...goodbyes.filter(({ tracker }) => isSame(tracker)).map(({ done }) => done),
-        ])
+        const isSame = (other: { readonly url: string }): boolean =>
+          trackerOrigin(other.url) === trackerOrigin(url)
+        await Promise.all([grace, ...stops.filter(({ tracker }) => isSame(tracker)).map(({ done }) => done)])
         await Promise.all([...this.inFlight].filter(isSame).map(({ settled }) => settled))
       },
     }
     const remove = this.shared.departures.add(this.options.infoHashes, departure)
     for (const exchange of this.inFlight)
-      if (!goodbyes.some(({ tracker }) => tracker.url === exchange.url)) exchange.abort()
-    await Promise.all(goodbyes.map(({ done }) => done))
+      if (!stops.some(({ tracker }) => tracker.url === exchange.url)) exchange.abort()
+    await Promise.all(stops.map(({ done }) => done))
     void Promise.all([...this.inFlight].map(({ settled }) => settled))
       .then(remove)
-      .then(this.gone)
+      .then(this.onClosed)
   }
 
   /**
    * Sends a pending `completed`, then `stopped`. If the tracker does not respond, `stopped` goes to the next
    * of `others`: that may be a replica of the same tracker, and any other tracker ignores it.
    */
-  private async sayGoodbye({ url, owed }: Tracker, others: readonly string[], facts: Facts): Promise<void> {
+  private async announceStopped(
+    { url, owed }: Tracker,
+    others: readonly string[],
+    facts: AnnounceStats,
+  ): Promise<void> {
     const isSettled = await this.drain(url)
     const { event, reply } = this.latest.get(url)!
     const isUnsent = owed && event !== 'completed' && !this.acknowledged.has(url)
@@ -301,10 +325,10 @@ class Torrent implements TorrentTrackers {
       this.send(url, 'completed', facts)
       await this.drain(url)
     }
-    const urls = [...new Set([url, ...others])].slice(0, GOODBYES_MOST)
-    const timeoutMs = Math.ceil(GOODBYE_MS / urls.length)
+    const urls = [...new Set([url, ...others])].slice(0, MAX_STOPPED_ATTEMPTS)
+    const timeoutMs = Math.ceil(STOPPED_TIMEOUT_MS / urls.length)
     for (const next of urls) {
-      await new Promise<void>((go) => this.shared.pace.take(shown(next), 'leaving', go))
+      await new Promise<void>((go) => this.shared.pace.take(trackerOrigin(next), 'leaving', go))
       // A later session may have announced to the other trackers by now.
       if (this.phase === 'aborted' || (this.phase === 'superseded' && next !== url)) return
       const stopped = this.send(next, 'stopped', facts)
@@ -332,15 +356,15 @@ class Torrent implements TorrentTrackers {
     return pending().length === 0
   }
 
-  setTiers(tiers: Urls, beside: Urls = [], anew: readonly string[] = []): void {
+  setTiers(tiers: Urls, beside: Urls = [], reset: readonly string[] = []): void {
     const own = new Set(tiers.flat())
-    this.lists[0]!.set(tiers, refusalOf, anew)
+    this.lists[0]!.set(tiers, trackerUrlError, reset)
     this.lists[1]!.set(
       beside.map((urls) => urls.filter((url) => !own.has(url))),
-      refusalOf,
-      anew,
+      trackerUrlError,
+      reset,
     )
-    this.turn()
+    this.tick()
   }
 
   failing(): boolean {
@@ -355,7 +379,7 @@ class Torrent implements TorrentTrackers {
     return [...own.trackers, ...beside.trackers].map((tracker, i) => {
       const { url, tier, state, message, answeredBy, seeders, leechers, dueMs } = tracker
       return {
-        ...{ tracker: shown(url), tier: i < own.trackers.length ? tier : besideFrom + tier },
+        ...{ tracker: trackerOrigin(url), tier: i < own.trackers.length ? tier : besideFrom + tier },
         ...{ state, message, answeredBy, seeders, leechers },
         nextMs:
           state === 'working' || (state === 'failing' && dueMs < 1e15) ? Math.max(0, dueMs - nowMs) : null,
@@ -363,28 +387,28 @@ class Torrent implements TorrentTrackers {
     })
   }
 
-  /** Does what is due, and comes again when something will be. */
-  private turn(): void {
+  /** Sends the announces that are due and schedules the next call. */
+  private tick(): void {
     if (this.phase !== 'running') return
     const nowMs = performance.now()
     const facts = this.options.facts()
     for (const tiers of this.lists)
       for (const ask of tiers.due(nowMs, facts))
-        this.shared.pace.take(shown(ask.tracker.url), facts.left > 0 ? 'leecher' : 'seeder', () => {
+        this.shared.pace.take(trackerOrigin(ask.tracker.url), facts.left > 0 ? 'leecher' : 'seeder', () => {
           if (this.phase === 'running') void this.ask(tiers, ask)
         })
-    // Those that left at once have been here meanwhile.
+    // An announce that was sent synchronously has re-entered this method and set a timer.
     clearTimeout(this.timer)
     const nextMs = Math.min(...this.lists.map((tiers) => tiers.nextMs(nowMs, facts)))
-    // Those that only look do so together: a thousand torrents wake the process once a second at most.
-    const lookMs = SLEEP_MOST_MS - (nowMs % 1000)
-    this.timer = setTimeout(() => this.turn(), Math.max(1, Math.min(lookMs, nextMs - nowMs)))
+    // Align idle checks to whole seconds, so that 1,000 torrents wake the process at most once per second.
+    const idleCheckMs = MAX_SLEEP_MS - (nowMs % 1000)
+    this.timer = setTimeout(() => this.tick(), Math.max(1, Math.min(idleCheckMs, nextMs - nowMs)))
   }
 
-  private async ask(tiers: Tiers, ask: Ask): Promise<void> {
+  private async ask(tiers: Tiers, ask: PendingAnnounce): Promise<void> {
     const { url, joined } = ask.tracker
     tiers.asked(ask.tracker, performance.now())
-    this.turn()
+    this.tick()
     for (const departure of this.shared.departures.of(this.options.infoHashes)) await departure.cleared(url)
     if (this.phase !== 'running') return
     const isRepeat = ask.event === 'completed' && this.acknowledged.has(url)
@@ -393,15 +417,15 @@ class Torrent implements TorrentTrackers {
     if (this.phase !== 'running') return
     tiers.heard(ask, reply, performance.now(), this.options.facts())
     this.options.onState?.()
-    this.turn()
+    this.tick()
   }
 
-  private send(url: string, event: Event, facts: Facts): Exchange {
+  private send(url: string, event: Event, facts: AnnounceStats): Exchange {
     const { ways, port, onExternalAddress } = this.shared
     const { infoHashes, peerId, onPeers, onCompletedAcknowledged } = this.options
     let trackerIds = this.trackerIds.get(url)
     if (trackerIds === undefined) this.trackerIds.set(url, (trackerIds = new Map()))
-    const late = setTimeout(() => ways.hosts.setSilent(shown(url), true), SILENT_MS)
+    const slowTimer = setTimeout(() => ways.hosts.setSilent(trackerOrigin(url), true), UNRESPONSIVE_MS)
     const cancel = new AbortController()
     const requests: Promise<unknown>[] = []
     const reply = announce(ways, {
@@ -414,14 +438,14 @@ class Torrent implements TorrentTrackers {
       signal: cancel.signal,
       trackerIds,
       private: this.options.private,
-      numwant: event === 'stopped' ? 0 : Math.min(WANTED_MOST, facts.wanted),
+      numwant: event === 'stopped' ? 0 : Math.min(MAX_NUMWANT, facts.wanted),
       onPeers: (peers) => this.phase === 'running' && onPeers(peers),
       onExternalAddress,
       onRequest: (request) => requests.push(request),
     })
     const settled = reply.then(async ({ kind }) => {
-      clearTimeout(late)
-      if (!cancel.signal.aborted) ways.hosts.setSilent(shown(url), kind === 'silent')
+      clearTimeout(slowTimer)
+      if (!cancel.signal.aborted) ways.hosts.setSilent(trackerOrigin(url), kind === 'silent')
       if (event === 'completed' && kind === 'answered') {
         this.acknowledged.add(url)
         await onCompletedAcknowledged?.()
@@ -443,7 +467,7 @@ function within<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {
   return Promise.race([promise, timeout.promise]).finally(() => clearTimeout(timer))
 }
 
-const shown = (url: string): string => {
+const trackerOrigin = (url: string): string => {
   const parsed = URL.parse(url)
   return parsed === null ? 'no URL' : `${parsed.protocol}//${parsed.host}`
 }

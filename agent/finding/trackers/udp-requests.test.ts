@@ -1,22 +1,21 @@
-// What is sent to UDP trackers, and when: text cases in a world of lost datagrams, and random ones that must
-// all come to an end.
+// Tests UDP tracker requests and retransmissions under packet loss, with data-driven and randomized cases.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { VirtualClock } from '@skep/testing/clock.ts'
 import { type Case, integerOption, runCases } from '@skep/testing/datadriven.ts'
 import { Random } from '@skep/testing/random.ts'
-import { decodeRequest, encodeAnswer } from '@skep/wire/udp-tracker.ts'
+import { decodeRequest, encodeUdpResponse } from '@skep/wire/udp-tracker.ts'
 import { Hosts } from './hosts.ts'
 import { type Endpoint, type Outcome, UdpRequests } from './udp-requests.ts'
 
 type Server = {
-  /** Datagrams that it does not get yet. */
+  /** Number of upcoming datagrams to drop. */
   lost: number
   roundMs: number
-  /** It takes this ID, and gives it out; bigger ones are void by then. */
+  /** The only connection ID that the server issues and accepts. */
   id: bigint
-  /** A text: it answers announces by that error. */
+  /** If not empty, the server responds to requests with this error. */
   error: string
   unreachable: boolean
 }
@@ -27,8 +26,8 @@ class World {
   readonly servers = new Map<string, Server>()
   readonly hosts = new Hosts()
   readonly requests: UdpRequests
-  private life = 0
-  private asked = 0
+  private generation = 0
+  private requestCount = 0
 
   constructor(random = new Random(1)) {
     this.requests = new UdpRequests(
@@ -45,14 +44,14 @@ class World {
   server(address: string): Server {
     const known = this.servers.get(address)
     if (known !== undefined) return known
-    const made: Server = { lost: 0, roundMs: 50, id: 7n, error: '', unreachable: false }
-    this.servers.set(address, made)
-    return made
+    const created: Server = { lost: 0, roundMs: 50, id: 7n, error: '', unreachable: false }
+    this.servers.set(address, created)
+    return created
   }
 
   ask(addresses: readonly string[], done: (outcome: Outcome) => void = () => {}): () => void {
-    const name = `#${++this.asked}`
-    const takeBack = this.requests.ask(this.clock.now(), {
+    const name = `#${++this.requestCount}`
+    const cancel = this.requests.ask(this.clock.now(), {
       endpoints: addresses.map((address) => ({ address, port: 6969 })),
       make: (connectionId, transactionId) => ({
         ...{ kind: 'scrape', connectionId, transactionId, infoHashes: [new Uint8Array(20)] },
@@ -63,14 +62,14 @@ class World {
         done(outcome)
       },
     })
-    this.turn()
-    return takeBack
+    this.tick()
+    return cancel
   }
 
-  /** What comes back; `from`: somebody else who heard of it. */
+  /** Delivers a datagram from the given endpoint. */
   hear(bytes: Uint8Array, from: Endpoint): void {
     this.requests.heard(this.clock.now(), from, bytes)
-    this.turn()
+    this.tick()
   }
 
   private sent(to: Endpoint, bytes: Uint8Array): void {
@@ -82,28 +81,28 @@ class World {
     if (server.unreachable) {
       this.clock.after(0, () => {
         this.requests.unreachable(this.clock.now(), to)
-        this.turn()
+        this.tick()
       })
       return
     }
     if (server.lost > 0) server.lost--
     else if (kind === 'connect' || request.connectionId === server.id) {
       const counts = [{ seeders: 1, completed: 2, leechers: 3 }]
-      const answer =
+      const response =
         kind === 'connect'
-          ? encodeAnswer({ kind, transactionId, connectionId: server.id }, 4)
+          ? encodeUdpResponse({ kind, transactionId, connectionId: server.id }, 4)
           : server.error !== ''
-            ? encodeAnswer({ kind: 'error', transactionId, message: server.error }, 4)
-            : encodeAnswer({ kind: 'scrape', transactionId, counts }, 4)
-      this.clock.after(server.roundMs, () => this.hear(answer, to))
+            ? encodeUdpResponse({ kind: 'error', transactionId, message: server.error }, 4)
+            : encodeUdpResponse({ kind: 'scrape', transactionId, counts }, 4)
+      this.clock.after(server.roundMs, () => this.hear(response, to))
     }
   }
 
-  private turn(): void {
-    const life = ++this.life
+  private tick(): void {
+    const generation = ++this.generation
     const next = this.requests.tick(this.clock.now())
     if (next < Number.POSITIVE_INFINITY)
-      this.clock.after(next - this.clock.now(), () => life === this.life && this.turn())
+      this.clock.after(next - this.clock.now(), () => generation === this.generation && this.tick())
   }
 
   pass(ms: number): void {
@@ -113,7 +112,7 @@ class World {
   }
 }
 
-test('requests, repetitions and other replicas', async () => {
+test('sends requests, retransmits them and fails over to other replicas', async () => {
   let world = new World()
   const commands: Record<string, (c: Case) => void> = {
     world() {
@@ -137,13 +136,13 @@ test('requests, repetitions and other replicas', async () => {
   })
 })
 
-/** Requests by chance to servers that come and go, with strangers who answer, too. */
+/** Sends random requests to unreliable servers, mixed with garbage responses. */
 function randomTraffic(seed: number): void {
   const random = new Random(seed)
   const world = new World(random.fork())
   const addresses = ['1.0.0.1', '1.0.0.2', '1.0.0.3', '1.0.0.4']
   const ends: number[] = []
-  let asked = 0
+  let requestCount = 0
   for (let i = 0; i < 100; i++) {
     const server = world.server(random.pick(addresses))
     Object.assign(server, {
@@ -153,19 +152,19 @@ function randomTraffic(seed: number): void {
       error: random.chance(0.1) ? 'no' : '',
       unreachable: random.chance(0.1),
     })
-    const own = asked++
-    const takeBack = world.ask(random.shuffle([...addresses]).slice(0, random.between(1, 4)), () => {
+    const own = requestCount++
+    const cancel = world.ask(random.shuffle([...addresses]).slice(0, random.between(1, 4)), () => {
       ends[own] = (ends[own] ?? 0) + 1
     })
     if (random.chance(0.1) && ends[own] === undefined) {
-      takeBack()
+      cancel()
       ends[own] = 1
     }
     world.hear(random.bytes(random.below(40)), { address: random.pick(addresses), port: 6969 })
     world.pass(random.exponential(random.pick([10, 10_000])))
   }
   world.pass(46_000)
-  assert.deepEqual(ends, new Array(asked).fill(1), `seed ${seed}: each request ends once`)
+  assert.deepEqual(ends, new Array(requestCount).fill(1), `seed ${seed}: each request ends once`)
   assert.equal(
     world.requests.tick(world.clock.now()),
     Number.POSITIVE_INFINITY,
@@ -173,6 +172,6 @@ function randomTraffic(seed: number): void {
   )
 }
 
-test('whatever is lost and whoever answers, each request ends once, within 45 s', () => {
+test('every request completes exactly once within 45 s despite packet loss and garbage responses', () => {
   for (let seed = 1; seed <= 60; seed++) randomTraffic(seed)
 })

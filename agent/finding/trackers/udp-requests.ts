@@ -1,30 +1,36 @@
-// Requests to UDP trackers (BEP 15), decided without sockets: what is sent where and when, and which datagram
-// answers what. A request has one or more addresses that serve the same swarms: where one is silent the next
-// is asked, too, well before BEP 15 lets anything be repeated, and the first answer ends it. Connection IDs
-// are kept for their minute, and shared by all requests. Refuses: answers from elsewhere than where the
-// question went, and to let a datagram that makes no sense end anything.
+// State machine for UDP tracker requests (BEP 15), without sockets. It schedules transmissions and matches
+// responses to requests.
+//
+// A request has one or more endpoints that serve the same swarms. If one is slow, the next is tried long
+// before BEP 15 allows a retransmission, and the first response wins. Connection IDs are cached for a minute
+// and shared by all requests. Malformed datagrams and responses from unexpected sources are ignored.
 
 import { scopeOf } from '@skep/wire/scope.ts'
-import type { AnnounceAnswer, Request, ScrapeAnswer } from '@skep/wire/udp-tracker.ts'
-import { decodeAnswer, encodeRequest } from '@skep/wire/udp-tracker.ts'
+import type { Request, UdpAnnounceResponse, UdpScrapeResponse } from '@skep/wire/udp-tracker.ts'
+import { decodeUdpResponse, encodeRequest } from '@skep/wire/udp-tracker.ts'
 import type { Hosts } from './hosts.ts'
 
-/** BEP 15: the n-th repetition comes so long times 2^n after the one before. */
-const REPEAT_MS = 15_000
-/** A request is given up after so long, which is two datagrams to each address; its caller comes again. */
-const GIVE_UP_MS = 45_000
+/** The n-th retransmission waits this times 2^n (BEP 15). */
+const RETRANSMIT_MS = 15_000
+/** Request timeout. It allows two datagrams per endpoint, and the caller retries later. */
+const REQUEST_TIMEOUT_MS = 45_000
 /** BEP 15: a client may use a connection ID for a minute. */
-const ID_LIFE_MS = 60_000
-/** Where an ID that was kept gets no answer, it may be void: a restart, another address of ours. */
-const DOUBT_MS = 2000
-/** The next address is asked after this many round trips of the one before, within these bounds. */
-const SILENT_ROUNDS = 4
-const SILENT_LEAST_MS = 300
-const SILENT_MOST_MS = 1000
-/** An address that was silent is asked last for so long. */
-const MISTRUST_MS = 600_000
-/** Addresses that are remembered. */
-const SERVERS_MOST = 4096
+const CONNECTION_ID_TTL_MS = 60_000
+/**
+ * Timeout for a request with a cached connection ID, after which the client reconnects. The ID may be invalid
+ * after a tracker restart or a change of our address.
+ */
+const CACHED_ID_TIMEOUT_MS = 2000
+/**
+ * The next endpoint is tried after this many round-trip times of the previous one, within the bounds below.
+ */
+const FAILOVER_RTTS = 4
+const MIN_FAILOVER_MS = 300
+const MAX_FAILOVER_MS = 1000
+/** An unresponsive endpoint is tried last for this long. */
+const PENALTY_MS = 600_000
+/** Maximum number of endpoints remembered. */
+const MAX_SERVERS = 4096
 
 const NEVER = Number.POSITIVE_INFINITY
 const LONG_AGO = Number.NEGATIVE_INFINITY
@@ -32,19 +38,23 @@ const LONG_AGO = Number.NEGATIVE_INFINITY
 export type Endpoint = { readonly address: string; readonly port: number }
 
 export type Outcome =
-  | { readonly kind: 'answered'; readonly answer: AnnounceAnswer | ScrapeAnswer; readonly from: Endpoint }
+  | {
+      readonly kind: 'answered'
+      readonly answer: UdpAnnounceResponse | UdpScrapeResponse
+      readonly from: Endpoint
+    }
   | { readonly kind: 'error'; readonly message: string; readonly from: Endpoint }
   | { readonly kind: 'silent' | 'unreachable' }
 
-export type Asking = {
-  /** One at least, each once; as the system writes addresses. */
+export type UdpRequestSpec = {
+  /** At least one endpoint, without duplicates, with addresses in the OS's canonical form. */
   readonly endpoints: readonly Endpoint[]
   make(connectionId: bigint, transactionId: number): Request
-  /** Called once, unless the request was taken back. */
+  /** Called once, unless the request was cancelled. */
   done(outcome: Outcome): void
 }
 
-/** `sent`: how often. */
+/** `sent` is the number of transmissions. */
 type Sent = { transaction: number; sentMs: number; dueMs: number; sent: number }
 
 type Server = Endpoint & {
@@ -53,27 +63,27 @@ type Server = Endpoint & {
   id: bigint
   idUntilMs: number
   roundMs: number
-  /** When it was last found silent. */
+  /** Time when the endpoint was last found unresponsive. */
   silentMs: number
   connect: Sent | null
-  /** For a connection ID. */
+  /** Attempts that are waiting for a connection ID. */
   readonly waiting: Set<Attempt>
 }
 
 type Attempt = Sent & {
   readonly request: Pending
   readonly server: Server
-  /** The ID was there before this request. */
+  /** True if the attempt uses a cached connection ID. */
   kept: boolean
 }
 
 type Pending = {
-  readonly asking: Asking
-  /** In the order in which they are asked. */
+  readonly asking: UdpRequestSpec
+  /** Endpoints not yet tried, in order. */
   readonly servers: Server[]
   readonly attempts: Set<Attempt>
   readonly untilMs: number
-  /** When the next one is asked; NEVER: all are. */
+  /** Time to try the next endpoint, or `NEVER` if none is left. */
   nextMs: number
 }
 
@@ -85,38 +95,38 @@ export class UdpRequests {
   private readonly send: (to: Endpoint, bytes: Uint8Array) => void
   private readonly random32: () => number
   private readonly hosts: Hosts
-  /** Who gave out an ID last. */
+  /** Maps a connection ID to the address that last issued it. */
   private readonly ids = new Map<bigint, string>()
 
-  /** `random32`: a number of 32 bits that nobody can guess. */
+  /** `random32` returns an unpredictable 32-bit number. */
   constructor(send: (to: Endpoint, bytes: Uint8Array) => void, random32: () => number, hosts: Hosts) {
     this.send = send
     this.random32 = random32
     this.hosts = hosts
   }
 
-  /** The function that is returned takes the request back. */
-  ask(nowMs: number, asking: Asking): () => void {
-    const doubt = ({ silentMs }: Server): number => (nowMs - silentMs < MISTRUST_MS ? silentMs : LONG_AGO)
+  /** Starts a request. Returns a function that cancels it. */
+  ask(nowMs: number, asking: UdpRequestSpec): () => void {
+    const penalty = ({ silentMs }: Server): number => (nowMs - silentMs < PENALTY_MS ? silentMs : LONG_AGO)
     const servers = asking.endpoints.map((endpoint) => this.serverOf(endpoint))
     const request: Pending = {
       asking,
-      servers: servers.toSorted((a, b) => (doubt(a) === doubt(b) ? 0 : doubt(a) - doubt(b))),
-      ...{ attempts: new Set(), untilMs: nowMs + GIVE_UP_MS, nextMs: nowMs },
+      servers: servers.toSorted((a, b) => (penalty(a) === penalty(b) ? 0 : penalty(a) - penalty(b))),
+      ...{ attempts: new Set(), untilMs: nowMs + REQUEST_TIMEOUT_MS, nextMs: nowMs },
     }
     this.pending.add(request)
-    this.askNext(request, nowMs)
+    this.tryNextEndpoint(request, nowMs)
     return () => this.forget(request)
   }
 
-  /** A datagram came; most that are no answer to anything end here. */
+  /** Handles an incoming datagram. It is ignored unless it matches a pending transaction. */
   heard(nowMs: number, from: Endpoint, bytes: Uint8Array): void {
-    const answer = decodeAnswer(bytes, from.address.includes(':') ? 6 : 4, true)
+    const answer = decodeUdpResponse(bytes, from.address.includes(':') ? 6 : 4, true)
     if (answer.kind === 'refused') return
-    const asked = this.transactions.get(answer.transactionId)
-    if (asked === undefined) return
-    const attempt = 'server' in asked ? asked : null
-    const server = attempt?.server ?? (asked as Server)
+    const owner = this.transactions.get(answer.transactionId)
+    if (owner === undefined) return
+    const attempt = 'server' in owner ? owner : null
+    const server = attempt?.server ?? (owner as Server)
     if (server.port !== from.port || (server.address !== from.address && !server.group)) return
     if (attempt === null) {
       if (answer.kind === 'connect') this.connected(server, answer.connectionId, nowMs)
@@ -124,7 +134,7 @@ export class UdpRequests {
         for (const { request } of [...server.waiting])
           this.finish(request, { kind: 'error', message: answer.message, from })
     } else if (answer.kind === 'error' && attempt.kept && /connection/i.test(answer.message))
-      this.doubted(attempt, nowMs)
+      this.renewConnectionId(attempt, nowMs)
     else if (answer.kind === 'error')
       this.finish(attempt.request, { kind: 'error', message: answer.message, from })
     else if (answer.kind !== 'connect') {
@@ -136,7 +146,7 @@ export class UdpRequests {
     }
   }
 
-  /** The system says that there is no way to that address. */
+  /** Handles a send error for the given endpoint. */
   unreachable(nowMs: number, to: Endpoint): void {
     const server = this.servers.get(keyOf(to))
     if (server === undefined) return
@@ -145,12 +155,12 @@ export class UdpRequests {
       for (const attempt of request.attempts) {
         if (attempt.server !== server) continue
         this.drop(attempt)
-        if (request.servers.length > 0) this.askNext(request, nowMs)
+        if (request.servers.length > 0) this.tryNextEndpoint(request, nowMs)
         else if (request.attempts.size === 0) this.finish(request, { kind: 'unreachable' })
       }
   }
 
-  /** Does what is due; returns when something will be. */
+  /** Processes due retransmissions and timeouts. Returns the time of the next one. */
   tick(nowMs: number): number {
     let next = NEVER
     for (const request of [...this.pending]) {
@@ -161,10 +171,10 @@ export class UdpRequests {
       }
       for (const attempt of request.attempts) {
         if (attempt.dueMs > nowMs) continue
-        if (attempt.kept || attempt.server.idUntilMs <= nowMs) this.doubted(attempt, nowMs)
-        else this.sendAsk(attempt, nowMs)
+        if (attempt.kept || attempt.server.idUntilMs <= nowMs) this.renewConnectionId(attempt, nowMs)
+        else this.sendRequest(attempt, nowMs)
       }
-      if (request.nextMs <= nowMs) this.askNext(request, nowMs)
+      if (request.nextMs <= nowMs) this.tryNextEndpoint(request, nowMs)
       next = Math.min(next, request.untilMs, request.nextMs)
       for (const { dueMs } of request.attempts) next = Math.min(next, dueMs)
     }
@@ -184,14 +194,14 @@ export class UdpRequests {
       ...{ roundMs: NEVER, silentMs: LONG_AGO, connect: null, waiting: new Set() },
     }
     this.servers.set(key, server)
-    // Whoever is in use is held by its requests, too, and only loses what was learnt of it.
-    if (this.servers.size > SERVERS_MOST) this.servers.delete(this.servers.keys().next().value!)
+    // Pending requests hold their own references, so eviction loses only cached state.
+    if (this.servers.size > MAX_SERVERS) this.servers.delete(this.servers.keys().next().value!)
     return server
   }
 
-  private askNext(request: Pending, nowMs: number): void {
+  private tryNextEndpoint(request: Pending, nowMs: number): void {
     const server = request.servers.shift()!
-    const waitMs = Math.min(SILENT_MOST_MS, Math.max(SILENT_LEAST_MS, server.roundMs * SILENT_ROUNDS))
+    const waitMs = Math.min(MAX_FAILOVER_MS, Math.max(MIN_FAILOVER_MS, server.roundMs * FAILOVER_RTTS))
     request.nextMs = request.servers.length > 0 ? nowMs + waitMs : NEVER
     const attempt: Attempt = {
       ...{ request, server, transaction: -1, sentMs: nowMs, dueMs: NEVER, sent: 0 },
@@ -199,15 +209,15 @@ export class UdpRequests {
     }
     attempt.transaction = this.transactionOf(attempt)
     request.attempts.add(attempt)
-    if (attempt.kept) this.sendAsk(attempt, nowMs)
+    if (attempt.kept) this.sendRequest(attempt, nowMs)
     else this.waitForId(attempt, nowMs)
   }
 
-  /** Again and again with the same transaction ID: a late answer to an earlier one is as good. */
-  private sendAsk(attempt: Attempt, nowMs: number): void {
+  /** Retransmissions reuse the transaction ID, so a late response to an earlier one still counts. */
+  private sendRequest(attempt: Attempt, nowMs: number): void {
     const { server, request, transaction } = attempt
     attempt.sentMs = nowMs
-    attempt.dueMs = nowMs + (attempt.kept ? DOUBT_MS : REPEAT_MS * 2 ** attempt.sent++)
+    attempt.dueMs = nowMs + (attempt.kept ? CACHED_ID_TIMEOUT_MS : RETRANSMIT_MS * 2 ** attempt.sent++)
     this.send(server, encodeRequest(request.asking.make(server.id, transaction)))
   }
 
@@ -224,32 +234,32 @@ export class UdpRequests {
   private sendConnect(server: Server, nowMs: number): void {
     const connect = server.connect!
     connect.sentMs = nowMs
-    connect.dueMs = nowMs + REPEAT_MS * 2 ** connect.sent++
+    connect.dueMs = nowMs + RETRANSMIT_MS * 2 ** connect.sent++
     this.send(server, encodeRequest({ kind: 'connect', transactionId: connect.transaction }))
   }
 
   private connected(server: Server, id: bigint, nowMs: number): void {
     const { sentMs, sent } = server.connect!
     if (sent === 1) server.roundMs = nowMs - sentMs
-    // Two that give out one ID have one key: they are replicas of a cluster.
+    // Two addresses that issue the same connection ID share a secret, so they are replicas of one cluster.
     const other = this.ids.get(id)
-    if (other === undefined && this.ids.size === SERVERS_MOST) this.ids.clear()
+    if (other === undefined && this.ids.size === MAX_SERVERS) this.ids.clear()
     if (other !== undefined) this.hosts.join(server.address, other)
     this.ids.set(id, server.address)
     server.id = id
-    server.idUntilMs = nowMs + ID_LIFE_MS
+    server.idUntilMs = nowMs + CONNECTION_ID_TTL_MS
     const waiting = [...server.waiting]
     this.disconnect(server)
-    for (const attempt of waiting) this.sendAsk(attempt, nowMs)
+    for (const attempt of waiting) this.sendRequest(attempt, nowMs)
   }
 
-  /** Its connection ID may be void, or is too old by now. */
-  private doubted(attempt: Attempt, nowMs: number): void {
+  /** Retries an attempt whose connection ID may be invalid or has expired. */
+  private renewConnectionId(attempt: Attempt, nowMs: number): void {
     const { server } = attempt
     attempt.kept = false
-    // Whoever asked meanwhile may have a newer one.
-    if (server.idUntilMs - ID_LIFE_MS <= attempt.sentMs) server.idUntilMs = LONG_AGO
-    if (server.idUntilMs > nowMs) this.sendAsk(attempt, nowMs)
+    // Keep the cached ID if another request obtained it after this attempt was sent.
+    if (server.idUntilMs - CONNECTION_ID_TTL_MS <= attempt.sentMs) server.idUntilMs = LONG_AGO
+    if (server.idUntilMs > nowMs) this.sendRequest(attempt, nowMs)
     else this.waitForId(attempt, nowMs)
   }
 
@@ -278,10 +288,10 @@ export class UdpRequests {
     server.waiting.clear()
   }
 
-  private transactionOf(asked: Attempt | Server): number {
+  private transactionOf(owner: Attempt | Server): number {
     let transaction = this.random32()
     while (this.transactions.has(transaction)) transaction = (transaction + 1) >>> 0
-    this.transactions.set(transaction, asked)
+    this.transactions.set(transaction, owner)
     return transaction
   }
 }

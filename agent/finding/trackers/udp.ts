@@ -1,18 +1,18 @@
-// The sockets of requests to UDP trackers: one a family for the whole process, opened when first needed.
-// Refuses: decisions; those are in udp-requests.ts.
+// Sockets for UDP tracker requests: one per address family for the whole process, opened on first use. The
+// protocol logic is in udp-requests.ts.
 
 import { randomInt } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
 import type { Hosts } from './hosts.ts'
-import { type Asking, type Endpoint, UdpRequests } from './udp-requests.ts'
+import { type Endpoint, type UdpRequestSpec, UdpRequests } from './udp-requests.ts'
 
-/** A thousand torrents' answers may come at once. */
+/** Receive buffer size. Responses for 1,000 torrents may arrive at once. */
 const BUFFER_BYTES = 1 << 20
-const SLEEP_MOST_MS = 60_000
+const MAX_SLEEP_MS = 60_000
 
 export type UdpTrackers = {
-  /** The function that is returned takes the request back. */
-  ask(asking: Asking): () => void
+  /** Starts a request. Returns a function that cancels it. */
+  ask(spec: UdpRequestSpec): () => void
   close(): void
 }
 
@@ -36,14 +36,14 @@ export function openUdpTrackers(hosts: Hosts): UdpTrackers {
     if (known !== undefined) return known
     const socket = createSocket({
       ...{ type: `udp${family}`, ipv6Only: family === 6, recvBufferSize: BUFFER_BYTES },
-      // Addresses only: what was judged is what is asked.
+      // Skip DNS, so that the address checked by the SSRF policy is the one used.
       lookup: (host, _options, found) => found(null, host, family),
     })
     socket.on('message', (bytes, { address: from, port }) => {
       requests.heard(now(), { address: from, port }, bytes)
       wake()
     })
-    // A family that this machine has not: whoever asks over it hears so by `send`.
+    // An unavailable address family is reported through the `send` callback instead.
     socket.on('error', () => {})
     sockets.set(family, socket)
     return socket
@@ -59,14 +59,14 @@ export function openUdpTrackers(hosts: Hosts): UdpTrackers {
           dueMs = Number.POSITIVE_INFINITY
           wake()
         },
-        Math.min(SLEEP_MOST_MS, Math.max(1, next - now())),
+        Math.min(MAX_SLEEP_MS, Math.max(1, next - now())),
       )
   }
   return {
-    ask(asking) {
-      const takeBack = requests.ask(now(), asking)
+    ask(spec) {
+      const cancel = requests.ask(now(), spec)
       wake()
-      return takeBack
+      return cancel
     },
     close() {
       clearTimeout(timer)

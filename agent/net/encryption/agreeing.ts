@@ -1,41 +1,50 @@
-// How two sides agree on message stream encryption before either names a torrent: keys behind which chance
-// bytes stand, then the torrent under a name that only those understand who know its info_hash, then the way
-// to go on, plain or encrypted. Refuses: peers that know no torrent of ours, and longer fillings than the
-// protocol has.
+// The Message Stream Encryption (MSE) handshake. The peers exchange Diffie-Hellman keys followed by random
+// padding, identify the torrent by an obfuscated infohash, and negotiate plaintext or RC4 for the rest of the
+// stream. Rejects unknown torrents and padding longer than the protocol allows.
 
 import { randomBytes, randomInt } from 'node:crypto'
-import type { Hearer, Messenger } from '../messenger.ts'
-import { hashOf, KeyPair, type Keys, nameOf, PUBLIC_KEY_BYTES, streamsOf, veil } from './keys.ts'
-import { EncryptedMessenger } from './messenger.ts'
+import type { PeerTransport, TransportListener } from '../messenger.ts'
+import {
+  hashOf,
+  KeyPair,
+  type Keys,
+  maskWithSecret,
+  obfuscatedInfoHash,
+  PUBLIC_KEY_BYTES,
+  streamsOf,
+} from './keys.ts'
+import { EncryptedTransport } from './messenger.ts'
 import type { Rc4 } from './rc4.ts'
 
-const FILLING_MOST_BYTES = 512
+const MAX_PADDING_BYTES = 512
 const HASH_BYTES = 20
-/** Zeros by which the other side's stream is found. */
-const CHECK_BYTES = 8
-/** `crypto_provide` and `crypto_select`. */
+/** Length of the verification constant (VC), which is all zeros. */
+const VC_BYTES = 8
+/** Bits of `crypto_provide` and `crypto_select`. */
 const PLAIN = 1
 const ENCRYPTED = 2
 
-export type Agreed = {
-  /** `first`: bytes that came already, decrypted; they are to be heard before any others. */
-  agreed(messenger: Messenger, first: Buffer): void
+export type MseCallbacks = {
+  /**
+   * Called on success. `first` holds decrypted bytes that have already arrived and must be processed first.
+   */
+  agreed(messenger: PeerTransport, first: Buffer): void
   failed(reason: string): void
 }
 
-const filling = (): Buffer => randomBytes(randomInt(FILLING_MOST_BYTES + 1))
+const randomPadding = (): Buffer => randomBytes(randomInt(MAX_PADDING_BYTES + 1))
 
-/** What both sides do: collects bytes until the next step has what it needs. */
-abstract class Agreeing implements Hearer {
-  protected readonly messenger: Messenger
-  protected readonly result: Agreed
+/** Shared by both sides of the handshake. Buffers input until the next step has enough. */
+abstract class MseHandshake implements TransportListener {
+  protected readonly messenger: PeerTransport
+  protected readonly result: MseCallbacks
   protected readonly keys: Keys
   protected secret: Buffer = Buffer.alloc(0)
   protected here: Buffer = Buffer.alloc(0)
-  /** Takes what it needs from `here`; false: there is not enough yet. */
-  protected next: (() => boolean) | null = () => this.hearKey()
+  /** The next step. It consumes buffered input and returns false if it needs more. */
+  protected next: (() => boolean) | null = () => this.readKey()
 
-  constructor(messenger: Messenger, result: Agreed, keys: Keys) {
+  constructor(messenger: PeerTransport, result: MseCallbacks, keys: Keys) {
     this.messenger = messenger
     this.result = result
     this.keys = keys
@@ -61,7 +70,7 @@ abstract class Agreeing implements Hearer {
     return false
   }
 
-  private hearKey(): boolean {
+  private readKey(): boolean {
     if (this.here.length < PUBLIC_KEY_BYTES) return false
     const secret = this.keys.secretWith(this.take(PUBLIC_KEY_BYTES))
     if (secret === null) return this.fail('invalid MSE public key')
@@ -76,10 +85,10 @@ abstract class Agreeing implements Hearer {
     return taken
   }
 
-  /** Reads over the filling up to `mark`, and over the mark. */
+  /** Skips the padding up to and including `mark`. Returns false if the mark has not been found. */
   protected find(mark: Uint8Array): boolean {
     const at = this.here.indexOf(mark)
-    if (at > FILLING_MOST_BYTES || (at < 0 && this.here.length > FILLING_MOST_BYTES + mark.length))
+    if (at > MAX_PADDING_BYTES || (at < 0 && this.here.length > MAX_PADDING_BYTES + mark.length))
       return this.fail('the peer does not support MSE')
     if (at >= 0) this.take(at + mark.length)
     return at >= 0
@@ -97,15 +106,15 @@ abstract class Agreeing implements Hearer {
     this.messenger.write(bytes)
   }
 
-  /** `already`: was decrypted, and belongs before what is left. */
-  protected goOn(way: number, reading: Rc4, writing: Rc4, already: Buffer): false {
+  /** Completes the handshake. `already` is decrypted payload that precedes the remaining buffered bytes. */
+  protected goOn(method: number, reading: Rc4, writing: Rc4, already: Buffer): false {
     this.next = null
     const rest = this.here
-    if (way === PLAIN) this.result.agreed(this.messenger, Buffer.concat([already, rest]))
+    if (method === PLAIN) this.result.agreed(this.messenger, Buffer.concat([already, rest]))
     else {
       reading.apply(rest, 0, rest.length)
       const first = Buffer.concat([already, rest])
-      this.result.agreed(new EncryptedMessenger(this.messenger, reading, writing), first)
+      this.result.agreed(new EncryptedTransport(this.messenger, reading, writing), first)
     }
     return false
   }
@@ -117,69 +126,78 @@ const number = (value: number, bytes: 2 | 4): Buffer => {
   return buffer
 }
 
-/** For who dialled. The other side chooses how to go on. */
-export class Proposing extends Agreeing {
+/** The initiator's side. The receiver selects the crypto method. */
+export class MseInitiator extends MseHandshake {
   private readonly infoHash: Uint8Array
-  private readonly ways: number
+  private readonly methods: number
 
-  /** `always`: plain is not offered for what follows. */
+  /** If `always` is true, only RC4 is offered. */
   constructor(
-    messenger: Messenger,
+    messenger: PeerTransport,
     infoHash: Uint8Array,
     always: boolean,
-    result: Agreed,
+    result: MseCallbacks,
     keys: Keys = new KeyPair(),
   ) {
     super(messenger, result, keys)
     this.infoHash = infoHash
-    this.ways = always ? ENCRYPTED : PLAIN | ENCRYPTED
-    messenger.write(Buffer.concat([this.keys.publicKey, filling()]))
+    this.methods = always ? ENCRYPTED : PLAIN | ENCRYPTED
+    messenger.write(Buffer.concat([this.keys.publicKey, randomPadding()]))
   }
 
   protected keyHeard(): void {
     const { secret, infoHash } = this
     const { dialler, dialled } = streamsOf(secret, infoHash)
-    this.messenger.write(Buffer.concat([hashOf('req1', secret), veil(nameOf(infoHash), secret)]))
-    const more = filling()
+    this.messenger.write(
+      Buffer.concat([hashOf('req1', secret), maskWithSecret(obfuscatedInfoHash(infoHash), secret)]),
+    )
+    const padding = randomPadding()
     this.write(
       dialler,
-      ...[Buffer.alloc(CHECK_BYTES), number(this.ways, 4)],
-      ...[number(more.length, 2), more, number(0, 2)],
+      ...[Buffer.alloc(VC_BYTES), number(this.methods, 4)],
+      ...[number(padding.length, 2), padding, number(0, 2)],
     )
-    const check = new Uint8Array(CHECK_BYTES)
-    dialled.apply(check, 0, CHECK_BYTES)
+    const check = new Uint8Array(VC_BYTES)
+    dialled.apply(check, 0, VC_BYTES)
     this.next = () => {
       if (!this.find(check)) return false
-      this.next = () => this.hearWay(dialler, dialled)
+      this.next = () => this.readCryptoSelect(dialler, dialled)
       return true
     }
   }
 
-  private hearWay(dialler: Rc4, dialled: Rc4): boolean {
+  private readCryptoSelect(dialler: Rc4, dialled: Rc4): boolean {
     if (this.here.length < 6) return false
-    const said = this.decrypt(dialled, 6)
-    const [way, fillingBytes] = [said.readUInt32BE(0), said.readUInt16BE(4)]
-    if ((way !== PLAIN && way !== ENCRYPTED) || (way & this.ways) === 0 || fillingBytes > FILLING_MOST_BYTES)
+    const header = this.decrypt(dialled, 6)
+    const [method, paddingBytes] = [header.readUInt32BE(0), header.readUInt16BE(4)]
+    if (
+      (method !== PLAIN && method !== ENCRYPTED) ||
+      (method & this.methods) === 0 ||
+      paddingBytes > MAX_PADDING_BYTES
+    )
       return this.fail('the peer selected an MSE method that was not offered')
     this.next = () => {
-      if (this.here.length < fillingBytes) return false
-      this.decrypt(dialled, fillingBytes)
-      return this.goOn(way, dialled, dialler, Buffer.alloc(0))
+      if (this.here.length < paddingBytes) return false
+      this.decrypt(dialled, paddingBytes)
+      return this.goOn(method, dialled, dialler, Buffer.alloc(0))
     }
     return true
   }
 }
 
-/** For who was dialled. `find`: the info_hash of the torrent with that name; null: none of ours. */
-export class Accepting extends Agreeing {
+/**
+ * The receiver's side. `torrentNamed` maps HASH('req2', infohash) to the infohash, or to null for an unknown
+ * torrent.
+ */
+export class MseReceiver extends MseHandshake {
   private readonly torrentNamed: (name: Buffer) => Uint8Array | null
   private readonly always: boolean
 
   constructor(
-    messenger: Messenger,
+    messenger: PeerTransport,
     torrentNamed: (name: Buffer) => Uint8Array | null,
     always: boolean,
-    result: Agreed,
+    result: MseCallbacks,
     keys: Keys = new KeyPair(),
   ) {
     super(messenger, result, keys)
@@ -188,42 +206,42 @@ export class Accepting extends Agreeing {
   }
 
   protected keyHeard(): void {
-    this.messenger.write(Buffer.concat([this.keys.publicKey, filling()]))
+    this.messenger.write(Buffer.concat([this.keys.publicKey, randomPadding()]))
     const mark = hashOf('req1', this.secret)
     this.next = () => {
       if (!this.find(mark)) return false
-      this.next = () => this.hearTorrent()
+      this.next = () => this.readCryptoProvide()
       return true
     }
   }
 
-  private hearTorrent(): boolean {
-    if (this.here.length < HASH_BYTES + CHECK_BYTES + 6) return false
-    const infoHash = this.torrentNamed(veil(this.take(HASH_BYTES), this.secret))
+  private readCryptoProvide(): boolean {
+    if (this.here.length < HASH_BYTES + VC_BYTES + 6) return false
+    const infoHash = this.torrentNamed(maskWithSecret(this.take(HASH_BYTES), this.secret))
     if (infoHash === null) return this.fail('unknown info-hash')
     const { dialler, dialled } = streamsOf(this.secret, infoHash)
-    const said = this.decrypt(dialler, CHECK_BYTES + 6)
-    const ways = said.readUInt32BE(CHECK_BYTES)
-    const fillingBytes = said.readUInt16BE(CHECK_BYTES + 4)
-    const way = (ways & PLAIN) !== 0 && !this.always ? PLAIN : ways & ENCRYPTED
-    if (said.subarray(0, CHECK_BYTES).some((byte) => byte !== 0) || fillingBytes > FILLING_MOST_BYTES)
+    const header = this.decrypt(dialler, VC_BYTES + 6)
+    const methods = header.readUInt32BE(VC_BYTES)
+    const paddingBytes = header.readUInt16BE(VC_BYTES + 4)
+    const method = (methods & PLAIN) !== 0 && !this.always ? PLAIN : methods & ENCRYPTED
+    if (header.subarray(0, VC_BYTES).some((byte) => byte !== 0) || paddingBytes > MAX_PADDING_BYTES)
       return this.fail('invalid MSE handshake')
-    if (way === 0) return this.fail('the peer offers no acceptable MSE method')
+    if (method === 0) return this.fail('the peer offers no acceptable MSE method')
     this.next = () => {
-      if (this.here.length < fillingBytes + 2) return false
-      const firstBytes = this.decrypt(dialler, fillingBytes + 2).readUInt16BE(fillingBytes)
-      this.next = () => this.hearFirst(way, firstBytes, dialler, dialled)
+      if (this.here.length < paddingBytes + 2) return false
+      const firstBytes = this.decrypt(dialler, paddingBytes + 2).readUInt16BE(paddingBytes)
+      this.next = () => this.readInitialPayload(method, firstBytes, dialler, dialled)
       return true
     }
     return true
   }
 
-  /** It may have said something already, encrypted whatever the way is. */
-  private hearFirst(way: number, bytes: number, dialler: Rc4, dialled: Rc4): boolean {
+  /** Reads the initial payload (IA), which is encrypted regardless of the selected method. */
+  private readInitialPayload(method: number, bytes: number, dialler: Rc4, dialled: Rc4): boolean {
     if (this.here.length < bytes) return false
     const first = this.decrypt(dialler, bytes)
-    const more = filling()
-    this.write(dialled, Buffer.alloc(CHECK_BYTES), number(way, 4), number(more.length, 2), more)
-    return this.goOn(way, dialler, dialled, first)
+    const padding = randomPadding()
+    this.write(dialled, Buffer.alloc(VC_BYTES), number(method, 4), number(padding.length, 2), padding)
+    return this.goOn(method, dialler, dialled, first)
   }
 }

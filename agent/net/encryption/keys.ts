@@ -1,6 +1,5 @@
-// What both sides of message stream encryption come to know: a secret by Diffie and Hellman over 768 bits,
-// and hashes of it with the torrent's info_hash, which is never said. Refuses: to keep a private key for a
-// second connection.
+// Key derivation for Message Stream Encryption: a 768-bit Diffie-Hellman secret, hashed with the infohash,
+// which is never sent in the clear. Each connection uses a new private key.
 
 import { createDiffieHellman, createHash, type DiffieHellman, randomBytes } from 'node:crypto'
 import { Rc4 } from './rc4.ts'
@@ -11,12 +10,12 @@ const PRIME =
   'ffffffffffffffffc90fdaa22168c234c4c6628b80dc1cd129024e088a67cc74020bbea63b139b22514a08798e3404dd' +
   'ef9519b3cd3a431b302b0a6df25f14374fe1356d6d51c245e485b576625e7ec6f44c42e9a63a36210000000000090563'
 
-/** Its numbers are checked when it is made, which takes longer than all else. */
+/** Created once, because validating the prime is the slowest step. */
 let group: DiffieHellman | null = null
 
 const padded = (key: Buffer): Buffer => Buffer.concat([Buffer.alloc(PUBLIC_KEY_BYTES - key.length), key])
 
-/** Those of one connection. */
+/** The key pair of one connection. */
 export type Keys = Pick<KeyPair, 'publicKey' | 'secretWith'>
 
 export class KeyPair {
@@ -30,7 +29,7 @@ export class KeyPair {
     this.publicKey = padded(group.getPublicKey())
   }
 
-  /** Null: the peer's is no key. */
+  /** Returns the shared secret, or null if the peer's public key is invalid. */
   secretWith(publicKey: Uint8Array): Buffer | null {
     group!.setPrivateKey(this.privateKey)
     try {
@@ -47,16 +46,16 @@ export function hashOf(word: string, ...more: readonly Uint8Array[]): Buffer {
   return hash.digest()
 }
 
-/** By which a torrent is known to those who know its info_hash. */
-export const nameOf = (infoHash: Uint8Array): Buffer => hashOf('req2', infoHash)
+/** Returns HASH('req2', infohash), which identifies a torrent only to peers that know its infohash. */
+export const obfuscatedInfoHash = (infoHash: Uint8Array): Buffer => hashOf('req2', infoHash)
 
-/** `name` hidden by the secret, and back again. */
-export function veil(name: Uint8Array, secret: Uint8Array): Buffer {
+/** XORs `name` with HASH('req3', secret). Applying it twice restores the input. */
+export function maskWithSecret(name: Uint8Array, secret: Uint8Array): Buffer {
   const mask = hashOf('req3', secret)
   return mask.map((byte, i) => byte ^ name[i]!) as Buffer
 }
 
-/** The streams of who dialled, and of who was dialled. */
+/** Returns the RC4 streams of the initiator (`dialler`) and the receiver (`dialled`). */
 export const streamsOf = (secret: Uint8Array, infoHash: Uint8Array): { dialler: Rc4; dialled: Rc4 } => ({
   dialler: new Rc4(hashOf('keyA', secret, infoHash)),
   dialled: new Rc4(hashOf('keyB', secret, infoHash)),

@@ -1,20 +1,20 @@
-// A messenger whose bytes are encrypted on their way through another one. Refuses: to encrypt in place, since
-// what it is given may be lent to others, too.
+// Wraps a transport with RC4 encryption. Outgoing data is copied before it is encrypted, because the buffer
+// may be shared with other peers.
 
-import type { Hearer, Messenger } from '../messenger.ts'
+import type { PeerTransport, TransportListener } from '../messenger.ts'
 import type { Rc4 } from './rc4.ts'
 
-export class EncryptedMessenger implements Messenger, Hearer {
+export class EncryptedTransport implements PeerTransport, TransportListener {
   readonly address: string
   readonly port: number
   readonly incoming: boolean
   readonly encrypted = true
-  hears: Hearer = { bytes: () => {}, closed: () => {} }
-  private readonly inner: Messenger
+  hears: TransportListener = { bytes: () => {}, closed: () => {} }
+  private readonly inner: PeerTransport
   private readonly reading: Rc4
   private readonly writing: Rc4
 
-  constructor(inner: Messenger, reading: Rc4, writing: Rc4) {
+  constructor(inner: PeerTransport, reading: Rc4, writing: Rc4) {
     this.address = inner.address
     this.port = inner.port
     this.incoming = inner.incoming

@@ -1,8 +1,8 @@
-// RC4, as message stream encryption wants it: OpenSSL has it no more. It hides nothing from who is
-// determined, and is here only because other clients speak it. Refuses: to be used for anything else.
+// RC4 for Message Stream Encryption, implemented here because OpenSSL no longer provides it by default. It is
+// insecure and exists only for compatibility with other clients. Do not use it for anything else.
 
-/** Of each stream the first bytes are left out: they tell of the key. */
-const LEFT_OUT_BYTES = 1024
+/** MSE discards the start of the keystream, which leaks information about the key. */
+const DISCARD_BYTES = 1024
 
 export class Rc4 {
   private readonly state = new Uint8Array(256)
@@ -18,10 +18,10 @@ export class Rc4 {
       state[i] = state[j]!
       state[j] = one
     }
-    this.apply(new Uint8Array(LEFT_OUT_BYTES), 0, LEFT_OUT_BYTES)
+    this.apply(new Uint8Array(DISCARD_BYTES), 0, DISCARD_BYTES)
   }
 
-  /** Encrypts or decrypts in place: the next bytes of the stream. */
+  /** Encrypts or decrypts in place with the next bytes of the keystream. */
   apply(bytes: Uint8Array, from: number, to: number): void {
     const { state } = this
     let { x, y } = this

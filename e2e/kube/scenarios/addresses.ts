@@ -1,29 +1,29 @@
-// Addresses of single replicas: a UDP client that knows nothing but one of them, as clients do that looked a
-// name up hours ago, while that replica's node has lost its power. The client stands outside; a Service's
-// cluster address, reached through the cluster's gateway, takes the place of a balancer's, which outlives
-// nodes, too. Refuses: to judge by time; the silence is in the table.
+// Scenario for per-replica Services. A UDP client that knows only one replica's address, like a client with
+// an old DNS result, must get responses again after that replica's node loses power. The client runs outside
+// the cluster and reaches the Service's cluster IP through the gateway. That IP stands for a load balancer
+// address, which also outlives nodes. The outage duration is reported but not asserted.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Lab, runProgram } from '../lab.ts'
 import {
   CLUSTER,
-  event,
   leaderOf,
+  measureEvent,
   NAMESPACE,
   nodeOf,
   type Scenario,
+  type ScenarioContext,
   setSpec,
-  type World,
   waitFor,
-  whole,
+  waitUntilHealthy,
 } from '../world.ts'
 import { nodeReady } from './faults.ts'
 
 /**
- * One socket, one address, for good: connects anew where it has no connection ID that is young enough, and
- * announces with it five times a second. At the end of its input it says how long no answer had come at most.
+ * Source of a UDP client that is pinned to one address. It announces five times per second and renews its
+ * connection ID when needed. When stdin closes, it prints the longest gap between responses.
  */
-const NAILED = `
+const PINNED_CLIENT_SOURCE = `
 const [address, forMs] = process.argv.slice(1)
 const socket = require('node:dgram').createSocket('udp4')
 let [id, idAt, last, longest, answers] = [null, 0, Date.now(), 0, 0]
@@ -58,88 +58,98 @@ process.stdin.resume().on('end', () => {
 setTimeout(() => process.exit(1), Number(forMs))
 `
 
-/** `stop` says the longest silence; rejects if the client was not answered both before and at the end. */
-type Nailed = { stop(): Promise<number> }
+/**
+ * `stop` returns the longest gap between responses. It rejects if the client got no responses, or none near
+ * the end.
+ */
+type PinnedClient = { stop(): Promise<number> }
 
-/** Begins to announce at an address. */
-function nail(lab: Lab, address: string): Nailed {
+/** Starts a client that announces only to `address`. */
+function startPinnedClient(lab: Lab, address: string): PinnedClient {
   const enough = Promise.withResolvers<void>()
-  const command = [...lab.outside, process.execPath, '-e', NAILED, address, '300000']
+  const command = [...lab.outside, process.execPath, '-e', PINNED_CLIENT_SOURCE, address, '300000']
   const done = runProgram(command, { env: lab.env, inputUntil: enough.promise, timeoutMs: 300_000 })
   return {
     async stop() {
       enough.resolve()
       const { out, err } = await done
-      const said = /longest (\d+) answers (\d+) last (\d+)/.exec(out)
-      if (said === null) throw new Error(`the client at ${address} said nothing: ${out} ${err}`)
-      const [longest, answers, last] = said.slice(1).map(Number) as [number, number, number]
-      if (answers === 0 || last > ANSWERED_MS)
+      const match = /longest (\d+) answers (\d+) last (\d+)/.exec(out)
+      if (match === null) throw new Error(`the client at ${address} said nothing: ${out} ${err}`)
+      const [longest, responses, last] = match.slice(1).map(Number) as [number, number, number]
+      if (responses === 0 || last > MAX_RESPONSE_AGE_MS)
         throw new Error(
-          `the client at ${address} was answered ${answers} times, last ${last} ms before its end`,
+          `the client at ${address} was answered ${responses} times, last ${last} ms before its end`,
         )
       return longest
     },
   }
 }
 
-/** An answer is not older than this at the end, milliseconds: five are asked for in a second. */
-const ANSWERED_MS = 2000
-const AFTERWARDS_MS = 4000
+/** Maximum age of the last response when the client stops. The client announces every 200 ms. */
+const MAX_RESPONSE_AGE_MS = 2000
+const SETTLE_MS = 4000
 
 type ServiceSpec = { readonly clusterIP: string; readonly selector: Readonly<Record<string, string>> }
 
-async function ownService(world: World, ordinal: string): Promise<ServiceSpec> {
+async function ownService(world: ScenarioContext, ordinal: string): Promise<ServiceSpec> {
   const name = `${CLUSTER}-udp-${ordinal}`
   const found = await world.target.api.get('services', NAMESPACE, name)
   if (found === undefined) throw new Error(`there is no Service ${name}`)
   return found.spec as unknown as ServiceSpec
 }
 
-const leadsTo = async (world: World, ordinal: string, home: boolean): Promise<string | undefined> => {
+const checkServiceTarget = async (
+  world: ScenarioContext,
+  ordinal: string,
+  expectOwnPod: boolean,
+): Promise<string | undefined> => {
   const target = (await ownService(world, ordinal)).selector['statefulset.kubernetes.io/pod-name']
-  return (target === `${CLUSTER}-${ordinal}`) === home
+  return (target === `${CLUSTER}-${ordinal}`) === expectOwnPod
     ? undefined
     : `${CLUSTER}-udp-${ordinal} leads to ${target}`
 }
 
-/** The power of a replica's node is cut; its own address is answered by another one; and it comes home. */
-async function lose(world: World, pod: string): Promise<void> {
+/**
+ * Powers off a replica's node. Its Service must fail over to another replica, and switch back when the node
+ * returns.
+ */
+async function powerOffReplica(world: ScenarioContext, pod: string): Promise<void> {
   const lab = world.target.lab!
   const ordinal = pod.slice(CLUSTER.length + 1)
   const node = await nodeOf(world, pod)
   const { clusterIP } = await ownService(world, ordinal)
-  const away = nail(lab, clusterIP)
-  await sleep(AFTERWARDS_MS)
+  const away = startPinnedClient(lab, clusterIP)
+  await sleep(SETTLE_MS)
   let silence = ''
-  const finish = async (client: Nailed): Promise<void> => {
-    // What was turned is in force on each node a moment later.
-    await sleep(AFTERWARDS_MS)
+  const finish = async (client: PinnedClient): Promise<void> => {
+    // A Service change takes a moment to reach every node.
+    await sleep(SETTLE_MS)
     const silenceMs = await client.stop()
     silence = `a UDP client that knows only ${pod}'s address: silence ${silenceMs} ms, then answered again`
   }
   const begin = performance.now()
   let noticed = ''
-  await event(
+  await measureEvent(
     world,
     `power cut, the leader ${pod} with its own address`,
     () => lab.act('kill', node),
     async () => {
-      await waitFor('another replica in its place', 60, () => leadsTo(world, ordinal, false))
+      await waitFor('another replica in its place', 60, () => checkServiceTarget(world, ordinal, false))
       noticed = `turned after ${((performance.now() - begin) / 1000).toFixed(1)} s`
       await waitFor(`${node} not ready`, 60, () => nodeReady(world, node, false))
       await finish(away)
     },
     async () => `${noticed}; ${silence}`,
   ).finally(() => lab.act('start', node))
-  const back = nail(lab, clusterIP)
-  await event(
+  const back = startPinnedClient(lab, clusterIP)
+  await measureEvent(
     world,
     `${node} is back, the address leads home`,
     async () => {},
     async () => {
       await waitFor(`${node} ready`, 60, () => nodeReady(world, node, true))
-      await waitFor('the address at home', 120, () => leadsTo(world, ordinal, true))
-      await whole(world, 3, 120)
+      await waitFor('the address at home', 120, () => checkServiceTarget(world, ordinal, true))
+      await waitUntilHealthy(world, 3, 120)
       await finish(back)
     },
     async () => silence,
@@ -156,12 +166,12 @@ export const addresses: Scenario = {
     await setSpec(world, { services: { perReplica: { enabled: true } } })
     await waitFor('a Service for each replica, at home', 30, async () => {
       for (const ordinal of ['0', '1', '2']) {
-        const away = await leadsTo(world, ordinal, true)
+        const away = await checkServiceTarget(world, ordinal, true)
         if (away !== undefined) return away
       }
       return undefined
     })
-    await lose(world, await leaderOf(world))
+    await powerOffReplica(world, await leaderOf(world))
     await setSpec(world, { services: { perReplica: { enabled: false } } })
     await waitFor('their Services gone', 60, async () => {
       const left = await world.target.api.list('services', NAMESPACE, 'skep.dev/part=own-udp')

@@ -1,32 +1,39 @@
-// Peer agents in the cluster: a file on the volume of one is published there, downloaded by another that
-// knows its info-hash alone, and still seeded by the first after its pod was replaced. Refuses: any
-// tracker but the cluster's, which both find by its Service.
+// Scenario for agents in the cluster. One agent publishes a file from its volume, and another downloads it by
+// info hash alone. The first agent must still seed after its pod is replaced. Both agents find the tracker
+// through its Service.
 
 import type { TrackerRow } from '@skep/wire/control.ts'
-import { NAMESPACE, RELEASE, type Scenario, type World, waitFor, whole } from '../world.ts'
+import {
+  NAMESPACE,
+  RELEASE,
+  type Scenario,
+  type ScenarioContext,
+  waitFor,
+  waitUntilHealthy,
+} from '../world.ts'
 import { ctl } from './certificates.ts'
 import { CHART, values } from './life.ts'
 import { browse } from './page.ts'
 import { helm } from './upgrade.ts'
 
 const PODS = [`${RELEASE}-agents-0`, `${RELEASE}-agents-1`] as const
-/** Where it lies at the first, and at the second. */
+/** Path of the file in each pod. */
 const FILES: Readonly<Record<string, string>> = {
   [PODS[0]]: '/data/publish/film.mkv',
   [PODS[1]]: '/data/files/film.mkv',
 }
 const BYTES = 32 << 20
 
-async function within(world: World, pod: string, ...command: string[]): Promise<string> {
+async function execNode(world: ScenarioContext, pod: string, ...command: string[]): Promise<string> {
   const done = await world.target.kubectl(['-n', NAMESPACE, 'exec', pod, '--', 'node', ...command])
   if (done.code !== 0) throw new Error(`${pod}: ${command.join(' ')}: ${done.err.trim()}`)
   return done.out
 }
 
-const agent = async <T>(world: World, pod: string, ...words: string[]): Promise<T> =>
-  JSON.parse(await within(world, pod, '/app/skep.ts', 'agent', ...words, '--json')) as T
+const agent = async <T>(world: ScenarioContext, pod: string, ...args: string[]): Promise<T> =>
+  JSON.parse(await execNode(world, pod, '/app/skep.ts', 'agent', ...args, '--json')) as T
 
-const ready = (world: World): Promise<void> =>
+const ready = (world: ScenarioContext): Promise<void> =>
   waitFor('both agents are ready', 120, async () => {
     const pods = await world.target.api.list('pods', NAMESPACE, 'app.kubernetes.io/name=skep-agent')
     const waiting = PODS.filter((name) => {
@@ -37,17 +44,17 @@ const ready = (world: World): Promise<void> =>
     return waiting.length === 0 ? undefined : `${waiting.join(', ')} not ready`
   })
 
-const seeds = (world: World, pod: string): Promise<void> =>
+const seeds = (world: ScenarioContext, pod: string): Promise<void> =>
   waitFor(`${pod} seeds`, 120, async () => {
     const [torrent] = await agent<{ state: string; progress: number; peers: number }[]>(world, pod, 'list')
     return torrent?.state === 'seeding' ? undefined : JSON.stringify(torrent ?? 'no torrent')
   })
 
-const sum = (world: World, pod: string): Promise<string> =>
-  within(world, pod, '-p', `crypto.hash('sha256', fs.readFileSync('${FILES[pod]}'))`)
+const fileHash = (world: ScenarioContext, pod: string): Promise<string> =>
+  execNode(world, pod, '-p', `crypto.hash('sha256', fs.readFileSync('${FILES[pod]}'))`)
 
-const turn = async (
-  world: World,
+const setAgentReplicas = async (
+  world: ScenarioContext,
   replicas: number,
   others: Readonly<Record<string, string>> = {},
 ): Promise<void> => {
@@ -62,13 +69,13 @@ const turn = async (
 
 const KEY = 'agents-key'
 
-/** By https alone, and known by their signatures: both from files that are mounted. */
-async function secured(world: World, torrent: string): Promise<void> {
+/** Switches the agents to HTTPS and signed announces, with the CA and client key mounted from Secrets. */
+async function enableTlsAndSigning(world: ScenarioContext, torrent: string): Promise<void> {
   const { key } = await ctl<{ key: string }>(world, 'keys', 'add', 'agents')
   await world.target.api.create('secrets', NAMESPACE, {
     ...{ apiVersion: 'v1', kind: 'Secret', metadata: { name: KEY }, stringData: { 'client.key': key } },
   })
-  await turn(world, PODS.length, {
+  await setAgentReplicas(world, PODS.length, {
     'cluster.tls.mode': 'required',
     'cluster.passkeys': 'optional',
     'agents.clientKeySecret': KEY,
@@ -90,23 +97,23 @@ export const agents: Scenario = {
   usual: false,
   minutes: 12,
   async run(world) {
-    await turn(world, PODS.length)
+    await setAgentReplicas(world, PODS.length)
     await ready(world)
     const [first, second] = PODS
-    await within(world, first, '-e', `fs.writeFileSync('${FILES[first]}', crypto.randomBytes(${BYTES}))`)
+    await execNode(world, first, '-e', `fs.writeFileSync('${FILES[first]}', crypto.randomBytes(${BYTES}))`)
     await seeds(world, first)
     const [{ infoHash }] = await agent<[{ infoHash: string }]>(world, first, 'list')
     await agent(world, second, 'add', infoHash)
     await seeds(world, second)
-    const wanted = await sum(world, first)
-    if ((await sum(world, second)) !== wanted) throw new Error('what arrived is not what was published')
+    const wanted = await fileHash(world, first)
+    if ((await fileHash(world, second)) !== wanted) throw new Error('what arrived is not what was published')
     await world.target.kubectl(['-n', NAMESPACE, 'delete', 'pod', first, '--wait=true'])
     await ready(world)
     await seeds(world, first)
-    if ((await sum(world, first)) !== wanted) throw new Error('the volume of a new pod has other bytes')
+    if ((await fileHash(world, first)) !== wanted) throw new Error('the volume of a new pod has other bytes')
     world.say(`  ${BYTES >> 20} MiB from pod to pod by its info-hash, seeded again by the pod that followed`)
     if (world.target.lab === undefined) return
-    await secured(world, infoHash)
+    await enableTlsAndSigning(world, infoHash)
     world.say('  the same agents announce by https, and sign with a client key')
     const { code } = await agent<{ code: string }>(world, second, 'pair')
     world.say(
@@ -114,8 +121,8 @@ export const agents: Scenario = {
     )
   },
   async end(world) {
-    await turn(world, 0)
+    await setAgentReplicas(world, 0)
     await world.target.api.remove('secrets', NAMESPACE, KEY)
-    await whole(world, 3, 240)
+    await waitUntilHealthy(world, 3, 240)
   },
 }

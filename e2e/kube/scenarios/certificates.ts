@@ -1,7 +1,7 @@
-// Certificates and tickets while users announce: replicas go over from the network key to certificates and
-// back, a certificate is renewed, the key of the tickets is drawn anew. Nobody may go unanswered for a
-// rotation. And a network that is denied. Refuses: to take the operator's word; clients say which certificate
-// they are shown, and whether they are answered.
+// Scenarios for credentials and access control under load. Replicas switch from the network key to
+// certificates and back, certificates are renewed, and the passkey signing key is rotated. No request may
+// fail during a rotation. A second scenario tests denied networks. Rotations are verified from the client
+// side, not from the operator's status.
 
 import { spawn } from 'node:child_process'
 import { X509Certificate } from 'node:crypto'
@@ -12,41 +12,44 @@ import { runProgram } from '../lab.ts'
 import {
   CLUSTER,
   condition,
-  event,
   leaderOf,
+  measureEvent,
   NAMESPACE,
   nodeOf,
-  notWhole,
   type Scenario,
+  type ScenarioContext,
   setSpec,
   statusOf,
-  type World,
+  unhealthyReason,
   waitFor,
 } from '../world.ts'
 import { HTTP_PORT } from './life.ts'
 
 const ROLL_OUTS_S = 420
-/** The kubelet looks at mounted Secrets about once a minute. */
+/** The kubelet refreshes mounted Secrets about once a minute. */
 const MOUNTED_S = 180
 
-/** An entry of a Secret, decoded. */
-async function secretOf(world: World, name: string, entry: string): Promise<string> {
+/** Returns the decoded value of one key of a Secret. */
+async function secretOf(world: ScenarioContext, name: string, entry: string): Promise<string> {
   const found = await world.target.api.get('secrets', NAMESPACE, name)
   const { data = {} } = (found ?? {}) as { data?: Record<string, string> }
   return Buffer.from(data[entry] ?? '', 'base64').toString()
 }
 
-/** On the leader, as an administrator. */
-export async function ctl<T>(world: World, ...words: string[]): Promise<T> {
+/** Runs `skep ctl` in the leader's pod and returns its JSON output. */
+export async function ctl<T>(world: ScenarioContext, ...args: string[]): Promise<T> {
   const key = ['--network-key-file', '/etc/skep-key/network.key']
   const program = ['exec', await leaderOf(world), '-c', 'tracker', '--', 'node', '/app/skep.ts', 'ctl']
-  const done = await world.target.kubectl(['-n', NAMESPACE, ...program, ...words, '--json', ...key])
-  if (done.code !== 0) throw new Error(`skep ctl ${words.join(' ')}: ${done.err.trim()}`)
+  const done = await world.target.kubectl(['-n', NAMESPACE, ...program, ...args, '--json', ...key])
+  if (done.code !== 0) throw new Error(`skep ctl ${args.join(' ')}: ${done.err.trim()}`)
   return JSON.parse(done.out) as T
 }
 
-/** All pods have this flag, or none has one that begins so; and the cluster is whole. */
-const flagged = (world: World, flag: string, wanted: boolean): Promise<void> =>
+/**
+ * Waits until the cluster is healthy and every pod (or, if `wanted` is false, no pod) has an argument that
+ * starts with `flag`.
+ */
+const waitForFlag = (world: ScenarioContext, flag: string, wanted: boolean): Promise<void> =>
   waitFor(`${flag} ${wanted ? 'everywhere' : 'nowhere'}`, ROLL_OUTS_S, async () => {
     const pods = await world.target.api.list(
       'pods',
@@ -57,12 +60,12 @@ const flagged = (world: World, flag: string, wanted: boolean): Promise<void> =>
       const [container] = (pod.spec?.containers ?? []) as { args: string[] }[]
       return container?.args.some((arg) => arg.startsWith(flag)) !== wanted
     })
-    return other === undefined ? await notWhole(world, 3) : `not so in ${other.metadata.name}`
+    return other === undefined ? await unhealthyReason(world, 3) : `not so in ${other.metadata.name}`
   })
 
 type HttpsUsers = { report(): Promise<HttpsReport>; stop(): void }
 
-async function startUsers(world: World, path: string): Promise<HttpsUsers> {
+async function startUsers(world: ScenarioContext, path: string): Promise<HttpsUsers> {
   const { lab, env } = world.target
   const { members = [] } = await statusOf(world)
   const nodes = new Set(members.flatMap(({ node }) => node ?? []))
@@ -89,16 +92,16 @@ async function startUsers(world: World, path: string): Promise<HttpsUsers> {
   }
 }
 
-/** Something is replaced while all announce; nobody may notice. */
-async function unnoticed(
-  world: World,
+/** Runs a rotation under load, and throws if any HTTPS or UDP announce fails. */
+async function rotateWithoutErrors(
+  world: ScenarioContext,
   users: HttpsUsers,
   what: string,
   act: () => Promise<void>,
   until: () => Promise<void>,
 ): Promise<void> {
   const before = await users.report()
-  const row = await event(world, what, act, until, async () => {
+  const row = await measureEvent(world, what, act, until, async () => {
     const { answered, failed } = await users.report()
     return `${answered - before.answered} announces by HTTPS, ${failed - before.failed} failed`
   })
@@ -107,30 +110,30 @@ async function unnoticed(
   if (row.unanswered > 0) throw new Error(`${what}: ${row.unanswered} announces by UDP went unanswered`)
 }
 
-/** The operator renews what is due. */
-const makeDue = async (world: World): Promise<void> => {
+/** Marks the certificates as due for renewal, which makes the operator renew them. */
+const makeDue = async (world: ScenarioContext): Promise<void> => {
   const annotations = { 'skep.dev/renew-after': '2026-01-01T00:00:00Z' }
   for (const name of [`${CLUSTER}-tls`, `${CLUSTER}-replica-tls`])
     await world.target.api.patch('secrets', NAMESPACE, name, { metadata: { annotations } })
 }
 
-const shownEverywhere = (world: World, users: HttpsUsers, before: string): Promise<void> =>
+const waitForNewCertificate = (world: ScenarioContext, users: HttpsUsers, before: string): Promise<void> =>
   waitFor('the new certificate shown by all', MOUNTED_S, async () => {
     const now = await secretOf(world, `${CLUSTER}-tls`, 'tls.crt')
     if (now === before) return 'the Secret holds the old one'
     const { fingerprint256 } = new X509Certificate(now)
     const { shown } = await users.report()
-    const late = Object.keys(shown).filter((host) => shown[host] !== fingerprint256)
-    return late.length === 0 ? undefined : `${late.join(', ')} still show the old one`
+    const stale = Object.keys(shown).filter((host) => shown[host] !== fingerprint256)
+    return stale.length === 0 ? undefined : `${stale.join(', ')} still show the old one`
   })
 
-/** Whether the leader's replica answers an announce by HTTP from this address of outside host 1. */
-async function answered(world: World, address: string): Promise<boolean> {
+/** Returns true if the leader responds to an HTTP announce sent from `address` on external host 1. */
+async function answered(world: ScenarioContext, address: string): Promise<boolean> {
   const { outside, env, nodeAddress } = world.target.lab!
   const url = `http://${nodeAddress(await nodeOf(world, await leaderOf(world)))}:${HTTP_PORT}/announce`
   const query = `info_hash=${'a'.repeat(20)}&peer_id=${'b'.repeat(20)}&port=6881&left=1&compact=1`
-  const ask = ['curl', '--silent', '--max-time', '5', '--interface', address, `${url}?${query}`]
-  const { out } = await runProgram([...outside, ...ask], { env })
+  const curl = ['curl', '--silent', '--max-time', '5', '--interface', address, `${url}?${query}`]
+  const { out } = await runProgram([...outside, ...curl], { env })
   return out.includes('8:interval')
 }
 
@@ -162,12 +165,12 @@ export const certificates: Scenario = {
   lab: true,
   minutes: 16,
   async run(world) {
-    await event(
+    await measureEvent(
       world,
       'network key -> certificates',
       () =>
         setSpec(world, { tls: { mode: 'optional' }, replicaTls: { mode: 'required' }, passkeys: 'optional' }),
-      () => flagged(world, '--replica-tls=required', true),
+      () => waitForFlag(world, '--replica-tls=required', true),
     )
     await waitFor('CertificatesReady', 60, async () => {
       const { status, message } = condition(await statusOf(world), 'CertificatesReady')
@@ -186,14 +189,14 @@ export const certificates: Scenario = {
         return answered > 100 ? undefined : fault
       })
       const before = await secretOf(world, `${CLUSTER}-tls`, 'tls.crt')
-      await unnoticed(
+      await rotateWithoutErrors(
         world,
         users,
         'certificates renewed',
         () => makeDue(world),
-        () => shownEverywhere(world, users, before),
+        () => waitForNewCertificate(world, users, before),
       )
-      await unnoticed(
+      await rotateWithoutErrors(
         world,
         users,
         'passkey signing key rotated',
@@ -206,7 +209,7 @@ export const certificates: Scenario = {
   },
   async end(world) {
     await setSpec(world, { tls: null, replicaTls: null, passkeys: 'off' })
-    await flagged(world, '--replica-tls', false)
-    await flagged(world, '--tls', false)
+    await waitForFlag(world, '--replica-tls', false)
+    await waitForFlag(world, '--tls', false)
   },
 }

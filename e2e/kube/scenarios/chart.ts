@@ -1,5 +1,5 @@
-// The chart's own life: both Helms find nothing wrong in it, its test announces, upgrades and rollbacks hold,
-// and an uninstall leaves nothing behind. Refuses: to be run before the cluster is there.
+// Helm lifecycle scenarios: lint with Helm 3 and 4, `helm test`, the k6 Job, upgrade and rollback, and an
+// uninstall that leaves nothing behind. They need the cluster from the `create` scenario.
 
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -8,23 +8,23 @@ import { packProgram } from '../build.ts'
 import { runProgram } from '../lab.ts'
 import {
   CLUSTER,
-  event,
+  measureEvent,
   NAMESPACE,
-  patiently,
   RELEASE,
   type Scenario,
-  type World,
+  type ScenarioContext,
+  scaledTimeout,
   waitFor,
-  whole,
+  waitUntilHealthy,
 } from '../world.ts'
 import { CHART, values } from './life.ts'
 import { helm } from './upgrade.ts'
 
 const must = async (
   what: string,
-  asked: Promise<{ code: number; out: string; err: string }>,
+  pending: Promise<{ code: number; out: string; err: string }>,
 ): Promise<string> => {
-  const done = await asked
+  const done = await pending
   if (done.code !== 0) throw new Error(`${what}: ${done.err.trim() || done.out.trim().slice(-600)}`)
   return done.out
 }
@@ -55,7 +55,7 @@ export const test: Scenario = {
   minutes: 4,
   async run(world) {
     const args = ['test', RELEASE, '--namespace', NAMESPACE, '--timeout', '180s']
-    const out = await must('helm test', world.target.helm(args, { timeoutMs: patiently(200_000) }))
+    const out = await must('helm test', world.target.helm(args, { timeoutMs: scaledTimeout(200_000) }))
     if (!/Phase:\s+Succeeded/.test(out)) throw new Error(`helm test did not succeed: ${out.slice(-500)}`)
   },
 }
@@ -84,7 +84,7 @@ export const k6: Scenario = {
     await helm(world, 'upgrade', RELEASE, CHART, ...all)
     await must(
       'helm test',
-      world.target.helm(['test', ...named, '--timeout', '240s'], { timeoutMs: patiently(250_000) }),
+      world.target.helm(['test', ...named, '--timeout', '240s'], { timeoutMs: scaledTimeout(250_000) }),
     )
     const logs = ['-n', NAMESPACE, 'logs', `job/${CLUSTER}-k6`, '-c', 'k6']
     for (const line of (await must('kubectl logs', world.target.kubectl(logs))).split('\n'))
@@ -107,16 +107,16 @@ export const release: Scenario = {
       '--set',
       'cluster.pod.annotations.e2e=upgraded',
     ]
-    await event(
+    await measureEvent(
       world,
       'helm upgrade',
       async () => {
         const args = ['upgrade', RELEASE, CHART, '--namespace', NAMESPACE, ...values(world), ...change]
         await must('helm upgrade', world.target.helm(args, { timeoutMs: 120_000 }))
       },
-      () => annotated(world, 'upgraded'),
+      () => waitForAnnotation(world, 'upgraded'),
     )
-    await event(
+    await measureEvent(
       world,
       'helm rollback',
       async () => {
@@ -125,13 +125,13 @@ export const release: Scenario = {
           world.target.helm(['rollback', RELEASE, '1', '--namespace', NAMESPACE], { timeoutMs: 120_000 }),
         )
       },
-      () => annotated(world, undefined),
+      () => waitForAnnotation(world, undefined),
     )
   },
 }
 
-/** All pods carry this annotation, and the cluster is whole. */
-const annotated = async (world: World, wanted: string | undefined): Promise<void> => {
+/** Waits until every replica pod has this value of the `e2e` annotation and the cluster is healthy. */
+const waitForAnnotation = async (world: ScenarioContext, wanted: string | undefined): Promise<void> => {
   await waitFor('all pods follow', 240, async () => {
     const pods = await world.target.api.list(
       'pods',
@@ -143,10 +143,10 @@ const annotated = async (world: World, wanted: string | undefined): Promise<void
       ? undefined
       : `${other.metadata.name} has annotation ${other.metadata.annotations?.e2e}`
   })
-  await whole(world, 3, 120)
+  await waitUntilHealthy(world, 3, 120)
 }
 
-/** Everything in a namespace that a release could have made. */
+/** The namespaced resource types that a release can create. */
 const KINDS = [
   'pods',
   'services',
@@ -161,8 +161,8 @@ const KINDS = [
   'cronjobs',
   'trackerclusters',
 ]
-/** Kubernetes' own. */
-const ALWAYS = new Set(['configmaps/kube-root-ca.crt', 'serviceaccounts/default'])
+/** Objects that Kubernetes itself creates in every namespace. */
+const BUILT_IN_OBJECTS = new Set(['configmaps/kube-root-ca.crt', 'serviceaccounts/default'])
 
 export const uninstall: Scenario = {
   name: 'uninstall',
@@ -178,7 +178,7 @@ export const uninstall: Scenario = {
       const left: string[] = []
       for (const plural of KINDS)
         for (const { metadata } of await world.target.api.list(plural, NAMESPACE))
-          if (!ALWAYS.has(`${plural}/${metadata.name}`)) left.push(`${plural}/${metadata.name}`)
+          if (!BUILT_IN_OBJECTS.has(`${plural}/${metadata.name}`)) left.push(`${plural}/${metadata.name}`)
       return left.length === 0 ? undefined : `still there: ${left.join(', ')}`
     })
     const wide = await world.target.kubectl(['get', 'clusterroles,clusterrolebindings', '-o', 'name'])

@@ -1,22 +1,23 @@
-// Clusters of their own beside the main one: deleted with and without their volumes, lost to the last
-// majority, saved and restored, refused for what is wrong in them. Refuses: to leave them behind.
+// Scenarios that create temporary TrackerClusters next to the main one: deletion with and without volume
+// retention, loss of quorum, backup and restore, and invalid specs. Each scenario deletes its clusters
+// afterwards.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { ApiRefusal } from '../api.ts'
+import { KubeApiError } from '../api.ts'
 import type { Outside } from '../outside-link.ts'
 import {
   clusterOf,
   condition,
-  event,
+  measureEvent,
   NAMESPACE,
   type Scenario,
+  type ScenarioContext,
   statusOf,
-  type World,
   waitFor,
-  whole,
+  waitUntilHealthy,
 } from '../world.ts'
 
-const spec = (world: World, more: object = {}): Record<string, unknown> => ({
+const spec = (world: ScenarioContext, overrides: object = {}): Record<string, unknown> => ({
   replicas: 1,
   image: {
     repository: world.target.images.repository,
@@ -27,24 +28,27 @@ const spec = (world: World, more: object = {}): Record<string, unknown> => ({
   memory: '64Mi',
   storage: { size: '256Mi' },
   services: { udp: { type: 'NodePort' }, http: { type: 'ClusterIP' } },
-  ...more,
+  ...overrides,
 })
 
-const make = (world: World, name: string, more: object = {}): Promise<void> =>
+const createCluster = (world: ScenarioContext, name: string, overrides: object = {}): Promise<void> =>
   world.target.api.create('trackerclusters', NAMESPACE, {
     apiVersion: 'skep.dev/v1alpha1',
     kind: 'TrackerCluster',
     metadata: { name },
-    spec: spec(world, more),
+    spec: spec(world, overrides),
   })
 
-const claimsOf = async (world: World, name: string): Promise<string[]> => {
+const claimsOf = async (world: ScenarioContext, name: string): Promise<string[]> => {
   const claims = await world.target.api.list('persistentvolumeclaims', NAMESPACE, `skep.dev/cluster=${name}`)
   return claims.map(({ metadata }) => metadata.name)
 }
 
-/** All that a cluster had; volumes may be meant to stay. */
-const gone = (world: World, name: string): Promise<void> =>
+/**
+ * Waits until a TrackerCluster and its resources are deleted. Volumes are not checked, because they may be
+ * retained.
+ */
+const waitUntilDeleted = (world: ScenarioContext, name: string): Promise<void> =>
   waitFor(`${name} gone`, 90, async () => {
     if ((await world.target.api.get('trackerclusters', NAMESPACE, name)) !== undefined)
       return 'the TrackerCluster is still there'
@@ -59,7 +63,7 @@ const gone = (world: World, name: string): Promise<void> =>
     return left.length === 0 ? undefined : `still there: ${left.join(', ')}`
   })
 
-const users = async (world: World, name: string): Promise<Outside> => {
+const startUsers = async (world: ScenarioContext, name: string): Promise<Outside> => {
   const outside = await world.target.users(NAMESPACE, `${name}-udp`, world.random.below(1 << 30))
   await waitFor(`${name} answers`, 60, async () =>
     (await outside.report()).answers > 0 ? undefined : 'nobody answers',
@@ -67,22 +71,27 @@ const users = async (world: World, name: string): Promise<Outside> => {
   return outside
 }
 
-const dropClaims = async (world: World, name: string): Promise<void> => {
+const dropClaims = async (world: ScenarioContext, name: string): Promise<void> => {
   for (const claim of await claimsOf(world, name))
     await world.target.api.remove('persistentvolumeclaims', NAMESPACE, claim)
 }
 
-/** Runs something with a cluster of its own, which is taken away whatever happens. */
-async function beside(world: World, name: string, more: object, run: () => Promise<void>): Promise<void> {
+/** Calls `run` with a temporary cluster, and always deletes that cluster and its claims afterwards. */
+async function withCluster(
+  world: ScenarioContext,
+  name: string,
+  overrides: object,
+  run: () => Promise<void>,
+): Promise<void> {
   const before = world.outside
   try {
-    await make(world, name, more)
+    await createCluster(world, name, overrides)
     await run()
   } finally {
     if (world.outside !== before) world.outside?.stop()
     world.outside = before
     await world.target.api.remove('trackerclusters', NAMESPACE, name)
-    await gone(world, name).catch((error: Error) => world.say(`  ${error.message}`))
+    await waitUntilDeleted(world, name).catch((error: Error) => world.say(`  ${error.message}`))
     await dropClaims(world, name)
   }
 }
@@ -93,39 +102,39 @@ export const deletion: Scenario = {
   usual: true,
   minutes: 6,
   async run(world) {
-    await beside(world, 'kept', { storage: { size: '256Mi', retention: 'Retain' } }, async () => {
-      await whole(world, 1, 120, 'kept')
+    await withCluster(world, 'kept', { storage: { size: '256Mi', retention: 'Retain' } }, async () => {
+      await waitUntilHealthy(world, 1, 120, 'kept')
       const { clusterID } = await statusOf(world, 'kept')
-      world.outside = await users(world, 'kept')
+      world.outside = await startUsers(world, 'kept')
       await sleep(3000)
-      await event(
+      await measureEvent(
         world,
         'deleted with retain, made again',
         async () => {
           await world.target.api.remove('trackerclusters', NAMESPACE, 'kept')
-          await gone(world, 'kept')
+          await waitUntilDeleted(world, 'kept')
           if ((await claimsOf(world, 'kept')).length !== 1)
             throw new Error('the volume is gone, which was to be retained')
-          await make(world, 'kept', { storage: { size: '256Mi', retention: 'Retain' } })
+          await createCluster(world, 'kept', { storage: { size: '256Mi', retention: 'Retain' } })
         },
-        () => whole(world, 1, 120, 'kept'),
+        () => waitUntilHealthy(world, 1, 120, 'kept'),
       )
       if ((await statusOf(world, 'kept')).clusterID !== clusterID) throw new Error('another cluster was born')
     })
-    await beside(world, 'given', { storage: { size: '256Mi', retention: 'Delete' } }, async () => {
-      await whole(world, 1, 120, 'given')
-      const outside = await users(world, 'given')
+    await withCluster(world, 'given', { storage: { size: '256Mi', retention: 'Delete' } }, async () => {
+      await waitUntilHealthy(world, 1, 120, 'given')
+      const outside = await startUsers(world, 'given')
       world.outside = outside
       await sleep(3000)
       await world.target.api.remove('trackerclusters', NAMESPACE, 'given')
-      await gone(world, 'given')
+      await waitUntilDeleted(world, 'given')
       await waitFor('the volume gone', 60, async () => {
         const claims = await claimsOf(world, 'given')
         return claims.length === 0 ? undefined : `still there: ${claims.join(', ')}`
       })
-      // The users must be able to see a loss: an empty cluster of the same name is one.
-      await make(world, 'given', { storage: { size: '256Mi', retention: 'Delete' } })
-      await whole(world, 1, 120, 'given')
+      // Prove that the clients can detect data loss, using an empty cluster of the same name.
+      await createCluster(world, 'given', { storage: { size: '256Mi', retention: 'Delete' } })
+      await waitUntilHealthy(world, 1, 120, 'given')
       await outside.forget()
       await waitFor('the users answered', 30, async () => {
         const { answers } = await outside.mark()
@@ -139,8 +148,8 @@ export const deletion: Scenario = {
   },
 }
 
-/** Wrong specifications and the field that the refusal must name. */
-const WRONG: readonly { name: string; field: RegExp; spec: object }[] = [
+/** Invalid specs, each with a pattern for the field that the error must name. */
+const INVALID_SPECS: readonly { name: string; field: RegExp; spec: object }[] = [
   { name: 'no replicas', field: /spec\.replicas/, spec: { replicas: 0 } },
   { name: 'replicas as text', field: /spec\.replicas/, spec: { replicas: 'three' } },
   { name: 'even voters', field: /spec(\.maxVoters)?.*(odd|maxVoters)/, spec: { maxVoters: 4 } },
@@ -169,12 +178,12 @@ export const wrong: Scenario = {
   usual: false,
   minutes: 2,
   async run(world) {
-    for (const { name, field, spec: more } of WRONG) {
+    for (const { name, field, spec: overrides } of INVALID_SPECS) {
       const metadata = 'wrong'
       let message: string | undefined
       try {
-        await make(world, metadata, more)
-        // Not refused by the schema: then by the operator, in a condition, without doing anything.
+        await createCluster(world, metadata, overrides)
+        // If the schema accepts the spec, the operator must report the error in a condition.
         await waitFor(`${name} is reported`, 20, async () => {
           const status = await statusOf(world, metadata)
           message = (status.conditions ?? [])
@@ -183,11 +192,11 @@ export const wrong: Scenario = {
           return message === undefined ? `no condition names ${field}` : undefined
         })
       } catch (error) {
-        if (!(error instanceof ApiRefusal)) throw error
+        if (!(error instanceof KubeApiError)) throw error
         message = error.message
       } finally {
         await world.target.api.remove('trackerclusters', NAMESPACE, metadata)
-        await gone(world, metadata)
+        await waitUntilDeleted(world, metadata)
         await dropClaims(world, metadata)
       }
       if (!field.test(message ?? ''))
@@ -196,7 +205,7 @@ export const wrong: Scenario = {
     }
     const main = await clusterOf(world).catch(() => undefined)
     if (main === undefined) return
-    // What is fixed stays fixed.
+    // Immutable fields must reject changes.
     const refusal = await world.target.api
       .patch('trackerclusters', NAMESPACE, main.metadata.name, { spec: { memory: '1Gi' } })
       .then(
@@ -214,14 +223,14 @@ export const quorum: Scenario = {
   usual: false,
   minutes: 10,
   async run(world) {
-    await beside(
+    await withCluster(
       world,
       'poor',
       { replicas: 3, storage: { size: '256Mi', retention: 'Delete' } },
       async () => {
-        await whole(world, 3, 180, 'poor')
+        await waitUntilHealthy(world, 3, 180, 'poor')
         const before = await statusOf(world, 'poor')
-        const outside = await users(world, 'poor')
+        const outside = await startUsers(world, 'poor')
         try {
           await sleep(2000)
           const lost = (before.members ?? []).map(({ name }) => name).filter((name) => name !== 'poor-0')
@@ -247,7 +256,7 @@ export const quorum: Scenario = {
               },
             },
           })
-          await whole(world, 3, 300, 'poor')
+          await waitUntilHealthy(world, 3, 300, 'poor')
           world.say(
             `  recovered ${((performance.now() - begin) / 1000).toFixed(0)} s after the loss was accepted`,
           )
@@ -271,11 +280,11 @@ export const backup: Scenario = {
   async run(world) {
     const claims = async (): Promise<void> => dropClaims(world, 'restored')
     try {
-      // The Job that saves it has to believe its certificate.
+      // TLS is required, so the backup Job has to trust the cluster's certificate.
       const saved = { storage: { size: '256Mi', retention: 'Delete' }, tls: { mode: 'required' } }
-      await beside(world, 'saved', saved, async () => {
-        await whole(world, 1, 120, 'saved')
-        const outside = await users(world, 'saved')
+      await withCluster(world, 'saved', saved, async () => {
+        await waitUntilHealthy(world, 1, 120, 'saved')
+        const outside = await startUsers(world, 'saved')
         await sleep(5000)
         outside.stop()
         await sleep(1000)
@@ -297,12 +306,12 @@ export const backup: Scenario = {
           torrents?: number
         }
         await world.target.api.remove('trackerclusters', NAMESPACE, 'saved')
-        await gone(world, 'saved')
-        await make(world, 'restored', {
+        await waitUntilDeleted(world, 'saved')
+        await createCluster(world, 'restored', {
           restoreFrom: { backup: 'saved' },
           storage: { size: '256Mi', retention: 'Delete' },
         })
-        await whole(world, 1, 180, 'restored')
+        await waitUntilHealthy(world, 1, 180, 'restored')
         await waitFor('the same peers', 60, async () => {
           const status = (await clusterOf(world, 'restored')).status as { peers?: number; torrents?: number }
           if (peers === undefined || peers === 0) return 'the saved cluster had no peers at all'
@@ -314,7 +323,7 @@ export const backup: Scenario = {
     } finally {
       await world.target.api.remove('trackerclusters', NAMESPACE, 'restored')
       await world.target.api.remove('trackerbackups', NAMESPACE, 'saved')
-      await gone(world, 'restored')
+      await waitUntilDeleted(world, 'restored')
       await claims()
     }
   },

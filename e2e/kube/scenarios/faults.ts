@@ -1,5 +1,6 @@
-// What goes wrong by itself: pods, nodes, networks, disks, the operator. Whatever it is, users go on
-// announcing, and nothing that was acknowledged is lost. Refuses: faults that do not end.
+// Fault scenarios on Kubernetes: lost pods, nodes, networks, disks and operator, plus network key rotation.
+// Clients keep announcing throughout, and no acknowledged announce may be lost. Every fault is undone before
+// its scenario ends.
 
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,72 +8,82 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { runProgram } from '../lab.ts'
 import {
   CLUSTER,
-  event,
   followerOf,
   leaderOf,
+  measureEvent,
   NAMESPACE,
   nodeOf,
-  notWhole,
   type Scenario,
+  type ScenarioContext,
   setSpec,
   statusOf,
-  type World,
+  unhealthyReason,
   waitFor,
-  whole,
+  waitUntilHealthy,
 } from '../world.ts'
 import { rollOut } from './upgrade.ts'
 
-/** The pod is another one by now, and all is whole. */
-const replaced = async (world: World, pod: string, uid: string | undefined, replicas = 3): Promise<void> => {
+/** Waits until the pod has been recreated with a new UID and the cluster is healthy. */
+const waitUntilReplaced = async (
+  world: ScenarioContext,
+  pod: string,
+  uid: string | undefined,
+  replicas = 3,
+): Promise<void> => {
   await waitFor(`${pod} made anew`, 60, async () => {
     const now = await world.target.api.get('pods', NAMESPACE, pod)
     return now !== undefined && now.metadata.uid !== uid ? undefined : `${pod} is still the old one`
   })
-  await whole(world, replicas, 120)
+  await waitUntilHealthy(world, replicas, 120)
 }
 
-const uidOf = async (world: World, pod: string): Promise<string | undefined> =>
+const uidOf = async (world: ScenarioContext, pod: string): Promise<string | undefined> =>
   (await world.target.api.get('pods', NAMESPACE, pod))?.metadata.uid
 
-const deletePod = async (world: World, what: string, pod: string): Promise<void> => {
+const deletePod = async (world: ScenarioContext, what: string, pod: string): Promise<void> => {
   const uid = await uidOf(world, pod)
-  await event(
+  await measureEvent(
     world,
     what,
     () => world.target.api.remove('pods', NAMESPACE, pod),
-    () => replaced(world, pod, uid),
+    () => waitUntilReplaced(world, pod, uid),
   )
 }
 
-/** A replica's process dies without a word; its container is started again in the same pod. */
-async function crash(world: World, pod: string): Promise<void> {
+/** Kills a replica's process abruptly. The kubelet restarts the container in the same pod. */
+async function crash(world: ScenarioContext, pod: string): Promise<void> {
   const id = (await containerOf(world, pod)).replace('containerd://', '')
   if (id === '') throw new Error(`${pod} does not run`)
   await world.target.lab!.crash(await nodeOf(world, pod), id)
 }
 
 /**
- * Another container than before runs, of the same pod or of one in its place, and is ready; and all is whole.
- * What the operator says may be older: it may have been on the node that was lost.
+ * Waits until a new container, in the same or a replacement pod, is ready and the cluster is healthy. The
+ * operator's status alone could be stale, because the operator may have been on the lost node.
  */
-async function restarted(world: World, pod: string, before: string, replicas: number): Promise<void> {
+async function waitUntilRestarted(
+  world: ScenarioContext,
+  pod: string,
+  before: string,
+  replicas: number,
+): Promise<void> {
   await waitFor(`${pod} started again`, 120, async () => {
     const { containerID = '', ready = false } = await containerStatusOf(world, pod)
     if (containerID === '' || containerID === before) return `${pod} has not been started again`
     return ready ? undefined : `${pod} has been started again, and is not ready`
   })
-  await whole(world, replicas, 120)
+  await waitUntilHealthy(world, replicas, 120)
 }
 
 type ContainerStatus = { readonly name?: string; readonly containerID?: string; readonly ready?: boolean }
 
-async function containerStatusOf(world: World, pod: string): Promise<ContainerStatus> {
+async function containerStatusOf(world: ScenarioContext, pod: string): Promise<ContainerStatus> {
   const found = await world.target.api.get('pods', NAMESPACE, pod)
   const all = (found?.status?.containerStatuses ?? []) as ContainerStatus[]
   return all.find((one) => one.name === 'tracker') ?? {}
 }
 
-const containerOf = async (world: World, pod: string): Promise<string> =>
+const containerOf = async (world: ScenarioContext, pod: string): Promise<string> =>
   (await containerStatusOf(world, pod)).containerID ?? ''
 
 export const crashes: Scenario = {
@@ -86,13 +97,13 @@ export const crashes: Scenario = {
       ['leader crashes', await leaderOf(world)],
       ['follower crashes', ''],
     ] as const) {
-      const who = pod === '' ? await followerOf(world) : pod
-      const before = await containerOf(world, who)
-      await event(
+      const victim = pod === '' ? await followerOf(world) : pod
+      const before = await containerOf(world, victim)
+      await measureEvent(
         world,
         what,
-        () => crash(world, who),
-        () => restarted(world, who, before, 3),
+        () => crash(world, victim),
+        () => waitUntilRestarted(world, victim, before, 3),
       )
     }
   },
@@ -109,15 +120,19 @@ export const pods: Scenario = {
   },
 }
 
-export const nodeReady = async (world: World, node: string, wanted: boolean): Promise<string | undefined> => {
+export const nodeReady = async (
+  world: ScenarioContext,
+  node: string,
+  wanted: boolean,
+): Promise<string | undefined> => {
   const found = await world.target.api.get('nodes', '', node)
   const ready = found?.status?.conditions?.find((one) => one.type === 'Ready')?.status === 'True'
   return ready === wanted ? undefined : `${node} is ${ready ? 'ready' : 'not ready'}`
 }
 
-/** A node is gone; Kubernetes notices; it comes back. */
+/** Takes a pod's node down, waits for Kubernetes to notice, and brings the node back. */
 async function loseNode(
-  world: World,
+  world: ScenarioContext,
   what: string,
   pod: string,
   verbs: ['kill', 'start'] | ['cut', 'heal'],
@@ -127,7 +142,7 @@ async function loseNode(
   const before = await containerOf(world, pod)
   let seen = 0
   const begin = performance.now()
-  await event(
+  await measureEvent(
     world,
     `${what} (${node})`,
     () => lab.act(verbs[0], node),
@@ -138,15 +153,15 @@ async function loseNode(
     },
     async () => `Kubernetes noticed after ${(seen / 1000).toFixed(1)} s`,
   ).finally(() => lab.act(verbs[1], node))
-  await event(
+  await measureEvent(
     world,
     `${node} is back`,
     async () => {},
     async () => {
       await waitFor(`${node} ready`, 60, () => nodeReady(world, node, true))
-      // Until the node has looked at its pods, they count as what they were before the cut.
-      if (verbs[0] === 'kill') await restarted(world, pod, before, 3)
-      else await whole(world, 3, 150)
+      // After a power cut, pods keep their old status until the kubelet has resynced them.
+      if (verbs[0] === 'kill') await waitUntilRestarted(world, pod, before, 3)
+      else await waitUntilHealthy(world, 3, 150)
     },
   )
 }
@@ -164,10 +179,10 @@ export const power: Scenario = {
 }
 
 /**
- * Asks a pod from its own node, where a network cut does not show: connect, then scrapes; prints what
- * came back.
+ * Source of a client that queries a pod from its own node, which a network partition does not affect. It
+ * connects, then scrapes repeatedly, and prints the time of each response.
  */
-const ASK = `
+const PROBE_CLIENT_SOURCE = `
 const [address, at] = process.argv.slice(1)
 const socket = require('node:dgram').createSocket('udp4')
 let answers = 0
@@ -201,11 +216,11 @@ export const cut: Scenario = {
     const address = String(pod?.status?.podIP)
     let stale: Promise<{ out: string }> | undefined
     let cutAt = 0
-    await event(
+    await measureEvent(
       world,
       `network cut, the leader's node (${node})`,
       async () => {
-        stale = runProgram([...lab.on(node), process.execPath, '-e', ASK, address, '14000'], {
+        stale = runProgram([...lab.on(node), process.execPath, '-e', PROBE_CLIENT_SOURCE, address, '14000'], {
           env: lab.env,
           timeoutMs: 30_000,
         })
@@ -228,18 +243,19 @@ export const cut: Scenario = {
     const times = [...out.matchAll(/^(\d{13}) /gm)].map((match) => Number(match[1]))
     if (!times.some((at) => at < cutAt))
       throw new Error('the leader did not answer its own node before the cut')
-    // A lease is at most 0.9 x 19 ticks of 100 ms; what was read before may be sent a little later.
+    // A lease lasts at most 0.9 x 19 ticks of 100 ms. Allow some more for responses that were already
+    // prepared.
     const late = times.filter((at) => at > cutAt + 2500)
     if (late.length > 0)
       throw new Error(
         `the leader that was cut off answered ${late.length} times, last ${late.at(-1)! - cutAt} ms after the cut`,
       )
     world.say(`  the leader that was cut off answered last ${Math.max(...times) - cutAt} ms after the cut`)
-    await event(
+    await measureEvent(
       world,
       `${node} is back`,
       async () => {},
-      () => whole(world, 3, 150),
+      () => waitUntilHealthy(world, 3, 150),
     )
   },
 }
@@ -254,7 +270,7 @@ export const disk: Scenario = {
     const before = await statusOf(world)
     const idBefore = before.members?.find((one) => one.name === pod)?.id
     const claim = `data-${pod}`
-    await event(
+    await measureEvent(
       world,
       `disk of ${pod} lost`,
       async () => {
@@ -270,7 +286,7 @@ export const disk: Scenario = {
           const status = await statusOf(world)
           const id = status.members?.find((one) => one.name === pod)?.id
           if (id === undefined || id === idBefore) return `${pod} is member ${id}, as before`
-          return notWhole(world, 3)
+          return unhealthyReason(world, 3)
         }),
     )
     if ((await statusOf(world)).clusterID !== before.clusterID) throw new Error('the cluster is another one')
@@ -284,37 +300,35 @@ export const two: Scenario = {
   lab: true,
   minutes: 6,
   async run(world) {
-    await event(
+    await measureEvent(
       world,
       '3 -> 5',
       () => setSpec(world, { replicas: 5 }),
-      () => whole(world, 5, 180),
+      () => waitUntilHealthy(world, 5, 180),
     )
     const lost = [await leaderOf(world), await followerOf(world)]
     const before = await Promise.all(lost.map((pod) => containerOf(world, pod)))
-    await event(
+    await measureEvent(
       world,
       `${lost.join(' and ')} crash`,
       async () => {
         await Promise.all(lost.map((pod) => crash(world, pod)))
       },
       async () => {
-        for (const [i, pod] of lost.entries()) await restarted(world, pod, before[i]!, 5)
+        for (const [i, pod] of lost.entries()) await waitUntilRestarted(world, pod, before[i]!, 5)
       },
     )
-    await event(
+    await measureEvent(
       world,
       '5 -> 3',
       () => setSpec(world, { replicas: 3 }),
-      () => whole(world, 3, 180),
+      () => waitUntilHealthy(world, 3, 180),
     )
   },
 }
 
-/**
- * All pods of the operator at once, as soon as its step count in status has moved a drawn number of times.
- */
-async function killOperator(world: World): Promise<void> {
+/** Deletes all operator pods without a grace period, after a random delay of 0.3 to 6.3 seconds. */
+async function killOperator(world: ScenarioContext): Promise<void> {
   const waitMs = 300 + world.random.below(6000)
   await sleep(waitMs)
   const found = await world.target.api.list('pods', NAMESPACE, 'app.kubernetes.io/name=skep-operator')
@@ -336,7 +350,7 @@ export const operator: Scenario = {
     const { next } = world.target.images
     const killed = async (what: string, begin: () => Promise<void>, replicas: number): Promise<void> => {
       let killing: Promise<void> | undefined
-      await event(
+      await measureEvent(
         world,
         `${what}, operator killed`,
         async () => {
@@ -345,7 +359,7 @@ export const operator: Scenario = {
         },
         async () => {
           await killing
-          await whole(world, replicas, 240)
+          await waitUntilHealthy(world, replicas, 240)
         },
       )
     }
@@ -374,7 +388,7 @@ export const key: Scenario = {
       return JSON.stringify(found?.data ?? {})
     }
     const before = await secret()
-    await event(
+    await measureEvent(
       world,
       'network key rotated',
       () =>
@@ -386,7 +400,7 @@ export const key: Scenario = {
           const { networkKey } = await statusOf(world)
           if (networkKey?.rotation !== rotation || networkKey.phase !== 'Done')
             return `it is ${networkKey?.phase} of ${networkKey?.rotation}`
-          return notWhole(world, 3)
+          return unhealthyReason(world, 3)
         }),
     )
     if ((await secret()) === before) throw new Error('the key is still the same')

@@ -1,29 +1,28 @@
-// A cluster comes into being, grows and shrinks, follows its load.
-// Refuses: to assert times; they are in the table.
+// Lifecycle scenarios: install, manual scaling and autoscaling. Durations are reported but not asserted.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import {
   CLUSTER,
-  event,
+  measureEvent,
   NAMESPACE,
-  notWhole,
   RELEASE,
   rowText,
   type Scenario,
+  type ScenarioContext,
   setSpec,
-  type World,
+  unhealthyReason,
   waitFor,
-  whole,
+  waitUntilHealthy,
 } from '../world.ts'
 
-/** Ports of the nodes; within what an API server allows by default. */
+/** Node ports, within the API server's default range. */
 const UDP_PORT = 30_969
 export const HTTP_PORT = 30_868
 
 export const CHART = new URL('../../../charts/skep', import.meta.url).pathname
 
-/** Values as --set arguments, in the names that the chart has. */
-export function values(world: World, more: Readonly<Record<string, string>> = {}): string[] {
+/** Returns the chart values for the tests as `--set` arguments. */
+export function values(world: ScenarioContext, more: Readonly<Record<string, string>> = {}): string[] {
   const { repository, tag } = world.target.images
   const all: Record<string, string> = {
     'image.repository': repository,
@@ -39,9 +38,10 @@ export function values(world: World, more: Readonly<Record<string, string>> = {}
     'cluster.storage.size': '256Mi',
     'cluster.storage.retention': 'Delete',
     'cluster.memory': '128Mi',
-    // Without a request for CPU a pod gets next to nothing of a busy node.
+    // Without a CPU request, a pod gets almost no CPU time on a busy node.
     'cluster.resources.requests.cpu': '200m',
-    // Each replaced pod takes both times; users here look for ready endpoints four times a second.
+    // Every pod replacement waits for both periods. They can be short, because the test's balancer polls
+    // endpoints four times per second.
     'cluster.pod.drainSeconds': '2',
     'cluster.rollout.settleSeconds': '1',
     ...more,
@@ -58,13 +58,13 @@ export const create: Scenario = {
     const { target } = world
     const begin = performance.now()
     if ((await target.api.get('trackerclusters', NAMESPACE, CLUSTER)) !== undefined) {
-      // Left by an earlier run: what follows goes on with it.
+      // Reuse the cluster that an earlier run left behind.
       await setSpec(world, { replicas: 3, image: { tag: target.images.tag }, autoscaling: null })
       world.outside = await target.users(NAMESPACE, `${CLUSTER}-udp`, world.random.below(1 << 30))
-      await whole(world, 3, 150)
+      await waitUntilHealthy(world, 3, 150)
       return
     }
-    // Browsers bring a token by TLS alone; all others go on as they are.
+    // Browsers may send a token only over TLS. Other clients keep using plain connections.
     const all = values(world, { 'cluster.tls.mode': 'optional' })
     const args = ['install', RELEASE, CHART, '--namespace', NAMESPACE, '--create-namespace', ...all]
     const done = await target.helm(args)
@@ -73,11 +73,11 @@ export const create: Scenario = {
     let first = 0
     await waitFor('the first answer', 120, async () => {
       const { answers } = await world.outside!.report()
-      if (answers === 0) return (await notWhole(world, 3)) ?? 'nobody answers'
+      if (answers === 0) return (await unhealthyReason(world, 3)) ?? 'nobody answers'
       first ||= performance.now() - begin
       return undefined
     })
-    await whole(world, 3, 150)
+    await waitUntilHealthy(world, 3, 150)
     const tookMs = performance.now() - begin
     const row = {
       ...{ scenario: 'create', event: 'helm install', tookMs, silenceMs: 0, worstMs: 0, unanswered: 0 },
@@ -85,22 +85,22 @@ export const create: Scenario = {
     }
     world.rows.push(row)
     world.say(rowText(row))
-    // The users' first swarms, before anything happens to them.
+    // Let the clients build up some swarms before the first fault.
     await sleep(3000)
     const report = await world.outside.check()
     if (report.faultCount > 0) throw new Error(report.faults.join('; '))
   },
 }
 
-const scaleTo = async (world: World, from: number, to: number): Promise<void> => {
-  await event(
+const scaleTo = async (world: ScenarioContext, from: number, to: number): Promise<void> => {
+  await measureEvent(
     world,
     `${from} -> ${to}`,
     async () => {
       const done = await world.target.kubectl(['-n', NAMESPACE, 'scale', `tc/${CLUSTER}`, `--replicas=${to}`])
       if (done.code !== 0) throw new Error(done.err.trim())
     },
-    () => whole(world, to, 180),
+    () => waitUntilHealthy(world, to, 180),
   )
 }
 
@@ -138,19 +138,19 @@ export const autoscale: Scenario = {
       upAfterSeconds: 5,
       downAfterSeconds: 10,
     }
-    await event(
+    await measureEvent(
       world,
       'load is high: 3 -> 4',
       () => setSpec(world, { autoscaling }),
-      () => whole(world, 4, 150),
+      () => waitUntilHealthy(world, 4, 150),
     )
-    await event(
+    await measureEvent(
       world,
       'load is low: 4 -> 3',
       () => setSpec(world, { autoscaling: { ...autoscaling, announcesPerSecondPerReplica: 100_000 } }),
-      () => whole(world, 3, 150),
+      () => waitUntilHealthy(world, 3, 150),
     )
     await setSpec(world, { autoscaling: null })
-    await whole(world, 3, 60)
+    await waitUntilHealthy(world, 3, 60)
   },
 }

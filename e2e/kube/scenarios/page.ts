@@ -1,30 +1,30 @@
-// The page as people open it after `helm install`: in Chromium on a host outside, through a node port, with a
-// token that is made as the chart's notes say. Refuses: a shorter way than theirs.
+// Opens the web UI as a user would after `helm install`: in Chromium on an external host, through a node
+// port, with a token created as the chart's notes describe.
 
 import { chromium, npmPackages } from '../../services/install.ts'
 import { runProgram } from '../lab.ts'
-import { leaderOf, nodeOf, patiently, type Scenario, type World } from '../world.ts'
+import { leaderOf, nodeOf, type Scenario, type ScenarioContext, scaledTimeout } from '../world.ts'
 import { ctl } from './certificates.ts'
 import { HTTP_PORT } from './life.ts'
 
 const PROGRAM = new URL('../browser.ts', import.meta.url).pathname
-const SEEN_MS = 60_000
+const BROWSER_TIMEOUT_MS = 60_000
 
-/** The text that matches `wanted` once `secret` was entered in the page at this path. */
+/** Opens `path`, enters `secret` in the field labeled `label`, and returns the text that matches `wanted`. */
 export async function browse(
-  world: World,
+  world: ScenarioContext,
   path: string,
   label: string,
   secret: string,
   wanted: string,
 ): Promise<string> {
-  // Hosts outside reach the cluster and nothing else: what is missing is fetched here.
+  // External hosts can reach only the cluster, so install the browser and its packages from here first.
   chromium()
   await npmPackages()
   const { outside, env, nodeAddress } = world.target.lab!
   const url = `https://${nodeAddress(await nodeOf(world, await leaderOf(world)))}:${HTTP_PORT}${path}`
   const command = [...outside, process.execPath, PROGRAM, url, label, secret, wanted]
-  const { code, out, err } = await runProgram(command, { env, timeoutMs: patiently(SEEN_MS) })
+  const { code, out, err } = await runProgram(command, { env, timeoutMs: scaledTimeout(BROWSER_TIMEOUT_MS) })
   if (code !== 0) throw new Error(`${url} does not show ${wanted}: ${err.trim().slice(0, 600)}`)
   return out
 }

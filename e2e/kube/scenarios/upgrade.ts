@@ -1,30 +1,30 @@
-// From one version to another: a released chart and image become those of this tree, go back by Helm, and
-// forward for good; and another tag of this tree's image. Users announce all the while. Refuses: to take a
-// version's own word for which image runs.
+// Upgrade scenarios, all under client load: from a released chart and image to this tree, rollback with Helm,
+// and a rollout between two tags of this tree's image. The running version is read from the pod specs, not
+// from what the replicas report.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { MAX_CLUSTER_VERSION } from '../../../tracker/swarm/level.ts'
 import type { Outside } from '../outside-link.ts'
 import {
   CLUSTER,
-  event,
   leaderOf,
+  measureEvent,
   NAMESPACE,
-  notWhole,
-  patiently,
   RELEASE,
   type Scenario,
+  type ScenarioContext,
+  scaledTimeout,
   setSpec,
   statusOf,
-  type World,
+  unhealthyReason,
   waitFor,
-  whole,
+  waitUntilHealthy,
 } from '../world.ts'
 import { CHART, values } from './life.ts'
 
 const HELM_MS = 180_000
-/** Replicas agree to the next level after so long, once the way back is given up. */
-const AGREE_AFTER = '5s'
+/** Delay before the replicas raise the cluster version, once rollback is no longer wanted. */
+const RAISE_VERSION_AFTER = '5s'
 const DEFINITIONS = ['trackerclusters', 'torrentpolicies', 'trackerbackups'].map((one) => `${one}.skep.dev`)
 const STATUS = ['ctl', 'status', '--json', '--network-key-file', '/etc/skep-key/network.key']
 
@@ -35,7 +35,7 @@ type Pod = {
   readonly restarts: number
 }
 
-async function podsOf(world: World): Promise<Pod[]> {
+async function podsOf(world: ScenarioContext): Promise<Pod[]> {
   const labels = `skep.dev/cluster=${CLUSTER},skep.dev/part=replica`
   const pods = await world.target.api.list('pods', NAMESPACE, labels)
   return pods.map(({ metadata, spec, status }) => {
@@ -47,21 +47,24 @@ async function podsOf(world: World): Promise<Pod[]> {
   })
 }
 
-/** All replicas run this tag's image. */
-const runs = (world: World, tag: string) => async (): Promise<string | undefined> => {
+/** Returns a check that all replicas run the image with this tag and the cluster is healthy. */
+const checkImage = (world: ScenarioContext, tag: string) => async (): Promise<string | undefined> => {
   const image = `${world.target.images.repository}:${tag}`
   const pods = await podsOf(world)
   const other = pods.find((pod) => pod.image !== image)
   const { members = [] } = await statusOf(world)
-  return other === undefined ? notWhole(world, members.length) : `${other.name} runs ${other.image}`
+  return other === undefined ? unhealthyReason(world, members.length) : `${other.name} runs ${other.image}`
 }
 
-/** `act` asks for other pods; then the leader must be the last one to go. `rest`: what is not so yet. */
+/**
+ * Triggers a rolling update with `act` and requires the leader to be replaced last. `pendingReason` returns
+ * what is still outstanding, or undefined when the update is complete.
+ */
 export async function roll(
-  world: World,
+  world: ScenarioContext,
   what: string,
   act: () => Promise<void>,
-  rest: () => Promise<string | undefined>,
+  pendingReason: () => Promise<string | undefined>,
 ): Promise<void> {
   const leader = await leaderOf(world)
   const replaced: string[] = []
@@ -70,11 +73,11 @@ export async function roll(
     const now = await podsOf(world)
     const before = (name: string): string | undefined => seen.find((pod) => pod.name === name)?.uid
     for (const { name, uid } of now) if (![undefined, uid].includes(before(name))) replaced.push(name)
-    // A pod that is away for a moment is remembered.
+    // Remember pods that are briefly absent from the list.
     seen = [...seen.filter((pod) => !now.some(({ name }) => name === pod.name)), ...now]
-    return rest()
+    return pendingReason()
   }
-  await event(
+  await measureEvent(
     world,
     what,
     act,
@@ -85,8 +88,8 @@ export async function roll(
     throw new Error(`the leader ${leader} was not the last one: ${replaced.join(', ')}`)
 }
 
-export const rollOut = (world: World, tag: string, what: string): Promise<void> =>
-  roll(world, what, () => setSpec(world, { image: { tag } }), runs(world, tag))
+export const rollOut = (world: ScenarioContext, tag: string, what: string): Promise<void> =>
+  roll(world, what, () => setSpec(world, { image: { tag } }), checkImage(world, tag))
 
 export const rollout: Scenario = {
   name: 'rollout',
@@ -101,20 +104,20 @@ export const rollout: Scenario = {
   },
 }
 
-export async function helm(world: World, ...args: string[]): Promise<void> {
+export async function helm(world: ScenarioContext, ...args: string[]): Promise<void> {
   const whole = [...args, '--namespace', NAMESPACE]
-  const done = await world.target.helm(whole, { timeoutMs: patiently(HELM_MS) })
+  const done = await world.target.helm(whole, { timeoutMs: scaledTimeout(HELM_MS) })
   if (done.code !== 0) throw new Error(`helm ${args[0]}: ${done.err.trim() || done.out.trim().slice(-600)}`)
 }
 
-/** The released chart with the released image, and users who are answered. */
-async function released(world: World, chart: string, tag: string): Promise<Outside> {
+/** Installs the released chart and image, and waits until clients get responses. */
+async function installRelease(world: ScenarioContext, chart: string, tag: string): Promise<Outside> {
   if ((await world.target.api.get('trackerclusters', NAMESPACE, CLUSTER)) !== undefined)
     throw new Error('a cluster is here already: an upgrade begins on a test cluster without one')
   await helm(world, 'install', RELEASE, chart, '--create-namespace', ...values(world, { 'image.tag': tag }))
   const outside = await world.target.users(NAMESPACE, `${CLUSTER}-udp`, world.random.below(1 << 30))
   world.outside = outside
-  await whole(world, 3, 240)
+  await waitUntilHealthy(world, 3, 240)
   await waitFor('an answer', 120, async () => {
     const { answers } = await outside.report()
     return answers === 0 ? 'nobody answers' : undefined
@@ -122,13 +125,13 @@ async function released(world: World, chart: string, tag: string): Promise<Outsi
   return outside
 }
 
-const toThisTree = (world: World, raiseAfter: string): Promise<void> => {
+const toThisTree = (world: ScenarioContext, raiseAfter: string): Promise<void> => {
   const more = { 'cluster.options.raise-level-after': raiseAfter }
   return helm(world, 'upgrade', RELEASE, CHART, ...values(world, more))
 }
 
-/** What each replica says of the rules that its log is read by. */
-async function levels(world: World): Promise<number[]> {
+/** Returns the cluster version that each replica reports. */
+async function clusterVersions(world: ScenarioContext): Promise<number[]> {
   const all: number[] = []
   for (const { name } of await podsOf(world)) {
     const done = await world.target.kubectl([
@@ -142,27 +145,27 @@ async function levels(world: World): Promise<number[]> {
       ...STATUS,
     ])
     if (done.code !== 0) throw new Error(`${name}: ${done.err.trim()}`)
-    // 0.1.0 says nothing of its level, the first one.
+    // Version 0.1.0 does not report a cluster version, and always uses 1.
     const { raft } = JSON.parse(done.out) as { raft: { clusterVersion?: number; level?: number } }
     all.push(raft.clusterVersion ?? raft.level ?? 1)
   }
   return all
 }
 
-async function levelIs(world: World, wanted: number): Promise<void> {
+async function waitForClusterVersion(world: ScenarioContext, wanted: number): Promise<void> {
   await waitFor(`level ${wanted} everywhere`, 90, async () => {
-    const all = await levels(world)
+    const all = await clusterVersions(world)
     return all.every((one) => one === wanted) ? undefined : `levels ${all.join(', ')}`
   })
 }
 
 /**
- * Older replicas refuse the new level: one of them tries in vain, the others serve, and the way out is the
- * new tag.
+ * Attempts a rollback after the cluster version was raised. The first downgraded replica must fail to start
+ * while the others keep serving, and restoring the new tag must recover the cluster.
  */
-async function tooLate(world: World, older: string, tag: string): Promise<void> {
+async function attemptLateRollback(world: ScenarioContext, older: string, tag: string): Promise<void> {
   let refused: Pod | undefined
-  await event(
+  await measureEvent(
     world,
     `too late for ${older}, and ${tag} again`,
     async () => {
@@ -179,32 +182,35 @@ async function tooLate(world: World, older: string, tag: string): Promise<void> 
         throw new Error(`${refused!.name} was refused, and yet the next one went: ${JSON.stringify(more)}`)
       await setSpec(world, { image: { tag } })
     },
-    () => waitFor(`all replicas at ${tag}`, 240, runs(world, tag)),
+    () => waitFor(`all replicas at ${tag}`, 240, checkImage(world, tag)),
     async () => `${refused!.name} was refused`,
   )
 }
 
-/** What both upgrades begin with, and how they end. */
-async function fromRelease(world: World, go: (tag: string, older: string) => Promise<void>): Promise<void> {
+/** Installs the released version, runs `go`, and waits for the cluster version to be raised. */
+async function fromRelease(
+  world: ScenarioContext,
+  go: (tag: string, older: string) => Promise<void>,
+): Promise<void> {
   const { tag, older } = world.target.images
   if (older === undefined) throw new Error('there is no image of an older version: why was said above')
-  await released(world, older.chart, older.tag)
-  // Something to lose before anything happens.
+  await installRelease(world, older.chart, older.tag)
+  // Accumulate some data before the upgrade.
   await sleep(3000)
   await go(tag, older.tag)
-  await event(
+  await measureEvent(
     world,
     'the level rises',
     async () => {},
-    () => levelIs(world, MAX_CLUSTER_VERSION),
+    () => waitForClusterVersion(world, MAX_CLUSTER_VERSION),
   )
 }
 
-async function takeAway(world: World): Promise<void> {
+async function uninstallRelease(world: ScenarioContext): Promise<void> {
   world.outside?.stop()
   world.outside = undefined
   await helm(world, 'uninstall', RELEASE, '--wait', '--timeout', '150s')
-  // Only of a cluster of our own: others may have more of them.
+  // Delete the CRDs only on the test cluster. On another cluster, other releases may use them.
   if (world.target.lab === undefined) return
   const done = await world.target.kubectl(['delete', 'crd', ...DEFINITIONS])
   if (done.code !== 0) throw new Error(done.err.trim())
@@ -221,11 +227,11 @@ export const upgrade: Scenario = {
       roll(
         world,
         `helm upgrade from ${older} to ${tag}`,
-        () => toThisTree(world, AGREE_AFTER),
-        runs(world, tag),
+        () => toThisTree(world, RAISE_VERSION_AFTER),
+        checkImage(world, tag),
       ),
     ),
-  end: takeAway,
+  end: uninstallRelease,
 }
 
 export const rollback: Scenario = {
@@ -236,16 +242,21 @@ export const rollback: Scenario = {
   minutes: 12,
   async run(world) {
     await fromRelease(world, async (tag, older) => {
-      const kept = (await levels(world))[0]!
+      const kept = (await clusterVersions(world))[0]!
       const keeping = `helm upgrade from ${older} to ${tag}`
-      await roll(world, keeping, () => toThisTree(world, 'never'), runs(world, tag))
-      await levelIs(world, kept)
+      await roll(world, keeping, () => toThisTree(world, 'never'), checkImage(world, tag))
+      await waitForClusterVersion(world, kept)
       const back = `helm rollback to ${older}`
-      await roll(world, back, () => helm(world, 'rollback', RELEASE, '1'), runs(world, older))
-      await roll(world, `and to ${tag} for good`, () => toThisTree(world, AGREE_AFTER), runs(world, tag))
+      await roll(world, back, () => helm(world, 'rollback', RELEASE, '1'), checkImage(world, older))
+      await roll(
+        world,
+        `and to ${tag} for good`,
+        () => toThisTree(world, RAISE_VERSION_AFTER),
+        checkImage(world, tag),
+      )
     })
     const { tag, older } = world.target.images
-    await tooLate(world, older!.tag, tag)
+    await attemptLateRollback(world, older!.tag, tag)
   },
-  end: takeAway,
+  end: uninstallRelease,
 }

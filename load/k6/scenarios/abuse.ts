@@ -1,12 +1,13 @@
-// Honest peers beside others that ask far too much, from addresses of their own: joins that make new
-// torrents, scrapes without end, the same peer over and over. The honest ones must not feel it; what becomes
-// of the others is the tracker's business. RATE: requests a second of the bad ones; there are a tenth as
-// many good ones.
+// Legitimate peers alongside abusive ones on separate addresses. The abusers create new torrents, scrape
+// constantly and repeat the same joins. The thresholds require that the legitimate peers are unaffected,
+// however the tracker treats the abusers.
+//
+// RATE: abusive requests per second. The legitimate rate is a tenth of it.
 
 import execution from 'k6/execution'
 import {
   arrivals,
-  BATCHES_A_SECOND,
+  BATCHES_PER_SECOND,
   P99,
   rateOr,
   SPREAD_MILLISECONDS,
@@ -17,13 +18,13 @@ import { Tracker } from '../tracker.ts'
 
 const PEERS = 5000
 const MIX = { torrents: 100, seeders: 0.5, numwant: 50 }
-const each = Math.max(1, Math.round(rateOr(5000) / BATCHES_A_SECOND / 10))
+const batchSize = Math.max(1, Math.round(rateOr(5000) / BATCHES_PER_SECOND / 10))
 const bad = { firstTorrent: 1000, latencies: 'none', spreadMilliseconds: SPREAD_MILLISECONDS } as const
 
 export const options = {
   scenarios: {
-    honest: arrivals(BATCHES_A_SECOND),
-    abuse: { ...arrivals(BATCHES_A_SECOND), exec: 'flood' },
+    honest: arrivals(BATCHES_PER_SECOND),
+    abuse: { ...arrivals(BATCHES_PER_SECOND), exec: 'flood' },
   },
   thresholds: {
     ...thresholds(),
@@ -36,8 +37,8 @@ export const options = {
 }
 
 const tracker = new Tracker(TARGET)
-/** The bridge gives them other addresses. */
-const crowd = new Tracker(TARGET, 1)
+/** The abusers. The bridge gives this population its own source addresses. */
+const abusers = new Tracker(TARGET, 1)
 
 export async function setup(): Promise<void> {
   await tracker.check()
@@ -45,17 +46,17 @@ export async function setup(): Promise<void> {
 }
 
 export async function run(): Promise<void> {
-  const firstPeer = (execution.scenario.iterationInTest * each) % PEERS
-  await tracker.many(each, { ...MIX, firstPeer, spreadMilliseconds: SPREAD_MILLISECONDS })
+  const firstPeer = (execution.scenario.iterationInTest * batchSize) % PEERS
+  await tracker.many(batchSize, { ...MIX, firstPeer, spreadMilliseconds: SPREAD_MILLISECONDS })
 }
 
 export async function flood(): Promise<void> {
-  const turn = execution.scenario.iterationInTest
-  const firstPeer = turn * each * 3
+  const iteration = execution.scenario.iterationInTest
+  const firstPeer = iteration * batchSize * 3
   await Promise.all([
-    crowd.many(each * 3, { ...bad, firstPeer, event: 'started', torrents: 100_000 }),
-    crowd.many(each * 3, { ...bad, firstPeer, scrape: 15, torrents: 100_000 }),
-    crowd.many(each * 4, { ...bad, event: 'started', numwant: 1000 }),
+    abusers.many(batchSize * 3, { ...bad, firstPeer, event: 'started', torrents: 100_000 }),
+    abusers.many(batchSize * 3, { ...bad, firstPeer, scrape: 15, torrents: 100_000 }),
+    abusers.many(batchSize * 4, { ...bad, event: 'started', numwant: 1000 }),
   ])
 }
 

@@ -1,17 +1,19 @@
-// Peers come and go: as many leave as join, and the swarms stay as large as they are. Every announce is a
-// change. RATE: joins a second, and as many leaves.
+// Peers join and leave at the same rate, so the total stays constant. Every announce changes the tracker's
+// state.
+//
+// RATE: joins per second. There are as many leaves.
 
 import { check } from 'k6'
 import execution from 'k6/execution'
-import { arrivals, BATCHES_A_SECOND, rateOr, SPREAD_MILLISECONDS, TARGET, thresholds } from '../settings.ts'
+import { arrivals, BATCHES_PER_SECOND, rateOr, SPREAD_MILLISECONDS, TARGET, thresholds } from '../settings.ts'
 import { Tracker } from '../tracker.ts'
 
 const PEERS = 10_000
 const MIX = { torrents: 100, seeders: 0.3, numwant: 50 }
-const each = Math.max(1, Math.round(rateOr(500) / BATCHES_A_SECOND))
+const batchSize = Math.max(1, Math.round(rateOr(500) / BATCHES_PER_SECOND))
 
 export const options = {
-  scenarios: { churn: arrivals(BATCHES_A_SECOND) },
+  scenarios: { churn: arrivals(BATCHES_PER_SECOND) },
   thresholds: thresholds({ checks: ['rate==1'], tracker_peers_per_announce: ['value>0'] }),
 }
 
@@ -23,11 +25,11 @@ export async function setup(): Promise<void> {
 }
 
 export async function run(): Promise<void> {
-  const firstPeer = execution.scenario.iterationInTest * each
+  const firstPeer = execution.scenario.iterationInTest * batchSize
   const mix = { ...MIX, spreadMilliseconds: SPREAD_MILLISECONDS }
   await Promise.all([
-    tracker.many(each, { ...mix, firstPeer: firstPeer + PEERS, event: 'started' }),
-    tracker.many(each, { ...mix, firstPeer, event: 'stopped' }),
+    tracker.many(batchSize, { ...mix, firstPeer: firstPeer + PEERS, event: 'started' }),
+    tracker.many(batchSize, { ...mix, firstPeer, event: 'stopped' }),
   ])
 }
 

@@ -1,11 +1,13 @@
-// A release: one torrent, nobody there, and at the end of the test everybody. In the end the tracker is
-// asked how many it counts. RATE: peers that join a second; without it 100,000 come in all.
+// A flash crowd: one torrent starts empty, and peers join throughout the test. At the end, a scrape checks
+// the tracker's count.
+//
+// RATE: joins per second. By default, 100,000 peers join in total.
 
 import { check } from 'k6'
 import execution from 'k6/execution'
 import {
   arrivals,
-  BATCHES_A_SECOND,
+  BATCHES_PER_SECOND,
   rateOr,
   SECONDS,
   SPREAD_MILLISECONDS,
@@ -15,12 +17,12 @@ import {
 import { Tracker } from '../tracker.ts'
 
 const CROWD = 100_000
-/** From one address no more peers can be told apart: they have a port each. */
+/** Maximum number of distinct peers on one address, because each needs its own port. */
 const PORTS = 64_000
-const each = Math.max(1, Math.round(rateOr(CROWD / SECONDS) / BATCHES_A_SECOND))
+const batchSize = Math.max(1, Math.round(rateOr(CROWD / SECONDS) / BATCHES_PER_SECOND))
 
 export const options = {
-  scenarios: { 'flash-crowd': arrivals(BATCHES_A_SECOND) },
+  scenarios: { 'flash-crowd': arrivals(BATCHES_PER_SECOND) },
   thresholds: thresholds({ checks: ['rate==1'], tracker_peers_per_announce: ['value>0'] }),
 }
 
@@ -32,8 +34,8 @@ export async function setup(): Promise<void> {
 }
 
 export async function run(): Promise<void> {
-  await tracker.many(each, {
-    firstPeer: execution.scenario.iterationInTest * each,
+  await tracker.many(batchSize, {
+    firstPeer: execution.scenario.iterationInTest * batchSize,
     event: 'started',
     numwant: 50,
     seeders: 0.05,
@@ -43,7 +45,9 @@ export async function run(): Promise<void> {
 
 export async function teardown(): Promise<void> {
   const { leechers, seeders } = await tracker.scrape()
-  const came = each * BATCHES_A_SECOND * SECONDS
-  check(leechers + seeders, { 'the tracker counts the crowd': (all) => all >= 0.99 * Math.min(came, PORTS) })
+  const joined = batchSize * BATCHES_PER_SECOND * SECONDS
+  check(leechers + seeders, {
+    'the tracker counts the crowd': (all) => all >= 0.99 * Math.min(joined, PORTS),
+  })
   tracker.report()
 }

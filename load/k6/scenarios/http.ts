@@ -1,5 +1,7 @@
-// Announces over HTTP (BEP 3, compact as of BEP 23), one an iteration, with k6's own client: no bridge is
-// needed. RATE: announces a second.
+// HTTP announces (BEP 3) with compact responses (BEP 23), one per iteration. It uses k6's own HTTP client and
+// needs no bridge.
+//
+// RATE: announces per second.
 
 import { check } from 'k6'
 import execution from 'k6/execution'
@@ -21,17 +23,17 @@ export const options = {
 }
 
 export function run(): void {
-  const turn = execution.scenario.iterationInTest
-  const peer = turn % PEERS
+  const iteration = execution.scenario.iterationInTest
+  const peer = iteration % PEERS
   const query = [
     `info_hash=k6-torrent-${String(peer % TORRENTS).padStart(9, '0')}`,
     `peer_id=-K60100-${String(peer).padStart(12, '0')}`,
     `port=${1024 + peer}`,
     `uploaded=0&downloaded=0&left=${peer % 2}&compact=1&numwant=50`,
-    ...(turn < PEERS ? ['event=started'] : []),
+    ...(iteration < PEERS ? ['event=started'] : []),
   ]
-  const answer = http.get(`${URL}?${query.join('&')}`, { tags: { name: 'announce' }, timeout: '10s' })
-  check(answer, {
+  const response = http.get(`${URL}?${query.join('&')}`, { tags: { name: 'announce' }, timeout: '10s' })
+  check(response, {
     'a bencoded answer with an interval': ({ body }) => /^d.*8:intervali\d+e.*e$/s.test(String(body)),
     'no failure': ({ body }) => !String(body).includes('failure reason'),
   })

@@ -1,13 +1,17 @@
-// The whole life of two peers, in a torrent of their own: the first joins, the second hears of it,
-// downloads, seeds, and both leave. Each answer is held against what the tracker must know by then. RATE:
-// lives a second.
+// The full lifecycle of two peers in their own torrent. A seeder joins, a leecher finds it and completes, and
+// both leave. The responses are checked against the expected state at each step.
+//
+// RATE: lifecycles per second.
 
 import { check } from 'k6'
 import execution from 'k6/execution'
 import { arrivals, rateOr, TARGET, thresholds } from '../settings.ts'
 import { Tracker } from '../tracker.ts'
 
-/** A torrent is used again when its peers have long left; the first ones are those of other scenarios. */
+/**
+ * Torrent numbers are reused long after their peers have left. The numbers below this belong to other
+ * scenarios.
+ */
 const FIRST_TORRENT = 1000
 const TORRENTS = 9000
 const LEFT = 1 << 30
@@ -25,10 +29,10 @@ export async function setup(): Promise<void> {
 }
 
 export async function run(): Promise<void> {
-  const life = execution.scenario.iterationInTest
-  const torrent = FIRST_TORRENT + (life % TORRENTS)
-  const seeder = { torrent, peer: 2 * life }
-  const leecher = { torrent, peer: 2 * life + 1 }
+  const iteration = execution.scenario.iterationInTest
+  const torrent = FIRST_TORRENT + (iteration % TORRENTS)
+  const seeder = { torrent, peer: 2 * iteration }
+  const leecher = { torrent, peer: 2 * iteration + 1 }
   await tracker.announce({ ...seeder, event: 'started', left: 0 })
   const joined = await tracker.announce({ ...leecher, event: 'started', left: LEFT })
   check(joined, {

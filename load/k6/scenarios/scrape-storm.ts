@@ -1,10 +1,11 @@
-// Sites and clients that ask for the numbers of many torrents at once. RATE: scrapes a second, of ten
-// torrents each.
+// Many scrapes of several torrents each, as index sites and clients send them.
+//
+// RATE: scrapes per second, with ten torrents each.
 
 import execution from 'k6/execution'
 import {
   arrivals,
-  BATCHES_A_SECOND,
+  BATCHES_PER_SECOND,
   P99,
   rateOr,
   SPREAD_MILLISECONDS,
@@ -14,10 +15,10 @@ import {
 import { Tracker } from '../tracker.ts'
 
 const MIX = { torrents: 500, seeders: 0.5 }
-const each = Math.max(1, Math.round(rateOr(2000) / BATCHES_A_SECOND))
+const batchSize = Math.max(1, Math.round(rateOr(2000) / BATCHES_PER_SECOND))
 
 export const options = {
-  scenarios: { 'scrape-storm': arrivals(BATCHES_A_SECOND) },
+  scenarios: { 'scrape-storm': arrivals(BATCHES_PER_SECOND) },
   thresholds: thresholds({ tracker_scrape_duration: [`p(99)<${P99}`] }),
 }
 
@@ -29,8 +30,8 @@ export async function setup(): Promise<void> {
 }
 
 export async function run(): Promise<void> {
-  const firstPeer = execution.scenario.iterationInTest * each
-  await tracker.many(each, { ...MIX, firstPeer, scrape: 10, spreadMilliseconds: SPREAD_MILLISECONDS })
+  const firstPeer = execution.scenario.iterationInTest * batchSize
+  await tracker.many(batchSize, { ...MIX, firstPeer, scrape: 10, spreadMilliseconds: SPREAD_MILLISECONDS })
 }
 
 export function teardown(): void {

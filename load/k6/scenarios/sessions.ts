@@ -1,6 +1,7 @@
-// Peers as they come and go: each joins, asks again every second, and leaves, all by single announces with
-// an answer of their own. Twenty of a torrent hold one conversation with the tracker. RATE: peers that join a
-// second.
+// Peer sessions made of individual announces. Each peer joins, re-announces every second and leaves. The 20
+// peers of a torrent share one WebSocket to the bridge.
+//
+// RATE: peers that join per second.
 
 import { check } from 'k6'
 import execution from 'k6/execution'
@@ -8,16 +9,19 @@ import { converse } from '../conversation.ts'
 import { arrivals, rateOr, TARGET, thresholds } from '../settings.ts'
 import { Tracker } from '../tracker.ts'
 
-const TOGETHER = 20
-/** A torrent is used again when its peers have long left; the first ones are those of other scenarios. */
+const PEERS_PER_TORRENT = 20
+/**
+ * Torrent numbers are reused long after their peers have left. The numbers below this belong to other
+ * scenarios.
+ */
 const FIRST_TORRENT = 1000
 const TORRENTS = 9000
-/** Announces between joining and leaving, and the time between them. */
-const TIMES = 3
+/** Number of announces between joining and leaving. */
+const REANNOUNCES = 3
 const PAUSE_MILLISECONDS = 1000
 
 export const options = {
-  scenarios: { sessions: arrivals(Math.max(1, Math.round(rateOr(200) / TOGETHER))) },
+  scenarios: { sessions: arrivals(Math.max(1, Math.round(rateOr(200) / PEERS_PER_TORRENT))) },
   thresholds: thresholds({ checks: ['rate==1'] }),
 }
 
@@ -29,18 +33,21 @@ export async function setup(): Promise<void> {
 }
 
 export const run = (): Promise<void> =>
-  converse(tracker, async (talk) => {
+  converse(tracker, async (client) => {
     const session = execution.scenario.iterationInTest
     const torrent = FIRST_TORRENT + (session % TORRENTS)
-    const peers = Array.from({ length: TOGETHER }, (_, i) => ({ torrent, peer: session * TOGETHER + i }))
-    await Promise.all(peers.map((peer) => talk.announce({ ...peer, event: 'started' })))
-    for (let i = 0; i < TIMES; i++) {
+    const peers = Array.from({ length: PEERS_PER_TORRENT }, (_, i) => ({
+      torrent,
+      peer: session * PEERS_PER_TORRENT + i,
+    }))
+    await Promise.all(peers.map((peer) => client.announce({ ...peer, event: 'started' })))
+    for (let i = 0; i < REANNOUNCES; i++) {
       await new Promise<void>((fulfil) => setTimeout(fulfil, PAUSE_MILLISECONDS))
-      const answers = await Promise.all(peers.map((peer) => talk.announce(peer)))
-      check(answers, { 'each hears of the others': (all) => all.every((answer) => answer.peers > 0) })
+      const responses = await Promise.all(peers.map((peer) => client.announce(peer)))
+      check(responses, { 'each hears of the others': (all) => all.every((response) => response.peers > 0) })
     }
-    await Promise.all(peers.map((peer) => talk.announce({ ...peer, event: 'stopped' })))
-    check(await talk.scrape(torrent), {
+    await Promise.all(peers.map((peer) => client.announce({ ...peer, event: 'stopped' })))
+    check(await client.scrape(torrent), {
       'who has left is gone': ({ seeders, leechers }) => seeders + leechers === 0,
     })
   })

@@ -1,16 +1,17 @@
-// A population that the tracker knows announces again and again, evenly over time: what a tracker does all
-// day. RATE: announces a second.
+// Steady state: a known population re-announces at an even rate, which is a tracker's normal workload.
+//
+// RATE: announces per second.
 
 import execution from 'k6/execution'
-import { arrivals, BATCHES_A_SECOND, rateOr, SPREAD_MILLISECONDS, TARGET, thresholds } from '../settings.ts'
+import { arrivals, BATCHES_PER_SECOND, rateOr, SPREAD_MILLISECONDS, TARGET, thresholds } from '../settings.ts'
 import { Tracker } from '../tracker.ts'
 
 const PEERS = 20_000
 const MIX = { torrents: 500, seeders: 0.5, numwant: 50 }
-const each = Math.max(1, Math.round(rateOr(2000) / BATCHES_A_SECOND))
+const batchSize = Math.max(1, Math.round(rateOr(2000) / BATCHES_PER_SECOND))
 
 export const options = {
-  scenarios: { steady: arrivals(BATCHES_A_SECOND) },
+  scenarios: { steady: arrivals(BATCHES_PER_SECOND) },
   thresholds: thresholds({ tracker_peers_per_announce: ['value>0'] }),
 }
 
@@ -22,8 +23,8 @@ export async function setup(): Promise<void> {
 }
 
 export async function run(): Promise<void> {
-  const firstPeer = (execution.scenario.iterationInTest * each) % PEERS
-  await tracker.many(each, { ...MIX, firstPeer, spreadMilliseconds: SPREAD_MILLISECONDS })
+  const firstPeer = (execution.scenario.iterationInTest * batchSize) % PEERS
+  await tracker.many(batchSize, { ...MIX, firstPeer, spreadMilliseconds: SPREAD_MILLISECONDS })
 }
 
 export function teardown(): void {

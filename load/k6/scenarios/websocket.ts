@@ -1,5 +1,7 @@
-// Announces of browsers, by WebSocket as WebTorrent does, with k6's own client: no bridge is needed. Each
-// iteration is a page that opens, announces and closes. RATE: pages a second.
+// WebTorrent announces over WebSocket. It uses k6's own client and needs no bridge. Each iteration simulates
+// a browser page that connects, announces and disconnects.
+//
+// RATE: connections per second.
 
 import execution from 'k6/execution'
 import { Counter, Trend } from 'k6/metrics'
@@ -8,7 +10,7 @@ import { WebSocket } from '../websockets.ts'
 
 const URL = targetOr('ws://127.0.0.1:8168/announce')
 const TORRENTS = 100
-const PATIENCE_MILLISECONDS = 10_000
+const TIMEOUT_MILLISECONDS = 10_000
 
 const answered = new Counter('webtorrent_answered')
 const failed = new Counter('webtorrent_failed')
@@ -28,14 +30,14 @@ export async function run(): Promise<void> {
   const page = execution.scenario.iterationInTest
   const socket = new WebSocket(URL, null, { tags: { name: 'announce' } })
   const good = await new Promise<boolean>((fulfil) => {
-    const late = setTimeout(() => fulfil(false), PATIENCE_MILLISECONDS)
-    const end = (well: boolean): void => {
-      clearTimeout(late)
-      fulfil(well)
+    const timer = setTimeout(() => fulfil(false), TIMEOUT_MILLISECONDS)
+    const end = (ok: boolean): void => {
+      clearTimeout(timer)
+      fulfil(ok)
     }
-    let asked = 0
+    let sentAt = 0
     socket.onopen = () => {
-      asked = Date.now()
+      sentAt = Date.now()
       socket.send(
         JSON.stringify({
           action: 'announce',
@@ -47,9 +49,9 @@ export async function run(): Promise<void> {
       )
     }
     socket.onmessage = (message) => {
-      duration.add(Date.now() - asked)
-      const answer = JSON.parse(String(message?.data))
-      end(answer.action === 'announce' && answer.interval > 0)
+      duration.add(Date.now() - sentAt)
+      const response = JSON.parse(String(message?.data))
+      end(response.action === 'announce' && response.interval > 0)
     }
     socket.onerror = () => end(false)
     socket.onclose = () => end(false)

@@ -4,12 +4,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
-  type Answer,
-  decodeAnswer,
   decodeRequest,
+  decodeUdpResponse,
   EVENT_STARTED,
-  encodeAnswer,
   encodeRequest,
+  encodeUdpResponse,
+  type UdpResponse,
 } from '@skep/wire/udp-tracker.ts'
 import { Front, type Sent } from './front.ts'
 
@@ -33,7 +33,7 @@ function world() {
   const deliver = (sent: readonly Sent[], now: number): string[] =>
     sent.flatMap(({ to, bytes }) => {
       if (to !== null) {
-        const response = decodeAnswer(bytes, 4)
+        const response = decodeUdpResponse(bytes, 4)
         return response.kind === 'refused' ? [] : [`${to}: ${response.kind} ${response.transactionId}`]
       }
       const request = decodeRequest(bytes)
@@ -42,11 +42,11 @@ function world() {
       const { transactionId } = request
       if (cluster.silent) return []
       if (request.kind !== 'connect' && request.connectionId !== cluster.id) return []
-      const response: Answer =
+      const response: UdpResponse =
         request.kind === 'connect'
           ? { kind: 'connect', transactionId, connectionId: cluster.id }
           : { kind: 'announce', transactionId, intervalSeconds: 60, seeders: 1, leechers: 2, peers: [] }
-      return deliver(front.takeAnswer(encodeAnswer(response, 4), now), now)
+      return deliver(front.takeAnswer(encodeUdpResponse(response, 4), now), now)
     })
   return {
     ...{ front, cluster },
@@ -113,7 +113,7 @@ test('pending requests are resent after switching to another upstream', () => {
   Object.assign(w.cluster, { silent: false, id: 7n })
   const sent = w.front.turnElsewhere(4000)
   assert.equal(sent.length, 1)
-  const response = encodeAnswer(
+  const response = encodeUdpResponse(
     { kind: 'connect', transactionId: decodeTransaction(sent[0]!), connectionId: 7n },
     4,
   )

@@ -9,8 +9,8 @@ import {
   CONNECT,
   CONNECT_BYTES,
   ERROR,
-  encodeAnswer,
   encodeRequest,
+  encodeUdpResponse,
   MAGIC,
   SCRAPE,
 } from '@skep/wire/udp-tracker.ts'
@@ -85,7 +85,10 @@ export class Front {
       return [
         {
           to: client,
-          bytes: encodeAnswer({ kind: 'connect', transactionId: transaction, connectionId: LOCAL_ID }, 4),
+          bytes: encodeUdpResponse(
+            { kind: 'connect', transactionId: transaction, connectionId: LOCAL_ID },
+            4,
+          ),
         },
       ]
     }

@@ -8,14 +8,8 @@ import { createHash, randomInt } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
 import type { Endpoint } from '@skep/cli/values.ts'
 import { decodeLocalAnnounce, LSD_GROUP_4, LSD_GROUP_6, LSD_PORT } from '@skep/wire/lsd.ts'
-import {
-  mappedAddress,
-  PROXY_V2_MOST_BYTES,
-  ProxyHeader,
-  SPP,
-  writeProxyV2,
-} from '@skep/wire/proxy-header.ts'
-import { decodeAnswer, EVENT_NONE, EVENT_STOPPED, encodeRequest } from '@skep/wire/udp-tracker.ts'
+import { MAX_PROXY_V2_BYTES, mappedAddress, ProxyHeader, SPP, writeProxyV2 } from '@skep/wire/proxy-header.ts'
+import { decodeUdpResponse, EVENT_NONE, EVENT_STOPPED, encodeRequest } from '@skep/wire/udp-tracker.ts'
 import type { Counts } from '../counters.ts'
 import type { Facts } from '../facts.ts'
 import { groupsOn, type Link } from '../links.ts'
@@ -175,7 +169,7 @@ export class Bridge {
     )
     const client = mappedAddress(peer.address)!
     const group = mappedAddress(peer.address.includes(':') ? LSD_GROUP_6 : LSD_GROUP_4)!
-    const out = new Uint8Array(PROXY_V2_MOST_BYTES + bytes.length)
+    const out = new Uint8Array(MAX_PROXY_V2_BYTES + bytes.length)
     const head = writeProxyV2(out, 0, client, peer.port, group, LSD_PORT, atMs)
     out.set(bytes, head)
     this.toReplica?.send(out.subarray(0, head + bytes.length), replica.port, replica.host, () => {})
@@ -184,7 +178,7 @@ export class Bridge {
   private onResponse(bytes: Uint8Array): void {
     const { header, parts, waiting } = this
     const head = header.read(bytes, 0, bytes.length)
-    const response = decodeAnswer(bytes.subarray(head), 4)
+    const response = decodeUdpResponse(bytes.subarray(head), 4)
     if (head === 0 || header.kind !== SPP || response.kind === 'refused') return
     const request = waiting.get(response.transactionId >>> 0)
     if (request === undefined) return
