@@ -127,6 +127,19 @@ describe('sharing and adoption', CONCURRENT, () => {
     f.assertFile(join(f.outside, 'library.mkv'), data)
   })
 
+  test('a download stays if a crash has interrupted publishing it', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), album()]
+    await f.download(torrent)
+    const published = await f.publish('album/one.flac')
+    // While it is paused, the torrent is as far from its first start as it is in the startup queue.
+    await f.run('pause', published)
+    await f.stop()
+    fs.rmSync(join(f.home, 'data/torrents', `${published.infoHash}.files`))
+    await f.restart()
+    await f.removeData(torrent)
+    f.assertFiles({ 'album/one.flac': torrent.files[0]!.data })
+  })
+
   test('correct files that appear while the torrent waits for peers are adopted', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.add(torrent)

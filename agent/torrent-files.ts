@@ -47,9 +47,15 @@ export class TorrentFiles {
     const { ledger } = this
     const { hasLedger, folder, from, whole } = this.owner.kept
     await ledger.load()
-    if (ledger.placed || hasLedger) return
-    const torrent = { root: folder, previousRoots: from, names: this.names, published: whole }
-    await importLegacy(ledger, torrent, await loadResume(ledger.contents, this.stateFile))
+    if (ledger.placed) return
+    if (!hasLedger) {
+      const torrent = { root: folder, previousRoots: from, names: this.names, published: whole }
+      await importLegacy(ledger, torrent, await loadResume(ledger.contents, this.stateFile))
+    } else if (whole) {
+      // A crash has interrupted `publish`. Other torrents must see these files before this one has started.
+      ledger.propose(folder, await defaultPaths(ledger.contents, folder, this.names), 'published')
+      ledger.placed = true
+    }
   }
 
   /** The options that open the torrent's storage with this ledger. */
