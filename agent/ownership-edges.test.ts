@@ -74,6 +74,24 @@ describe('files that share a piece', CONCURRENT, () => {
     f.assertFiles(mine)
   })
 
+  test("after a crash, a user's file in a shared piece does not disown its neighbor", async (t) => {
+    const [f, torrent] = [await Fixture.start(t), filmWithNfo()]
+    await f.add(torrent)
+    const base = join(f.home, 'data/torrents', torrent.infoHash)
+    const resume = fs.readFileSync(`${base}.resume`)
+    await f.fetch(torrent)
+    const ledger = fs.readFileSync(`${base}.files`)
+    await f.stop()
+    fs.writeFileSync(`${base}.resume`, resume)
+    fs.writeFileSync(`${base}.files`, ledger)
+    const mine = { 'Film/z.nfo': randomBytes(700) }
+    fs.rmSync(f.path('Film/z.nfo'))
+    f.write(mine)
+    await f.restart()
+    await f.removeData(torrent)
+    f.assertFiles(mine)
+  })
+
   test('an edited neighbor does not keep remove from deleting a file with new permissions', async (t) => {
     const [f, torrent] = [await Fixture.start(t), filmWithNfo()]
     await f.download(torrent)

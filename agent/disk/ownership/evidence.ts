@@ -1,12 +1,13 @@
 // Reads the pieces that fail their hash check, to tell holes and interrupted writes from another file's data.
 
 import { hasBit } from '../../torrent/bits.ts'
-import { type FileState, sameSizeAndTime } from '../file-state.ts'
+import { type FileState, hasId, sameSizeAndTime } from '../file-state.ts'
 import type { Folder } from '../folder.ts'
 import type { Stretch } from '../layout.ts'
 import type { Resume } from '../resume.ts'
 import type { Evidence } from './decide.ts'
 import { DataUnavailable } from './errors.ts'
+import { isWritable } from './ledger.ts'
 
 /** An interrupted write ends at a multiple of this within the file, or at a block boundary. */
 const PAGE_BYTES = 4096
@@ -82,9 +83,18 @@ export class EvidenceReader {
       evidence.nonzero = true
       if (!known || isExplained) continue
       evidence.unrecorded ||= saved?.partial.has(piece) !== true
-      evidence.foreign = !this.endsLikeAWrite(file) || fills.values().every((fill) => fill === 'dense')
+      evidence.foreign =
+        !this.endsLikeAWrite(file) ||
+        fills.entries().every(([one, fill]) => fill === 'dense' && (one === file || this.isOwn(one)))
     }
     return evidence
+  }
+
+  /** False for a file that the agent did not write. Its bytes can be why a shared piece fails. */
+  private isOwn(file: number): boolean {
+    const { role, id } = this.pieces.files.guard.ledger.files[file]!
+    const state = this.pieces.states[file]!
+    return role === 'legacy' || (isWritable(role) && state !== null && hasId(state, id))
   }
 
   private isTouched(file: number): boolean {
