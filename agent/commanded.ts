@@ -194,6 +194,13 @@ export class CommandHandler implements ControlledAgent {
         `cannot publish ${command.path}: it contains Skep's data directory, with its secret keys`,
       )
     if (!existsSync(path)) throw new CommandError('unknown', `${command.path}: no such file or directory`)
+    const writer = session.entries.values().find(({ files }) => files?.isDownloadingInto(path))
+    if (writer !== undefined)
+      throw new CommandError(
+        'impossible',
+        `cannot publish ${command.path}: ${writer.kept.name} is still downloading there. Wait until it is complete, or remove it`,
+      )
+    const hashedSinceMs = Date.now()
     const made = await makeTorrent({
       ...{ path, version: command.version, private: command.private },
       ...{ name, comment, pieceLengthBytes, progress, signal, hashing: shared.peers.disk.hashing },
@@ -212,13 +219,12 @@ export class CommandHandler implements ControlledAgent {
     const tiers = named.map((url) => [skepPasskeyOf(url) === null ? url : publicUrl(url)])
     const found = { ...readTorrent(bytes), tiers }
     const { infoHash, known } = await session.add(found, {
-      ...{
-        ...DEFAULT_ADD_OPTIONS,
-        folder: made.folder,
-        whole: true,
-        names: Object.fromEntries(made.names),
-        trackers,
-      },
+      ...DEFAULT_ADD_OPTIONS,
+      folder: made.folder,
+      whole: true,
+      names: Object.fromEntries(made.names),
+      trackers,
+      hashedSinceMs,
       origin,
     })
     // The result names the stored file, and an earlier one may contain passkeys.

@@ -67,8 +67,8 @@ export class Entry {
   contents: KnownMetadata | null
   /** Null until the metadata is known. */
   files: TorrentFiles | null
-  /** The torrent was just made from its files, so the first start does not hash them again. */
-  justHashed = false
+  /** Set by `publish` for the first start, which then need not hash the files again. */
+  hashedSinceMs: number | null = null
   private readonly shared: Shared
   private readonly eventLog: EventLog
   private run: TorrentRun | null = null
@@ -469,15 +469,15 @@ export class Entry {
     operation: Operation,
     recheck: Entry['recheck'],
   ): Promise<void> {
-    const { infoHashes, magnet, justHashed, shared } = this
-    this.justHashed = false
+    const { infoHashes, magnet, hashedSinceMs, shared } = this
+    this.hashedSinceMs = null
     this.run = await shared.peers.open({
       ...this.files!.storeOptions,
       ...operation,
       infoHashes,
       contents,
       magnet,
-      justHashed,
+      hashedSinceMs,
       folder: this.kept.folder,
       recheck: recheck !== null,
       overwrite: this.kept.overwrite || recheck?.overwrite === true,

@@ -53,7 +53,7 @@ for (const version of ['v2', 'hybrid'] as const)
         ...common,
         folder: place(name),
         published: true,
-        justHashed: true,
+        hashedSinceMs: Date.now() + 1000,
         on: { complete: () => {} },
       })
 

@@ -158,6 +158,13 @@ describe('sharing and adoption', CONCURRENT, () => {
     f.assertFiles({ 'album/one.flac': torrent.files[0]!.data })
   })
 
+  test('an unfinished download cannot be published', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), album()]
+    await f.add(torrent)
+    await f.fetch(torrent, 1)
+    await assert.rejects(f.publish('album'), /album is still downloading there/)
+  })
+
   test('correct files that appear while the torrent waits for peers are adopted', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.add(torrent)

@@ -51,6 +51,8 @@ export type AddOptions = {
   readonly labels: readonly string[]
   /** True if the torrent was just created from local files (`publish`). */
   readonly whole: boolean
+  /** With `whole`: when the hashing of the files began, in milliseconds since the Unix epoch. */
+  readonly hashedSinceMs?: number
   /** The first start may overwrite existing files. */
   readonly overwrite?: boolean
   readonly names?: TorrentRecord['names'] & {}
@@ -159,7 +161,7 @@ export class Session {
       hasLedger: true,
     }
     const entry = new Entry(kept, file?.contents ?? null, this.shared)
-    entry.justHashed = whole
+    entry.hashedSinceMs = options.hashedSinceMs ?? null
     // Register before the first await, so that concurrent adds create only one entry.
     this.entries.set(infoHash, entry)
     try {

@@ -6,8 +6,9 @@ import type { Contents } from '@skep/wire/contents.ts'
 import type { KeptFile } from '@skep/wire/control.ts'
 import type { Disk } from './disk/disk.ts'
 import { directoryId, fileAt } from './disk/file-state.ts'
+import { Layout } from './disk/layout.ts'
 import type { TorrentData } from './disk/ownership/inspect.ts'
-import { Ledger } from './disk/ownership/ledger.ts'
+import { isWritable, Ledger } from './disk/ownership/ledger.ts'
 import { importLegacy } from './disk/ownership/legacy.ts'
 import { moveFiles, renamedPath, renameTorrentFile } from './disk/ownership/move.ts'
 import { deletePartsFile } from './disk/ownership/paths.ts'
@@ -74,6 +75,19 @@ export class TorrentFiles {
   /** The paths of all files below the download directory. Empty until the torrent has started. */
   get paths(): string[] {
     return this.ledger.files.map(({ path }) => path)
+  }
+
+  /** True if the torrent has an incomplete file at or below `path` that it would continue to write. */
+  isDownloadingInto(path: string): boolean {
+    const { ledger } = this
+    const { contents, have } = ledger
+    const { completedAt, files: priorities } = this.owner.kept
+    const layout = new Layout(contents)
+    return contents.files.some((_, file) => {
+      if (!ledger.placed || !isWritable(ledger.files[file]!.role) || priorities[file] === 'skip') return false
+      const isComplete = have === null ? completedAt !== null : layout.hasAllPieces(file, have)
+      return !isComplete && (ledger.pathOf(file) + sep).startsWith(path + sep)
+    })
   }
 
   /** Returns the pieces in the resume data, high bit first, or null if there is none. */

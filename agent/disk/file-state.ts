@@ -97,5 +97,11 @@ export const sameInode = (a: FileState, b: FileState): boolean => a.device === b
 export const hasId = (now: FileState, id: string | undefined): boolean =>
   now.createdNs === 0n ? id === now.id : id?.endsWith(`:${now.createdNs}`) === true
 
+/** File timestamps come from a coarse clock that lags by up to one kernel tick. */
+const CLOCK_LAG_MS = 10
+
+/** Returns the earliest timestamp, in nanoseconds, that a file changed at `epochMs` or later can have. */
+export const fileTimeOf = (epochMs: number): bigint => BigInt(Math.floor(epochMs) - CLOCK_LAG_MS) * 1_000_000n
+
 export const failure = (code: string, message: string): NodeJS.ErrnoException =>
   Object.assign(new Error(message), { code })

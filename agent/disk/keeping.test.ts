@@ -65,6 +65,15 @@ for (const kept of [true, false])
     await end(again)
   })
 
+test('a file that changes between its hashing and the first start of a published torrent is detected', async () => {
+  const home = newStoragePaths()
+  await whole(home)
+  const hashedSinceMs = Date.now()
+  writeFileSync(join(home.folder, 'torrent/in/0'), 'edit', { flag: 'r+' })
+  const published = { ...home, stateFile: `${home.stateFile}-published` }
+  await assert.rejects(begin(published, { published: true, hashedSinceMs }), /its files have changed/)
+})
+
 test('a new hard link does not cause a recheck', async () => {
   const home = newStoragePaths()
   await whole(home)

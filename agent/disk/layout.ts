@@ -1,6 +1,7 @@
 // Maps ranges of a torrent's byte stream to ranges within its files. It does no I/O.
 
 import { type Contents, pieceBytes } from '../../wire/contents.ts'
+import { hasBit } from '../torrent/bits.ts'
 
 /** The part of a requested range that lies within one file. */
 export type Stretch = {
@@ -65,6 +66,13 @@ export class Layout {
       first: Math.floor(offsetBytes / pieceLengthBytes),
       last: Math.floor((offsetBytes + lengthBytes - 1) / pieceLengthBytes),
     }
+  }
+
+  /** True if the bitfield `have` has every piece that overlaps a file. */
+  hasAllPieces(file: number, have: Uint8Array): boolean {
+    const { first, last } = this.piecesOf(file) ?? { first: 0, last: -1 }
+    for (let piece = first; piece <= last; piece++) if (!hasBit(have, piece)) return false
+    return true
   }
 
   /** Returns the pieces that consist only of padding (BEP 47). */

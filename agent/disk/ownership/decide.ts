@@ -1,7 +1,7 @@
 // Decides what a torrent may do with the file that it finds at one of its paths. This module is pure; the
 // facts come from inspect.ts.
 
-import { type FileState, hasId, isUnchanged, type Mark, sameSizeAndTime } from '../file-state.ts'
+import { type FileState, fileTimeOf, hasId, isUnchanged, type Mark, sameSizeAndTime } from '../file-state.ts'
 import { type FileRecord, isWritable, type Role } from './ledger.ts'
 
 /** What the pieces that overlap a file reveal about it. */
@@ -89,9 +89,6 @@ export type LegacyHistory = {
   readonly downloadedBytes: number
 }
 
-/** File timestamps come from a coarse clock that lags by up to one kernel tick. */
-const CLOCK_LAG_MS = 10
-
 /** An existing file of a torrent that a version without a ledger added. */
 export type LegacyFile = { readonly file: number; readonly now: FileState; readonly evidence: Evidence }
 
@@ -102,7 +99,7 @@ export type LegacyFile = { readonly file: number; readonly now: FileState; reado
  * them there.
  */
 export function legacyDownloads(files: readonly LegacyFile[], history: LegacyHistory): Set<number> {
-  const addedNs = BigInt(Math.floor(history.addedAt) - CLOCK_LAG_MS) * 1_000_000n
+  const addedNs = fileTimeOf(history.addedAt)
   const newer = files.filter(
     ({ now, evidence }) =>
       now.mtimeNs >= addedNs &&

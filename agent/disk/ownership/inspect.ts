@@ -6,7 +6,7 @@ import { bytesOfBits, hasBit, setBit } from '../../torrent/bits.ts'
 import { hashPieces } from '../check.ts'
 import type { PieceVerifier } from '../digest.ts'
 import type { Disk } from '../disk.ts'
-import { directoryId, type FileState, filesAt, hasId, isUnchanged } from '../file-state.ts'
+import { directoryId, type FileState, filesAt, fileTimeOf, hasId, isUnchanged } from '../file-state.ts'
 import { Folder } from '../folder.ts'
 import type { Layout } from '../layout.ts'
 import type { Resume } from '../resume.ts'
@@ -40,8 +40,11 @@ export type InspectOptions = {
   readonly recheck?: boolean
   /** The user allows the agent to overwrite existing files. */
   readonly overwrite?: boolean
-  /** The torrent was just made from these files, so they need no hashing. */
-  readonly justHashed?: boolean
+  /**
+   * When the hashing began from which the torrent was just made, in milliseconds since the Unix epoch. If no
+   * file has changed since then, nothing is hashed again.
+   */
+  readonly hashedSinceMs?: number | null
   /** Selects the files that need a decision. The other existing files count as `adopted`. */
   readonly only?: (file: number) => boolean
 }
@@ -172,13 +175,16 @@ async function hashChanged(
   { layout, disk, judge, saved, signal, progress }: TorrentData,
   files: Folder,
   states: readonly (FileState | null)[],
-  { recheck, justHashed, only }: InspectOptions,
+  { recheck, hashedSinceMs = null, only }: InspectOptions,
 ): Promise<Pick<Inspection, 'have' | 'hashed' | 'partial'> & { readonly failed: Map<number, string> }> {
   const trusted = recheck && saved !== null ? { ...saved, marks: states.map(() => null) } : saved
   const { have, partial, doubtful } = trust(layout, trusted, states)
   const hashed = new Uint8Array(bytesOfBits(layout.contents.piecesCount))
   const failed = new Map<number, string>()
-  if (justHashed) {
+  if (
+    hashedSinceMs !== null &&
+    states.every((now) => now === null || now.ctimeNs < fileTimeOf(hashedSinceMs))
+  ) {
     for (const piece of doubtful) setBit(have, piece)
     return { have, hashed, partial, failed }
   }

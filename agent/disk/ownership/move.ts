@@ -5,7 +5,6 @@
 import { constants } from 'node:fs'
 import { access, mkdir, stat, statfs, unlink } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
-import { hasBit } from '../../torrent/bits.ts'
 import {
   directoryId,
   exists,
@@ -270,12 +269,8 @@ async function checkSpace(
     )
 }
 
-function isComplete({ layout, ledger }: TorrentData, { have }: Inspection, file: number): boolean {
-  const pieces = file === ledger.partsFile ? null : layout.piecesOf(file)
-  if (pieces === null) return false
-  for (let piece = pieces.first; piece <= pieces.last; piece++) if (!hasBit(have, piece)) return false
-  return true
-}
+const isComplete = ({ layout, ledger }: TorrentData, { have }: Inspection, file: number): boolean =>
+  file !== ledger.partsFile && layout.piecesOf(file) !== null && layout.hasAllPieces(file, have)
 
 /** Performs the steps of one plan. */
 class Mover {
