@@ -92,6 +92,15 @@ describe('files that share a piece', CONCURRENT, () => {
     f.assertFiles(mine)
   })
 
+  test('remove keeps an adopted file that differs only in a shared piece, also with adopted', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), filmWithNfo()]
+    const mine = { ...filesOf(torrent), 'Film/film.mkv': edited(torrent.files[0]!.data, 39_000) }
+    f.write(mine)
+    await f.add(torrent)
+    await f.removeData(torrent, { adopted: true })
+    f.assertFiles(mine)
+  })
+
   test('an edited neighbor does not keep remove from deleting a file with new permissions', async (t) => {
     const [f, torrent] = [await Fixture.start(t), filmWithNfo()]
     await f.download(torrent)
@@ -163,6 +172,16 @@ describe('sharing and adoption', CONCURRENT, () => {
     await f.add(torrent)
     await f.fetch(torrent, 1)
     await assert.rejects(f.publish('album'), /album is still downloading there/)
+  })
+
+  test('the link or copy that a move makes of a shared download is deleted by remove', async (t) => {
+    const [f, first] = [await Fixture.start(t), film()]
+    const second = crossSeed(first)
+    await f.download(first)
+    await f.add(second)
+    await f.move(second, 'done')
+    for (const torrent of [first, second]) await f.removeData(torrent)
+    f.assertFiles({})
   })
 
   test('correct files that appear while the torrent waits for peers are adopted', async (t) => {

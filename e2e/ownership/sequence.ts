@@ -492,6 +492,8 @@ export class Sequence {
     if (kind === 'symlink') user.symlink(target, path)
     else user.hardLink(target, path)
     if (kind === 'hard link' && user.at(path) === undefined) this.mayLeaveFiles = true
+    // `remove --data` deletes nothing in a linked directory.
+    if (kind === 'symlink' && target !== file && !target.startsWith(outside)) this.mayLeaveFiles = true
   }
 
   /**

@@ -350,6 +350,9 @@ class Mover {
         signal,
         onBytes,
       })
+    // This torrent's own link or copy of another torrent's download is a download, too.
+    const isDownload = mayLink && users.some((user) => user.ledger.files[user.file]?.role === 'created')
+    if (isDownload && record.role === 'adopted') ledger.update(file, { role: 'created', inherited: true })
     if (action === 'duplicate') this.kept.push({ path: fullPath(record), reason: reason! })
     else if (record.role !== 'created') this.vacated.push(record)
     return !done

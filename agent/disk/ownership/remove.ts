@@ -48,8 +48,11 @@ export async function deleteFiles(
     if (state === null || file === ledger.partsFile) continue
     const [record, path] = [ledger.files[file]!, ledger.pathOf(file)]
     const created = inspection.verdicts[file] === 'created'
-    const isDeletable =
-      created || (options.adopted && mayDelete(file) && isTorrentData(data, inspection, file))
+    // A failing piece that an adopted file shares with another file may be due to the user's own bytes.
+    const isProven =
+      isTorrentData(data, inspection, file) &&
+      (inspection.verdicts[file] !== 'adopted' || data.layout.hasAllPieces(file, inspection.have))
+    const isDeletable = created || (options.adopted && mayDelete(file) && isProven)
     // Deleting a symbolic link takes nothing from the torrents that use its target directly.
     const others = users.get(file)?.filter((user) => !state.symlink || user.symlink) ?? []
     if (others.length > 0) {
