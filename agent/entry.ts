@@ -470,6 +470,7 @@ export class Entry {
     recheck: Entry['recheck'],
   ): Promise<void> {
     const { infoHashes, magnet, hashedSinceMs, shared } = this
+    const priorities = this.kept.files
     this.hashedSinceMs = null
     this.run = await shared.peers.open({
       ...this.files!.storeOptions,
@@ -487,6 +488,8 @@ export class Entry {
       on: this.runEvents(contents),
       onConflict: (from, to) => this.onConflict(from, to),
     })
+    // A `prioritize` command may have arrived while the files were being checked.
+    if (this.kept.files !== priorities) await this.run.want(wantedFiles(contents, this.kept.files))
     // The permission covers the files that were there at the first start, and no later ones.
     if (this.kept.overwrite && this.files!.ledger.placed) await this.saveInBackground({ overwrite: false })
     if (this.shouldRun) this.eventLog.note('started')
@@ -543,6 +546,8 @@ export class Entry {
    * `deleteFiles`.
    */
   async remove(data: boolean, adopted: boolean): Promise<Deletion | null> {
+    // A full disk must not prevent the deletion that frees it, so a failed save is only logged.
+    if (data) await this.saveInBackground({ removing: true })
     this.removed = true
     const failed = (error: Error): Deletion => ({ deleted: 0, kept: [], error })
     const deletion = data ? await this.files?.delete(adopted).catch(failed) : null

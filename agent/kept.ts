@@ -65,6 +65,8 @@ export type TorrentRecord = {
   readonly overwrite: boolean
   /** False for a torrent that a version without file ledgers added. */
   readonly hasLedger: boolean
+  /** `remove --data` has begun to delete the files. After a crash, the next start finishes it. */
+  readonly removing: boolean
   /** Set for a torrent from --publish-dir, whose files the agent never changes. Otherwise null. */
   readonly origin: Origin | null
   /** Paths below `folder` that files get at the first start instead of their own. The ledger has the rest. */
@@ -80,6 +82,7 @@ export const RECORD_DEFAULTS = {
   completedEvent: 'waiting',
   overwrite: false,
   hasLedger: false,
+  removing: false,
 } satisfies Partial<TorrentRecord>
 
 /** Returns the 20-byte handshake info-hashes of a torrent whose metadata is not known yet. */

@@ -184,6 +184,33 @@ describe('sharing and adoption', CONCURRENT, () => {
     f.assertFiles({})
   })
 
+  test('the next start finishes a remove with data that a crash has interrupted', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), album()]
+    await f.download(torrent)
+    await f.stop()
+    const record = join(f.home, 'data/torrents', `${torrent.infoHash}.json`)
+    fs.writeFileSync(
+      record,
+      JSON.stringify({ ...JSON.parse(fs.readFileSync(record, 'utf8')), removing: true }),
+    )
+    fs.rmSync(f.path('album/one.flac'))
+    await f.restart()
+    assert.deepEqual((await f.link.ask({ command: 'list' })).torrents, [])
+    await f.stop()
+    f.assertFiles({})
+  })
+
+  test('a file that is selected while the torrent is being checked is downloaded', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), film()]
+    const select = (priority: 'skip' | 'normal'): Promise<unknown> =>
+      f.link.ask({ command: 'prioritize', torrent: torrent.infoHash, files: [{ file: 0, priority }] })
+    await f.add(torrent, { start: 'paused' })
+    await select('skip')
+    await f.link.ask({ command: 'resume', torrents: [torrent.infoHash] })
+    await select('normal')
+    assert.equal((await f.checked(torrent)).state, 'downloading')
+  })
+
   test('correct files that appear while the torrent waits for peers are adopted', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.add(torrent)

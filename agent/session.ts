@@ -114,6 +114,9 @@ export class Session {
     }
     this.timers.push(setInterval(() => this.applyLimits(), SCHEDULE_MS))
     this.timers.push(setInterval(() => void this.saveCounters(), SAVE_COUNTERS_MS))
+    // `--adopted` is not repeated: the user may have put files there since.
+    const interrupted = [...this.entries.values()].filter(({ kept }) => kept.removing)
+    this.remove(interrupted, true).catch(({ message }: Error) => log.warn(message))
     this.scanTimer = setTimeout(() => void this.scan(), SCAN_MS)
     void this.startAll()
   }
