@@ -205,12 +205,12 @@ export class FileGuard {
     if (!ledger.placed || ledger.files[file]!.role === 'published') throw new FileChanged(path)
     if (this.marks[file] === null) await this.registry.exclusive(path, () => this.create(file, write))
     else {
-      const now = await fileAt(path)
-      if (!this.isExpected(file, now, isUnchanged)) throw new FileChanged(path)
       const record = ledger.files[file]!
+      const [now, isAllowed] = await Promise.all([fileAt(path), this.paths.isInAllowedDirectory(record)])
+      if (!this.isExpected(file, now, isUnchanged)) throw new FileChanged(path)
       // A hard link to an inherited file is the user's copy of the other torrent's data.
       const isLinked = now!.symlink || (record.inherited === true && now!.links > 1n)
-      if (!isWritable(record.role) || isLinked || !(await this.paths.isInAllowedDirectory(record))) {
+      if (!isWritable(record.role) || isLinked || !isAllowed) {
         if (await this.read(file, write.matches)) return false
         await this.continueOnCopy(file, now!)
       }
