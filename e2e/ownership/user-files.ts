@@ -134,8 +134,11 @@ export class UserFiles {
     for (const file of this.files) file.paths = file.paths.filter((path) => holds(file, read(path)))
     const taken = new Set(this.files.flatMap(({ paths }) => (paths.length === 1 ? paths : [])))
     for (const [i, file] of this.files.entries()) {
-      if (file.paths.length === 0 && before[i]!.some(movable))
-        file.paths = this.scan().filter((path) => !taken.has(path) && holds(file, read(path)))
+      // One of several candidates can be the real file, so a move of any of them is followed.
+      if (before[i]!.some((path) => !file.paths.includes(path) && movable(path)))
+        file.paths = this.scan().filter(
+          (path) => (!taken.has(path) || file.paths.includes(path)) && holds(file, read(path)),
+        )
       if (file.paths.length === 0)
         throw new Error(`the user's file ${before[i]} is ${lstat(before[i]![0]!) ? 'changed' : 'lost'}`)
     }
