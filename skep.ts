@@ -47,7 +47,7 @@ const COMMANDS: readonly (readonly [string, string, () => Promise<Run>])[] = [
   [
     'announce',
     'Test a tracker: announce two peers and check that each is returned to the other.',
-    async () => (await import('./load/announce.ts')).announceCommand,
+    async () => (await import('./load/announce/command.ts')).announceCommand,
   ],
   [
     'publish',
@@ -77,8 +77,8 @@ const GROUPS = ['ctl', 'swarms', 'agent']
 
 async function bench(args: string[]): Promise<number> {
   const [what, ...rest] = args
-  if (what === 'udp') return (await import('./load/bench-udp.ts')).benchUdp(rest)
-  if (what === 'bridge') return (await import('./load/bench-bridge.ts')).benchBridge(rest)
+  if (what === 'udp') return (await import('./load/generator/command.ts')).benchUdp(rest)
+  if (what === 'bridge') return (await import('./load/bridge/command.ts')).benchBridge(rest)
   const command = newCommand('skep bench', 'Benchmark a tracker.').usage('udp|bridge [options]')
   const descriptions = {
     udp: 'Generate UDP load and verify the responses.',

@@ -9,14 +9,14 @@ import { availableParallelism, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { bareEnvironment } from '@skep/testing/environment.ts'
+import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
 const PROGRAMS: Readonly<Record<string, string>> = {
   skep: 'skep.ts',
   'kubectl skep': 'operator/plugin/plugin.ts',
-  'npm run bench:rivals': 'load/bench.ts',
-  'npm run bench:cluster': 'load/bench-cluster.ts',
+  'npm run bench:rivals': 'load/bench/rivals/main.ts',
+  'npm run bench:cluster': 'load/bench/cluster/main.ts',
 }
 const COLUMNS = 100
 

@@ -26,6 +26,8 @@ const isTest = (f: string): boolean =>
   /\.(test|case|kube)\.ts$/.test(f) ||
   f.includes('/sim/') ||
   f.startsWith('e2e/') ||
+  f.startsWith('testing/harness/') ||
+  f.startsWith('load/bench/') ||
   f.startsWith('charts/') ||
   f === 'wire/proto/generate.ts'
 
@@ -70,6 +72,7 @@ const IMPORT_RULES: readonly ImportRule[] = [
   { in: 'wire/', may: [], node: false },
   { in: 'raft/', may: [] },
   { in: 'testing/', may: [] },
+  { in: 'testing/harness/', may: ['testing/', 'wire/', 'cli/', 'agent/client/'] },
   { in: 'cli/', may: [] },
   { in: 'tracker/swarm/', may: ['wire/'], node: false },
   { in: 'tracker/budget/', may: ['tracker/swarm/', 'wire/'], node: false },
@@ -125,7 +128,8 @@ const IMPORT_RULES: readonly ImportRule[] = [
   { in: 'tracker/config/', may: ['cli/'] },
   { in: 'tracker/', may: ['tracker/', 'wire/', 'raft/', 'cli/'] },
   { in: 'tracker/opening/', may: ['tracker/', 'wire/', 'raft/', 'cli/', 'pwa/files.ts'] },
-  { in: 'load/', may: ['testing/tools/', 'wire/', 'cli/'] },
+  { in: 'load/', may: ['wire/', 'cli/'] },
+  { in: 'load/bench/', may: ['load/', 'testing/', 'tracker/', 'raft/', 'wire/', 'cli/'] },
   { in: 'operator/plan/', may: ['operator/desired/', 'operator/model/', 'wire/'], node: false },
   {
     in: 'operator/desired/',
@@ -146,7 +150,7 @@ const IMPORT_RULES: readonly ImportRule[] = [
   { in: 'agent/', may: ['agent/', 'wire/', 'cli/'] },
   { in: 'pwa/model/', may: ['wire/'], node: false },
   { in: 'pwa/', may: ['pwa/', 'wire/'] },
-  { in: 'pwa/e2e/', may: ['e2e/', 'wire/', 'pwa/files.ts'] },
+  { in: 'pwa/e2e/', may: ['e2e/', 'testing/', 'cli/', 'wire/', 'pwa/files.ts'] },
   { in: 'charts/', may: ['operator/model/', 'testing/tools/'] },
   {
     in: 'e2e/',
@@ -156,7 +160,7 @@ const IMPORT_RULES: readonly ImportRule[] = [
 
 /** The only files or folders that may import each package, so that replacing a package is a local change. */
 const DEPENDENCY_WRAPPERS: Record<string, readonly string[]> = {
-  koffi: ['tracker/native/libc.ts', 'load/udp/mmsg.ts', 'agent/disk/native.ts'],
+  koffi: ['tracker/native/libc.ts', 'load/generator/mmsg.ts', 'agent/disk/native.ts'],
   'classic-level': ['tracker/replica/log/level.ts'],
   lmdb: ['tracker/replica/log/lmdb.ts'],
   pino: ['cli/log.ts'],
@@ -180,7 +184,7 @@ const DEPENDENCY_WRAPPERS: Record<string, readonly string[]> = {
     'operator/members.ts',
   ],
   'string-width': ['cli/screen.ts'],
-  ws: ['tracker/ws/', 'agent/control/server.ts', 'load/bridge/doors.ts', 'pwa/e2e/bench.ts'],
+  ws: ['tracker/ws/', 'agent/control/server.ts', 'load/bridge/server.ts', 'pwa/e2e/bench.ts'],
   idb: ['pwa/saved.ts'],
   uqr: ['agent/client/qr.ts', 'pwa/parts/'],
 }
@@ -246,9 +250,9 @@ test('there are no runtime import cycles', () => {
  */
 const MAX_FUNCTION_LINES = 70
 const LONG_FUNCTIONS: Record<string, number> = {
-  'e2e/fuzz-parsers.ts parserTargets': 73,
-  'e2e/kube/api-server.ts startApiServer': 74,
-  'load/cluster/report.ts printCluster': 111,
+  'e2e/fuzz/targets/parsers.ts parserTargets': 73,
+  'e2e/kube-api/api-server.ts startApiServer': 74,
+  'load/bench/cluster/report.ts printCluster': 111,
   'operator/kube/api.ts liveApi': 93,
   'operator/kube/events.ts newEvents': 75,
   'operator/kube/watch.ts newCache': 133,

@@ -9,7 +9,7 @@ import { createInterface } from 'node:readline'
 import { type TestContext, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { UsageError } from '@skep/cli/command.ts'
-import { bareEnvironment } from '@skep/testing/environment.ts'
+import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { ctlCommand } from './ctl.ts'
 
 const SKEP = fileURLToPath(new URL('../skep.ts', import.meta.url))

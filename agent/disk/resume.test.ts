@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { crc32 } from 'node:zlib'
-import { Random } from '../../testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { type Resume, readResume, writeResume } from './resume.ts'
 import { CONTENTS } from './sim/lives.ts'
 

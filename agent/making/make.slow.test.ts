@@ -8,7 +8,7 @@ import { chmodSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync 
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { Random } from '@skep/testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { libtorrentPackage } from '@skep/testing/tools/packages.ts'
 import { readMetainfo } from '@skep/wire/metainfo.ts'
 import { HashPool } from '../disk/hashing/pool.ts'

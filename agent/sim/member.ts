@@ -2,7 +2,7 @@
 // block's data is a single number that marks it valid or corrupt. The member also checks two invariants: the
 // buffer limit holds, and no piece is written twice.
 
-import type { Random } from '@skep/testing/random.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
 import type { Contents } from '@skep/wire/contents.ts'
 import { BLOCK_BYTES } from '../torrent/begun.ts'
 import { hasBit } from '../torrent/bits.ts'

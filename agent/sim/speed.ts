@@ -2,7 +2,7 @@
 // fulfilled in order, without sockets, disk or hashing. Results are meaningful only on an idle machine.
 
 import { getHeapStatistics } from 'node:v8'
-import { Random } from '@skep/testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import type { Effects, TorrentEvent } from '../torrent/events.ts'
 import { step } from '../torrent/step.ts'
 import { newTorrent } from '../torrent/torrent.ts'

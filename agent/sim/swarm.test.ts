@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Random } from '@skep/testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import type { MemberOptions } from './member.ts'
 import { costOfBlock } from './speed.ts'
 import { SWARM, Swarm } from './swarm.ts'

@@ -1,7 +1,7 @@
 // A seeded swarm scenario. The only seeder leaves after uploading slightly more than one copy. Agents join
 // over time, crash and return, and may leave once complete. Only the overall outcome is checked.
 
-import { Random } from '@skep/testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { bytesOfBits, hasBit, setBit } from '../torrent/bits.ts'
 import type { Member, MemberOptions } from './member.ts'
 import { injectRandomFault } from './trouble.ts'

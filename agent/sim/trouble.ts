@@ -1,7 +1,7 @@
 // Temporary, recoverable disturbances for single agents in a simulated swarm: a pause, a full disk, few
 // buffers, a stalled link, a lost piece, a streaming reader or a changed file selection.
 
-import type { Random } from '@skep/testing/random.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
 import { hasBit } from '../torrent/bits.ts'
 import type { Member } from './member.ts'
 import type { World } from './world.ts'

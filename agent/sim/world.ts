@@ -1,8 +1,8 @@
 // A deterministic, single-threaded network simulation: members, the links between them and a virtual clock.
 // The seed determines the whole run.
 
-import { type Timer, VirtualClock } from '@skep/testing/clock.ts'
-import type { Random } from '@skep/testing/random.ts'
+import { type Timer, VirtualClock } from '@skep/testing/sim/clock.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
 import type { Contents } from '@skep/wire/contents.ts'
 import { BLOCK_BYTES } from '../torrent/begun.ts'
 import type { Candidate, TorrentEvent } from '../torrent/events.ts'

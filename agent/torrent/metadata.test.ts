@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Random } from '@skep/testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import type { Contents } from '@skep/wire/contents.ts'
 import type { Effects, PeerNumber } from './events.ts'
 import { transferPeers } from './hand-over.ts'

@@ -5,11 +5,11 @@
 import { spawnSync } from 'node:child_process'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
+import { type Content, makeContent } from '@skep/testing/harness/torrent.ts'
 import { magnetLink } from '@skep/wire/magnet.ts'
-import { type Client, LIBTORRENT } from '../clients/programs.ts'
-import { type Content, makeContent } from '../torrent.ts'
+import { type Client, LIBTORRENT } from '../clients/drivers/programs.ts'
+import { type Scene, type Shared, TRACKER } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
-import { type Scene, type Shared, TRACKER } from './scene.ts'
 
 const BYTES = 32 << 20
 const AGENT = 0

@@ -3,12 +3,11 @@
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { serving } from '../cluster-life.ts'
-import { Replicas } from '../cluster-replicas.ts'
-import { until } from '../processes.ts'
-import { scrape } from '../scrape.ts'
+import { Replicas, serving } from '@skep/testing/harness/cluster/replicas.ts'
+import { until } from '@skep/testing/harness/processes.ts'
+import { scrape } from '@skep/testing/harness/scrape.ts'
+import { rowOf, UDP_PORT } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
-import { rowOf, UDP_PORT } from './scene.ts'
 
 const BYTES = 64 << 20
 /** Download limit in bytes per second, low enough to inject a fault mid-transfer. */

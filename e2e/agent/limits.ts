@@ -3,9 +3,9 @@
 // limited.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { until } from '../processes.ts'
+import { until } from '@skep/testing/harness/processes.ts'
+import { type Agent, rowOf } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
-import { type Agent, rowOf } from './scene.ts'
 
 const BYTES = 256 << 20
 const MEASURE_MS = 10_000

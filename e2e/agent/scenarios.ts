@@ -1,13 +1,13 @@
 // Lists the scenarios of `npm run e2e:agent` in execution order. Each has a name that `--only` can select.
 
-import type { Client } from '../clients/programs.ts'
+import type { Client } from '../clients/drivers/programs.ts'
 import { interopScenarios } from './clients.ts'
-import { CONTROL_SCENARIOS } from './controlled.ts'
+import { CONTROL_SCENARIOS } from './control.ts'
+import { DISCOVERY_SCENARIOS } from './discovery.ts'
 import { FAULT_SCENARIOS } from './faults.ts'
-import { DISCOVERY_SCENARIOS } from './finding.ts'
+import type { Scene } from './fixture.ts'
 import { LIMIT_SCENARIOS } from './limits.ts'
-import { defaultPublish } from './publishing.ts'
-import type { Scene } from './scene.ts'
+import { defaultPublish } from './publish.ts'
 
 export type Scenario = {
   readonly name: string

@@ -3,9 +3,9 @@
 
 import { join } from 'node:path'
 import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
-import type { Client } from '../clients/programs.ts'
+import type { Client } from '../clients/drivers/programs.ts'
 
-const PEER = join(import.meta.dirname, '../../load/agent/webtorrent-peer.ts')
+const PEER = join(import.meta.dirname, '../../load/bench/agent/webtorrent-peer.ts')
 
 /** Installs WebTorrent and stores its path in `WEBTORRENT`, which the namespaced child process inherits. */
 export async function installWebTorrent(print: (line: string) => void): Promise<void> {

@@ -5,15 +5,14 @@
 import { existsSync, mkdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { serving } from '../cluster-life.ts'
-import { type Replica, Replicas } from '../cluster-replicas.ts'
-import { dropTrafficTo, type Host } from '../network.ts'
-import { logTail, type Program, until } from '../processes.ts'
-import { scrape } from '../scrape.ts'
-import { type Content, makeContent, sha256Of, writeTorrent } from '../torrent.ts'
-import { ClientGroup } from './crew.ts'
-import { announcePath, probeAnnounce } from './knock.ts'
-import type { Client } from './programs.ts'
+import { type Replica, Replicas, serving } from '@skep/testing/harness/cluster/replicas.ts'
+import { dropTrafficTo, type Host } from '@skep/testing/harness/network.ts'
+import { logTail, type Program, until } from '@skep/testing/harness/processes.ts'
+import { scrape } from '@skep/testing/harness/scrape.ts'
+import { type Content, makeContent, sha256Of, writeTorrent } from '@skep/testing/harness/torrent.ts'
+import { ClientGroup } from './drivers/group.ts'
+import type { Client } from './drivers/programs.ts'
+import { announcePath, probeAnnounce } from './probe.ts'
 
 const REPLICAS = 3
 const BYTES = 1 << 20

@@ -6,11 +6,16 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Host } from '../network.ts'
-import { logTail, type Program, startProgram, until } from '../processes.ts'
-import { scrape } from '../scrape.ts'
-import { makeContent, writeTorrent } from '../torrent.ts'
-import { FaultyTracker, hostsFor } from './causes.ts'
+import type { Host } from '@skep/testing/harness/network.ts'
+import { logTail, type Program, startProgram, until } from '@skep/testing/harness/processes.ts'
+import { scrape } from '@skep/testing/harness/scrape.ts'
+import { makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
+import { aria2 } from './drivers/aria2.ts'
+import type { AnnounceStatus, ClientDriver, ClientInstance } from './drivers/driver.ts'
+import { libtorrent } from './drivers/libtorrent.ts'
+import { qbittorrent } from './drivers/qbittorrent.ts'
+import { rtorrent } from './drivers/rtorrent.ts'
+import { transmission } from './drivers/transmission.ts'
 import {
   type ClientName,
   FAILURES,
@@ -19,12 +24,7 @@ import {
   type Symptom,
   type Transport,
 } from './expectations.ts'
-import type { AnnounceStatus, ClientDriver, ClientInstance } from './steered.ts'
-import { aria2 } from './steered-aria2.ts'
-import { libtorrent } from './steered-libtorrent.ts'
-import { qbittorrent } from './steered-qbittorrent.ts'
-import { rtorrent } from './steered-rtorrent.ts'
-import { transmission } from './steered-transmission.ts'
+import { FaultyTracker, hostsFor } from './failures.ts'
 
 const CLIENTS: readonly ClientDriver[] = [libtorrent, qbittorrent, transmission, rtorrent, aria2]
 const BYTES = 64 << 10

@@ -26,6 +26,7 @@ export const EXCLUDED_PATTERNS = [
   '**/testdata',
   '**/sim',
   '**/node_modules',
+  'load/bench',
   'load/results',
   'raft/core',
   'wire/proto/generate.ts',

@@ -49,8 +49,8 @@ test('the image contains every file that skep.ts can load', () => {
       }
   }
   assert.ok(seen.size > 80, `only ${seen.size} files were looked at`)
-  // Only development tools read these two files, and they report it when the file is missing.
-  for (const known of ['load/bench/echo.c', 'docs/reference/configuration.md']) missing.delete(known)
+  // Only development tools read this file, and they report it when it is missing.
+  missing.delete('docs/reference/configuration.md')
   assert.deepEqual([...missing], [])
 })
 

@@ -6,8 +6,8 @@ import { readFileSync } from 'node:fs'
 import { stripTypeScriptTypes } from 'node:module'
 import { join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
+import type { Step } from './conformance.ts'
 import { chromium, npmPackages } from './install.ts'
-import type { Step } from './play.ts'
 
 /** The subset of Playwright's types that is used here. Playwright is not a dependency of this repository. */
 type Route = {
@@ -70,7 +70,7 @@ const program = (token: string, transport: string, number: number): string => `
   import { Code, ConnectError, createClient } from '@connectrpc/connect'
   import { ${transport} } from '@connectrpc/connect-web'
   import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-  import { play } from '/e2e${join(import.meta.dirname, 'play.ts')}'
+  import { play } from '/e2e${join(import.meta.dirname, 'conformance.ts')}'
   const withToken = (next) => (request) => {
     request.header.set('authorization', 'Bearer ${token}')
     return next(request)

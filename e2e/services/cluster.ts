@@ -6,8 +6,8 @@ import { Code, ConnectError, createClient } from '@connectrpc/connect'
 import { createGrpcTransport } from '@connectrpc/connect-node'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { ensure, skep } from './commands.ts'
-import { runStep, type Step } from './play.ts'
-import { type RunningTracker, serveCluster } from './served.ts'
+import { runStep, type Step } from './conformance.ts'
+import { type RunningTracker, serveCluster } from './trackers.ts'
 
 const HASH = new Uint8Array(20).fill(80)
 const clientOf = (port: number) =>

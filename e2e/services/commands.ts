@@ -5,9 +5,9 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { bareEnvironment } from '@skep/testing/environment.ts'
-import { runStep, type Step } from './play.ts'
-import { type RunningTracker, skepCommand } from './served.ts'
+import { bareEnvironment } from '@skep/testing/harness/environment.ts'
+import { runStep, type Step } from './conformance.ts'
+import { type RunningTracker, skepCommand } from './trackers.ts'
 
 const TORRENT = join(import.meta.dirname, '../../wire/testdata/metainfo/hybrid.torrent')
 const HASHES = ['da73a8f4d48a0715d53ee350e3fa3e15bb2113f9', '21bb7626714f8633cc25413e9ec37450789536ad']

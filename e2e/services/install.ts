@@ -5,8 +5,8 @@
 import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { cached, keyOf } from '@skep/testing/tools/cache.ts'
-import { hasProgram } from '../processes.ts'
 
 const NPM = ['@connectrpc/connect-web@2.2.0', 'playwright-core@1.64.1']
 const PYPI = ['grpcio==1.86.0', 'grpcio-status==1.86.0', 'grpcio-tools==1.86.0']

@@ -4,8 +4,8 @@
 import { Code, ConnectError, createClient, type Interceptor, type Transport } from '@connectrpc/connect'
 import { createConnectTransport, createGrpcTransport } from '@connectrpc/connect-node'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { play, type Step } from './play.ts'
-import type { RunningTracker } from './served.ts'
+import { play, type Step } from './conformance.ts'
+import type { RunningTracker } from './trackers.ts'
 
 type Open = (interceptors: Interceptor[]) => Transport
 

@@ -1,7 +1,7 @@
 // Finds Chromium, and installs it from Debian when it is missing and this process runs as root.
 
 import { spawnSync } from 'node:child_process'
-import { hasProgram } from '../processes.ts'
+import { hasProgram } from '@skep/testing/harness/processes.ts'
 
 /** Returns the path of the browser, or undefined if it is missing and cannot be installed. */
 export function chromium(print: (line: string) => void): string | undefined {

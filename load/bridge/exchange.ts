@@ -4,15 +4,15 @@
 // could not be sent in time counts as `held`.
 
 import { ANNOUNCE, CONNECT, ERROR, SCRAPE } from '@skep/wire/udp-tracker.ts'
-import { InFlight } from '../udp/in-flight.ts'
-import { mix } from '../udp/random.ts'
-import { writeConnect, writeScrape } from '../udp/requests.ts'
-import type { LoadSockets } from '../udp/sockets.ts'
-import { faultsOf, read32 } from '../udp/verify.ts'
+import { InFlight } from '../generator/in-flight.ts'
+import { mix } from '../generator/random.ts'
+import { writeConnect, writeScrape } from '../generator/requests.ts'
+import type { LoadSockets } from '../generator/sockets.ts'
+import { faultsOf, read32 } from '../generator/verify.ts'
 import { Job } from './job.ts'
-import type { LoadStats } from './ledger.ts'
 import { type AnnounceFields, writeAnnounce } from './packets.ts'
 import { type Announced, portOf, type SourceLayout, socketOf, writeInfoHash } from './peers.ts'
+import type { LoadStats } from './statistics.ts'
 
 export type Settings = {
   /** Seed from which the torrents and peers are derived. */

@@ -3,12 +3,12 @@
 // user has declared them their own.
 
 import { encodeUrlData } from '@skep/wire/udp-tracker.ts'
-import type { LoadSockets } from '../udp/sockets.ts'
-import { defaultSources, isLocal, openSources, readTarget, TargetError } from '../udp/target.ts'
+import type { LoadSockets } from '../generator/sockets.ts'
+import { defaultSources, isLocal, openSources, readTarget, TargetError } from '../generator/target.ts'
 import { Exchange, type Settings } from './exchange.ts'
 import { Job, type JobRequest } from './job.ts'
-import { LoadStats, type Report } from './ledger.ts'
 import { Announced } from './peers.ts'
+import { LoadStats, type Report } from './statistics.ts'
 
 export type LoadSettings = Omit<Settings, 'options'> & {
   readonly sources: number

@@ -1,8 +1,8 @@
 // Encodes the bridge's BEP 15 announce requests without allocating. Connect and scrape requests are in
-// ../udp/requests.ts.
+// ../generator/requests.ts.
 
 import { ANNOUNCE } from '@skep/wire/udp-tracker.ts'
-import { mix } from '../udp/random.ts'
+import { mix } from '../generator/random.ts'
 import { writeInfoHash, writePeerId } from './peers.ts'
 
 export type AnnounceFields = {

@@ -2,8 +2,8 @@
 // a seed. Also validates responses: they may list only peers that were announced to that torrent, each at
 // most once.
 
-import { mix } from '../udp/random.ts'
-import { read32, type Tally } from '../udp/verify.ts'
+import { mix } from '../generator/random.ts'
+import { read32, type Tally } from '../generator/verify.ts'
 
 /** First announced port. `PORTS` is the number of ports used. */
 const FIRST_PORT = 1024

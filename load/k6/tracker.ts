@@ -12,7 +12,7 @@ import { sleep } from 'k6'
 import execution from 'k6/execution'
 import http, { type Params } from 'k6/http'
 import { Gauge } from 'k6/metrics'
-import { bridgeErrors, type Mix, RequestBatcher } from './asking.ts'
+import { bridgeErrors, type Mix, RequestBatcher } from './client.ts'
 
 /**
  * Exact metrics for the whole run, which `report` sets from the bridge's histograms. Each metric costs 2.5 KB

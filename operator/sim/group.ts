@@ -2,7 +2,7 @@
 // the tracker's rules, and replication progress. It holds the ground truth, including which entries were
 // acknowledged. A log is modeled only by its last index; the tracker's own simulator covers Raft in detail.
 
-import type { Random } from '@skep/testing/random.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
 import type { MemberReport, RaftMember } from '../model/observed.ts'
 import type { MemberResponse } from '../model/ports.ts'
 import { majority, oddUpTo } from '../model/units.ts'

@@ -3,7 +3,7 @@
 // real cluster may have.
 
 import { hkdfSync } from 'node:crypto'
-import type { Random } from '@skep/testing/random.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
 import { networkKeyName } from '@skep/wire/network-key.ts'
 import { CLUSTER_LABEL, ORDINAL_LABEL, PART_LABEL, PURPOSE_LABEL } from '../model/labels.ts'
 import { claimName, ordinalOf, podName } from '../model/names.ts'

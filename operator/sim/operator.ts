@@ -2,7 +2,7 @@
 // queue, against instrumented implementations of the ports. It may crash at any write and restarts with no
 // local state. Every write is checked against the simulation's ground truth.
 
-import type { Random } from '@skep/testing/random.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
 import {
   type Api,
   ApiError,

@@ -2,7 +2,7 @@
 // faults are injected. In the recovery phase, faults stop and the cluster must converge to its spec. In the
 // idle phase, the operator must not write anything. The same seed and options always give the same run.
 
-import { Random } from '@skep/testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { ORDINAL_LABEL, POD_LABEL } from '../model/labels.ts'
 import type { TrackerClusterSpec } from '../model/types.ts'
 import { oddUpTo, rfc3339 } from '../model/units.ts'

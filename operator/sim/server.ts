@@ -2,7 +2,7 @@
 // change log that each operator's cache follows at its own pace. It has no schema validation or
 // authorization.
 
-import type { Random } from '@skep/testing/random.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
 import { ApiError, CONFLICT, type KubeObject, NOT_FOUND, type WatchedKind } from '../model/ports.ts'
 
 export type Json = Record<string, unknown>

@@ -3,8 +3,8 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type BrowserContext, chromium, type Page } from 'playwright-core'
-import { until } from '../../e2e/processes.ts'
 import { chromium as installed } from '../../e2e/services/install.ts'
+import { until } from '../../testing/harness/processes.ts'
 import { type Agent, DESKTOP, PHONE, published, type Scenario, type World } from './world.ts'
 
 /** Opens the web UI in a persistent browser profile, which installing an app requires. */

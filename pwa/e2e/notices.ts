@@ -4,9 +4,9 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { BrowserContext, Page } from 'playwright-core'
-import { until } from '../../e2e/processes.ts'
-import { pushService } from '../../e2e/push-service.ts'
+import { until } from '../../testing/harness/processes.ts'
 import { startCluster } from './cluster.ts'
+import { pushService } from './push-service.ts'
 import { PHONE, published, runAgentCommand, type Scenario, type World } from './world.ts'
 
 /**

@@ -5,9 +5,9 @@ import { randomBytes } from 'node:crypto'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { type Browser, type BrowserContext, chromium, type Page } from 'playwright-core'
-import { freePorts, type Program, startProgram, until } from '../../e2e/processes.ts'
 import { chromium as installed } from '../../e2e/services/install.ts'
-import { environment } from '../../e2e/tracker-process.ts'
+import { freePorts, type Program, startProgram, until } from '../../testing/harness/processes.ts'
+import { environment } from '../../testing/harness/tracker.ts'
 
 const SKEP = resolve(import.meta.dirname, '../../skep.ts')
 const READY_MS = 60_000

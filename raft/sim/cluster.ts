@@ -2,7 +2,7 @@
 // in-memory disk, and the test commands control message delivery. All randomness comes from one seed. Not
 // part of the published package.
 import { type Case, integerOption, integersOption } from '@skep/testing/datadriven.ts'
-import { Random } from '@skep/testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { type Core, type CoreOptions, loadCore, RaftPanic } from '../core.ts'
 import { confChangeOf, MESSAGE_TYPES, MSG_SNAP, messageInfo } from '../message.ts'
 import type {

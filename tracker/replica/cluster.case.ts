@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { type Core, loadCore } from '@skep/raft'
 import { messageInfo } from '@skep/raft/message.ts'
-import { Random } from '@skep/testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { Clients, Ledger } from './ledger.case.ts'
 import { begin } from './log/begin.ts'
 import type { LogStore, SnapshotRecord } from './log/log.ts'

@@ -1,7 +1,7 @@
 // Bootstrap of a simulated cluster: a small table that is cheap to compare, and settings drawn from the seed.
 // The table never fills up; capacity is tested elsewhere.
 
-import type { Random } from '@skep/testing/random.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
 import type { LogStore } from '../replica/log/log.ts'
 import { Bootstrap as Newborn } from '../replica/membership/birth-flow.ts'
 import type { BootstrapRecord } from '../swarm/entry.ts'

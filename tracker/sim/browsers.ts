@@ -2,8 +2,8 @@
 // complete and leave their own swarms. Their responses are not checked. The test is that all members reach
 // identical tables despite restarts, removals and failures.
 
-import type { MemberClock } from '@skep/testing/clock.ts'
-import { Random } from '@skep/testing/random.ts'
+import type { MemberClock } from '@skep/testing/sim/clock.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { AWAY, COMPLETED, LEAVE, PUT, SEEDER } from '../swarm/change.ts'
 import { WEB_FROM } from '../swarm/homes.ts'
 import type { Store } from '../swarm/store.ts'

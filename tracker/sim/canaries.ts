@@ -1,7 +1,7 @@
 // Canaries: deliberately injected bugs that the simulator must detect. Each is a wrapper around the component
 // that it breaks. Production code never uses them.
 
-import type { Random } from '@skep/testing/random.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
 import type { LogDisk } from '../replica/log/disk.ts'
 import type { LogBatch, LogStore } from '../replica/log/log.ts'
 import type { Machine } from '../replica/machine.ts'

@@ -1,10 +1,10 @@
 // A simulated cluster in one thread and in virtual time: members with virtual disks, a seeded network, and
 // clients. It provides the operations; faults.ts injects the failures and workload.ts generates the requests.
 
-import { MemberClock, VirtualClock } from '@skep/testing/clock.ts'
-import { type Crash, type DiskFault, VirtualDisk } from '@skep/testing/disk.ts'
-import { Network, RELIABLE_CONDITIONS } from '@skep/testing/network.ts'
-import { Random } from '@skep/testing/random.ts'
+import { MemberClock, VirtualClock } from '@skep/testing/sim/clock.ts'
+import { type Crash, type DiskFault, VirtualDisk } from '@skep/testing/sim/disk.ts'
+import { Network, RELIABLE_CONDITIONS } from '@skep/testing/sim/network.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { leaseMs } from '../replica/leadership/lease.ts'
 import { KEEPALIVE_TICKS } from '../replica/member-wiring.ts'
 import { BootstrapError } from '../replica/membership/birth-flow.ts'

@@ -1,9 +1,9 @@
 // The network between simulated members: datagrams and ordered connections. A connection breaks when it loses
 // a message or when either process ends. It carries nothing until it has been redialed.
 
-import type { VirtualClock } from '@skep/testing/clock.ts'
-import { Network, RELIABLE_CONDITIONS } from '@skep/testing/network.ts'
-import type { Random } from '@skep/testing/random.ts'
+import type { VirtualClock } from '@skep/testing/sim/clock.ts'
+import { Network, RELIABLE_CONDITIONS } from '@skep/testing/sim/network.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
 import { CHANNELS } from '../replica/transport/transport.ts'
 import type { Frame, Member } from './place.ts'
 import type { Trace } from './trace.ts'

@@ -3,8 +3,8 @@
 // while the cluster is otherwise healthy, because detection requires reaching members that remember the
 // original.
 
-import type { VirtualDisk } from '@skep/testing/disk.ts'
-import type { Random } from '@skep/testing/random.ts'
+import type { VirtualDisk } from '@skep/testing/sim/disk.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
 import type { Cluster } from './cluster.ts'
 import type { SimulatedNode } from './seat.ts'
 

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { VirtualClock } from '@skep/testing/clock.ts'
-import { type Crash, VirtualDisk } from '@skep/testing/disk.ts'
-import { Random } from '@skep/testing/random.ts'
+import { VirtualClock } from '@skep/testing/sim/clock.ts'
+import { type Crash, VirtualDisk } from '@skep/testing/sim/disk.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { CONF, entries, logCases, OPTIONS } from '../replica/log/log.case.ts'
 import type { LogStore } from '../replica/log/log.ts'
 import { openLog } from '../replica/log/store.ts'

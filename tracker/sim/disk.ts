@@ -3,7 +3,7 @@
 // therefore tears real bytes, and disk faults reach the log unchanged.
 
 import { crc32 } from 'node:zlib'
-import { diskError, type VirtualDisk } from '@skep/testing/disk.ts'
+import { diskError, type VirtualDisk } from '@skep/testing/sim/disk.ts'
 import type { BlobWriter, KeyValue, LogDisk, Pair } from '../replica/log/disk.ts'
 import { MARK_SLOT_BYTES } from '../replica/log/disk.ts'
 import { LogLocked } from '../replica/log/log.ts'

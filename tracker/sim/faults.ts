@@ -2,7 +2,7 @@
 // enables a different subset, so that rare combinations are covered. Faults stay within Skep's guarantees: a
 // lost disk never leaves less than a majority.
 
-import type { Random } from '@skep/testing/random.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
 import type { Cluster } from './cluster.ts'
 import { Copies } from './copies.ts'
 

@@ -3,8 +3,8 @@
 // crashes during the flood. The checkers verify that every acknowledged announce outside the flood is in the
 // table.
 
-import type { VirtualClock } from '@skep/testing/clock.ts'
-import { Random } from '@skep/testing/random.ts'
+import type { VirtualClock } from '@skep/testing/sim/clock.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import {
   decodeUdpResponse,
   EVENT_COMPLETED,

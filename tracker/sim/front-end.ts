@@ -1,7 +1,7 @@
 // A simulated member's UDP front end. It runs the real worker loop over array-backed sockets, with each
 // iteration as one event in virtual time.
 
-import type { MemberClock, Timer } from '@skep/testing/clock.ts'
+import type { MemberClock, Timer } from '@skep/testing/sim/clock.ts'
 import { budgetOf } from '../budget/budget.ts'
 import { ConnectionIds } from '../swarm/connection-id.ts'
 import type { Store } from '../swarm/store.ts'

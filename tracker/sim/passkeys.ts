@@ -2,7 +2,7 @@
 // and track the totals that they report. The checkers compute the expected totals from the history,
 // independently of swarm/accounting.ts.
 
-import type { Random } from '@skep/testing/random.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
 import { EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/udp-tracker.ts'
 import { encodePasskey } from '../credentials/passkey.ts'
 import type { Member } from '../replica/member.ts'

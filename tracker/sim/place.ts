@@ -2,8 +2,8 @@
 // and what it must expose.
 
 import type { Core } from '@skep/raft'
-import type { MemberClock } from '@skep/testing/clock.ts'
-import type { Random } from '@skep/testing/random.ts'
+import type { MemberClock } from '@skep/testing/sim/clock.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
 import type { LogDisk } from '../replica/log/disk.ts'
 import type { MembershipRequest } from '../replica/membership/requests.ts'
 import type { BootstrapRecord } from '../swarm/entry.ts'

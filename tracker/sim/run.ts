@@ -2,7 +2,7 @@
 // time limit and have lost nothing. The checkers are consulted after every event.
 
 import { type Core, loadCore, RaftPanic } from '@skep/raft'
-import { Random } from '@skep/testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { Cluster } from './cluster.ts'
 import { describePlan, drawPlan, type Fault, Faults } from './faults.ts'
 import { startMember } from './member.ts'

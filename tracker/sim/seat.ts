@@ -1,8 +1,8 @@
 // Options of a simulated cluster, and the state of one of its nodes: disk, clock and current process.
 
 import type { Core } from '@skep/raft'
-import type { MemberClock } from '@skep/testing/clock.ts'
-import type { DiskPace, VirtualDisk } from '@skep/testing/disk.ts'
+import type { MemberClock } from '@skep/testing/sim/clock.ts'
+import type { DiskPace, VirtualDisk } from '@skep/testing/sim/disk.ts'
 import type { FrontEnd } from './front-end.ts'
 import type { Canary, Member, StartMember } from './place.ts'
 

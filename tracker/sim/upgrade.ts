@@ -2,7 +2,7 @@
 // by one, and the leader raises the cluster version once all support it. Downgrades are covered by the
 // end-to-end upgrade test.
 
-import type { Random } from '@skep/testing/random.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
 import type { Member } from '../replica/member.ts'
 import type { Directory } from '../replica/membership/directory.ts'
 import { nextVersionUpgrade } from '../replica/membership/level.ts'

@@ -3,8 +3,8 @@
 // member. Some "hop": they send their next announce to another member immediately after a response.
 // checkers.ts verifies the responses.
 
-import type { Timer, VirtualClock } from '@skep/testing/clock.ts'
-import { Random } from '@skep/testing/random.ts'
+import type { Timer, VirtualClock } from '@skep/testing/sim/clock.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import {
   decodeUdpResponse,
   EVENT_COMPLETED,

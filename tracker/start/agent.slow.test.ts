@@ -6,7 +6,7 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { bareEnvironment } from '@skep/testing/environment.ts'
+import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { folder, get, LOCAL, skep } from './process.case.ts'
 
 test('skep start runs an agent; it reports a taken port, and restarts the agent with backoff', async (t) => {

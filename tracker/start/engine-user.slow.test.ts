@@ -6,7 +6,7 @@ import { spawn, spawnSync } from 'node:child_process'
 import { chownSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, type TestContext, test } from 'node:test'
-import { bareEnvironment } from '@skep/testing/environment.ts'
+import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { openNamespaces, SERVER_INTERFACE } from '../udp/xdp/namespaces.case.ts'
 import { folder, LOCAL, SKEP, type Skep, skep } from './process.case.ts'
 

@@ -10,8 +10,8 @@ import { Socket } from 'node:net'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
-import { freePorts } from '@skep/e2e/processes.ts'
-import { bareEnvironment } from '@skep/testing/environment.ts'
+import { bareEnvironment } from '@skep/testing/harness/environment.ts'
+import { freePorts } from '@skep/testing/harness/processes.ts'
 import { answering, folder, freeStep, get, type Line, LOCAL, skep } from './process.case.ts'
 
 const POSIX = process.platform === 'win32' ? { skip: 'Windows has neither named pipes nor SIGUSR1' } : {}

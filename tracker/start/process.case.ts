@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import type { TestContext } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { bareEnvironment } from '@skep/testing/environment.ts'
+import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 
 export const SKEP = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 export const LOCAL = [

@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { bareEnvironment } from '@skep/testing/environment.ts'
+import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 
 const SKEP = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 const ANNOUNCE = '/announce?info_hash=aaaaaaaaaaaaaaaaaaaa&left=0&event=started&compact=1'

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Random } from '@skep/testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { Apply } from './apply.ts'
 import { DETAILS, HAS_PASSKEY, IPV6, LEAVE, PUT, STARTED, WORD_DETAILS, WORD_PASSKEY } from './change.ts'
 import { addEntry, revokeEntry } from './credential-entry.ts'

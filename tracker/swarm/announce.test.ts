@@ -4,7 +4,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Random } from '@skep/testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { Announcer, CHANGE, NONE, REFRESH } from './announce.ts'
 import { Apply } from './apply.ts'
 import { COMPLETED, DETAILS, IPV6, LEAVE, PUT, SEEDER, STARTED, WORD_DETAILS, WORD_TAG } from './change.ts'

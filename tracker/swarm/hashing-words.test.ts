@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Random } from '@skep/testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { ConnectionIds, WINDOW_MS } from './connection-id.ts'
 import { Hashing } from './hashing.ts'
 import { allocate, C_CLUSTER_VERSION, C_HASH_KEY, C_ID_KEYS, C_TIME, limitsFor } from './layout.ts'

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Random } from '@skep/testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { allowed, DENY } from './access.ts'
 import { Announcer } from './announce.ts'
 import { Apply } from './apply.ts'

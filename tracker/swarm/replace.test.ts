@@ -4,7 +4,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Random } from '@skep/testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { accessEntries, DENY } from './access.ts'
 import { Apply } from './apply.ts'
 import { COMPLETED, DETAILS, IPV6, LEAVE, PUT, SEEDER } from './change.ts'

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Random } from '@skep/testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { Apply } from './apply.ts'
 import { COMPLETED, LEAVE, PUT, SEEDER } from './change.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from './entry.ts'

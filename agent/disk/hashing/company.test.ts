@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { createHash } from 'node:crypto'
 import { type TestContext, test } from 'node:test'
-import { Random } from '../../../testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { HashBatcher } from './company.ts'
 
 /** Returns a batcher that has just seen a high data rate. The clock is frozen so that it keeps batching. */

@@ -6,7 +6,7 @@ import { closeSync, mkdtempSync, openSync, rmSync, writeFileSync } from 'node:fs
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { Random } from '../../../testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { LEAF_BYTES, leavesOf, merkleRoot } from '../../../wire/merkle.ts'
 import { HASH_BYTES, type HashKind, hashRun } from './job.ts'
 import { hashLeaves } from './lanes.ts'

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
-import { Random } from '../../../testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { Disk } from '../disk.ts'
 import type { TorrentData } from '../ownership/inspect.ts'
 import { Ledger } from '../ownership/ledger.ts'

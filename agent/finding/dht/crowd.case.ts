@@ -2,8 +2,8 @@
 // target infohashes. Runs are deterministic, and failures report the seed.
 
 import assert from 'node:assert/strict'
-import { VirtualClock } from '@skep/testing/clock.ts'
-import { Random } from '@skep/testing/random.ts'
+import { VirtualClock } from '@skep/testing/sim/clock.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import {
   decodeDht,
   type Endpoint,

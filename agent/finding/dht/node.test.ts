@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Random } from '@skep/testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { decode, encode } from '@skep/wire/bencode.ts'
 import { decodeDht, type Endpoint, encodeDhtResponse } from '@skep/wire/dht.ts'
 import { assertPeersFoundUnderAttack, MINUTE, search, World } from './crowd.case.ts'

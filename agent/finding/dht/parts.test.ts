@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Random } from '@skep/testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { Lookup } from './lookup.ts'
 import { commonBits, isValidNodeId, nodeIdFor } from './node-id.ts'
 import { QueryRateLimiter } from './rate.ts'

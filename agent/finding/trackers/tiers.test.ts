@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
 import { test } from 'node:test'
-import { VirtualClock } from '@skep/testing/clock.ts'
 import { type Case, integerOption, runCases } from '@skep/testing/datadriven.ts'
-import { Random } from '@skep/testing/random.ts'
+import { VirtualClock } from '@skep/testing/sim/clock.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { type AnnounceStats, type PendingAnnounce, type Reply, Tiers } from './tiers.ts'
 
 const FOLDER = new URL('testdata/', import.meta.url)

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { VirtualClock } from '@skep/testing/clock.ts'
 import { type Case, integerOption, runCases } from '@skep/testing/datadriven.ts'
-import { Random } from '@skep/testing/random.ts'
+import { VirtualClock } from '@skep/testing/sim/clock.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { decodeRequest, encodeUdpResponse } from '@skep/wire/udp-tracker.ts'
 import { Hosts } from './hosts.ts'
 import { type Endpoint, type Outcome, UdpRequests } from './udp-requests.ts'

@@ -4,7 +4,7 @@
 // address, which also outlives nodes. The outage duration is reported but not asserted.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type Lab, runProgram } from '../lab.ts'
+import { type Lab, runProgram } from '../cluster/lab.ts'
 import {
   CLUSTER,
   leaderOf,
@@ -16,7 +16,7 @@ import {
   setSpec,
   waitFor,
   waitUntilHealthy,
-} from '../world.ts'
+} from './context.ts'
 import { nodeReady } from './faults.ts'
 
 /**

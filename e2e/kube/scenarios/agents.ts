@@ -3,6 +3,7 @@
 // through its Service.
 
 import type { TrackerRow } from '@skep/wire/control.ts'
+import { ctl } from './certificates.ts'
 import {
   NAMESPACE,
   RELEASE,
@@ -10,11 +11,10 @@ import {
   type ScenarioContext,
   waitFor,
   waitUntilHealthy,
-} from '../world.ts'
-import { ctl } from './certificates.ts'
-import { CHART, values } from './life.ts'
-import { browse } from './page.ts'
+} from './context.ts'
+import { CHART, values } from './lifecycle.ts'
 import { helm } from './upgrade.ts'
+import { browse } from './web-ui.ts'
 
 const PODS = [`${RELEASE}-agents-0`, `${RELEASE}-agents-1`] as const
 /** Path of the file in each pod. */

@@ -7,8 +7,8 @@ import { spawn } from 'node:child_process'
 import { X509Certificate } from 'node:crypto'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { HttpsReport } from '../https-users.ts'
-import { runProgram } from '../lab.ts'
+import type { HttpsReport } from '../clients/https-users.ts'
+import { runProgram } from '../cluster/lab.ts'
 import {
   CLUSTER,
   condition,
@@ -22,8 +22,8 @@ import {
   statusOf,
   unhealthyReason,
   waitFor,
-} from '../world.ts'
-import { HTTP_PORT } from './life.ts'
+} from './context.ts'
+import { HTTP_PORT } from './lifecycle.ts'
 
 const ROLL_OUTS_S = 420
 /** The kubelet refreshes mounted Secrets about once a minute. */
@@ -77,7 +77,7 @@ async function startUsers(world: ScenarioContext, path: string): Promise<HttpsUs
     path,
   }
   const flags = Object.entries(options).map(([name, value]) => `--${name}=${value}`)
-  const program = new URL('../https-users.ts', import.meta.url).pathname
+  const program = new URL('../clients/https-users.ts', import.meta.url).pathname
   const [command, ...rest] = [...lab!.outside, process.execPath, program, ...flags]
   const child = spawn(command!, rest, { env, stdio: ['pipe', 'pipe', 'inherit'] })
   const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]()

@@ -3,9 +3,9 @@
 
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { fetchK6, findK6 } from '@skep/load/k6/program.ts'
-import { packProgram } from '../build.ts'
-import { runProgram } from '../lab.ts'
+import { fetchK6, findK6 } from '@skep/testing/tools/k6.ts'
+import { runProgram } from '../cluster/lab.ts'
+import { packProgram } from '../cluster/servers.ts'
 import {
   CLUSTER,
   measureEvent,
@@ -16,8 +16,8 @@ import {
   scaledTimeout,
   waitFor,
   waitUntilHealthy,
-} from '../world.ts'
-import { CHART, values } from './life.ts'
+} from './context.ts'
+import { CHART, values } from './lifecycle.ts'
 import { helm } from './upgrade.ts'
 
 const must = async (

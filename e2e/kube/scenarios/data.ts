@@ -3,8 +3,8 @@
 // afterwards.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { KubeApiError } from '../api.ts'
-import type { Outside } from '../outside-link.ts'
+import type { Outside } from '../clients/external-process.ts'
+import { KubeApiError } from '../cluster/api.ts'
 import {
   clusterOf,
   condition,
@@ -15,7 +15,7 @@ import {
   statusOf,
   waitFor,
   waitUntilHealthy,
-} from '../world.ts'
+} from './context.ts'
 
 const spec = (world: ScenarioContext, overrides: object = {}): Record<string, unknown> => ({
   replicas: 1,

@@ -5,7 +5,7 @@
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { runProgram } from '../lab.ts'
+import { runProgram } from '../cluster/lab.ts'
 import {
   CLUSTER,
   followerOf,
@@ -20,7 +20,7 @@ import {
   unhealthyReason,
   waitFor,
   waitUntilHealthy,
-} from '../world.ts'
+} from './context.ts'
 import { rollOut } from './upgrade.ts'
 
 /** Waits until the pod has been recreated with a new UID and the cluster is healthy. */

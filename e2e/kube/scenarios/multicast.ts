@@ -4,8 +4,8 @@
 // announce throughout.
 
 import type { Found } from '../../../tracker/multicast/asking.ts'
-import { type GroupClientProcess, type GroupReport, startGroupClient } from '../../group-client.ts'
-import { runProgram } from '../lab.ts'
+import { type GroupClientProcess, type GroupReport, startGroupClient } from '../../lan/multicast-client.ts'
+import { runProgram } from '../cluster/lab.ts'
 import {
   CLUSTER,
   condition,
@@ -18,9 +18,9 @@ import {
   statusOf,
   unhealthyReason,
   waitFor,
-} from '../world.ts'
+} from './context.ts'
 import { cut } from './faults.ts'
-import { CHART, values } from './life.ts'
+import { CHART, values } from './lifecycle.ts'
 import { helm, roll } from './upgrade.ts'
 
 const SKEP = new URL('../../../skep.ts', import.meta.url).pathname

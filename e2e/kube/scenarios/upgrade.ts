@@ -4,7 +4,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { MAX_CLUSTER_VERSION } from '../../../tracker/swarm/level.ts'
-import type { Outside } from '../outside-link.ts'
+import type { Outside } from '../clients/external-process.ts'
 import {
   CLUSTER,
   leaderOf,
@@ -19,8 +19,8 @@ import {
   unhealthyReason,
   waitFor,
   waitUntilHealthy,
-} from '../world.ts'
-import { CHART, values } from './life.ts'
+} from './context.ts'
+import { CHART, values } from './lifecycle.ts'
 
 const HELM_MS = 180_000
 /** Delay before the replicas raise the cluster version, once rollback is no longer wanted. */

@@ -2,7 +2,7 @@
 // firewall drops announces during the test, so a response proves that the kernel's network stack was
 // bypassed.
 
-import { runProgram } from '../lab.ts'
+import { runProgram } from '../cluster/lab.ts'
 import {
   CLUSTER,
   condition,
@@ -12,8 +12,8 @@ import {
   type ScenarioContext,
   statusOf,
   unhealthyReason,
-} from '../world.ts'
-import { CHART, values } from './life.ts'
+} from './context.ts'
+import { CHART, values } from './lifecycle.ts'
 import { helm, roll } from './upgrade.ts'
 
 const SKEP = new URL('../../../skep.ts', import.meta.url).pathname

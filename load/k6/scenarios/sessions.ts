@@ -5,9 +5,9 @@
 
 import { check } from 'k6'
 import execution from 'k6/execution'
-import { converse } from '../conversation.ts'
 import { arrivals, rateOr, TARGET, thresholds } from '../settings.ts'
 import { Tracker } from '../tracker.ts'
+import { converse } from '../websocket-client.ts'
 
 const PEERS_PER_TORRENT = 20
 /**

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Random } from '@skep/testing/random.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/ip.ts'
 import { Inbox, Outbox } from '../slots.ts'
 import { Frames } from './frames.ts'

@@ -1,0 +1,64 @@
+// Scenario in which one user controls two agents on different hosts from the command line: publish on one,
+// then add, list, limit and remove on the other. The checks use the `--json` output of the commands.
+
+import { execFile } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import { until } from '@skep/testing/harness/processes.ts'
+import { sha256Of } from '@skep/testing/harness/torrent.ts'
+import { environment } from '@skep/testing/harness/tracker.ts'
+import type { Published, TorrentRow } from '@skep/wire/control.ts'
+import { type Agent, TRACKER } from './fixture.ts'
+import type { Scenario } from './scenarios.ts'
+
+const BYTES = 8 << 20
+const DOWNLOAD_MS = 60_000
+const run = promisify(execFile)
+
+/** Runs `skep agent ARGS --json` against `agent`. Returns the parsed output, or null if there is none. */
+export async function runAgentCommand<T>(agent: Agent, ...args: readonly string[]): Promise<T> {
+  const program = join(import.meta.dirname, '../../skep.ts')
+  const which = ['--agent', agent.control, '--data-dir', agent.dataDir, '--json']
+  const { stdout } = await run(process.execPath, [program, 'agent', ...args, ...which], {
+    env: environment(),
+  })
+  return (stdout.trim() === '' ? null : JSON.parse(stdout)) as T
+}
+
+const controlled: Scenario = {
+  name: 'two agents, one controller',
+  quick: true,
+  async play(scene) {
+    const { name, sha256, folder } = await scene.share('content', BYTES)
+    const more = ['--dht', 'off', '--lsd', 'off', '--tracker', TRACKER]
+    const [there, here] = [
+      await scene.agent('there', 0, { downloads: folder, more }),
+      await scene.agent('here', 1, { more }),
+    ]
+    const published = await runAgentCommand<Published>(there, 'publish', join(folder, name))
+    if (!existsSync(published.torrent)) throw new Error(`no torrent at ${published.torrent}`)
+    await scene.seeded(Uint8Array.fromHex(published.infoHash))
+    await runAgentCommand(here, 'add', published.magnet)
+    const row = await until('it is downloaded', DOWNLOAD_MS, async () =>
+      (await runAgentCommand<TorrentRow[]>(here, 'list')).find(
+        (one) => one.infoHash === published.infoHash && one.state === 'seeding',
+      ),
+    )
+    const path = join(here.downloads, name)
+    if ((await sha256Of(path)) !== sha256) throw new Error('the file differs')
+    await runAgentCommand(here, 'limit', row.infoHash, '--down', '1MB')
+    await runAgentCommand(here, 'remove', row.infoHash, '--data')
+    const left = [
+      await runAgentCommand<TorrentRow[]>(there, 'list'),
+      await runAgentCommand<TorrentRow[]>(here, 'list'),
+    ]
+    if (left[0]!.length !== 1 || left[1]!.length !== 0 || existsSync(path))
+      throw new Error(
+        `after remove --data: ${JSON.stringify(left)}, the file ${existsSync(path) ? 'is there' : 'is gone'}`,
+      )
+    return 'published there, added here by its magnet link, removed with its data'
+  },
+}
+
+export const CONTROL_SCENARIOS: readonly Scenario[] = [controlled]

@@ -1,0 +1,87 @@
+// DHT interoperability between the agent and libtorrent, without a tracker. Each side downloads a torrent
+// that the other seeds.
+
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { copyFileSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { agent, folder, seeding, until as untilRow } from '@skep/agent/whole.case.ts'
+import {
+  freePorts,
+  hasProgram,
+  logTail,
+  type Program,
+  startProgram,
+  until,
+} from '@skep/testing/harness/processes.ts'
+import { libtorrentPackage } from '@skep/testing/tools/packages.ts'
+
+const HOST = '127.0.0.1'
+const TIMEOUT_MS = 60_000
+const BYTES = 300_000
+const skip = hasProgram('python3') ? false : 'there is no python3'
+
+async function libtorrent(
+  t: TestContext,
+  home: string,
+  address: string,
+  extraArgs: readonly string[],
+): Promise<Program> {
+  const script = join(import.meta.dirname, '../clients/drivers/libtorrent-dht.py')
+  const env = { ...process.env, PYTHONPATH: await libtorrentPackage() }
+  const program = startProgram(['python3', '-u', script, home, address, ...extraArgs], {
+    log: join(home, 'libtorrent.log'),
+    env,
+  })
+  t.after(() => program.stop())
+  return program
+}
+
+const waitForLog = (program: Program, text: string): Promise<true> =>
+  until(`libtorrent says '${text}'`, TIMEOUT_MS, () => {
+    if (readFileSync(program.log, 'utf8').includes(text)) return true
+    if (program.ended() === undefined) return undefined
+    throw new Error(`libtorrent ended: ${logTail(program.log)}`)
+  })
+
+test('libtorrent finds a seeding agent through the DHT, bootstrapping from a second agent', {
+  skip,
+}, async (t) => {
+  const [here, there, port] = [await folder(t), await folder(t), (await freePorts(1))[0]]
+  // libtorrent never adds its bootstrap node to the routing table, so the seeder must be a different node.
+  const bootstrapNode = await agent(await folder(t), { dht: 'on', dhtBootstrap: [`${HOST}:1`] })
+  const seeder = await agent(here, { dht: 'on', dhtBootstrap: [bootstrapNode.peer] })
+  const data = randomBytes(BYTES)
+  const path = join(here, 'files/content')
+  writeFileSync(path, data)
+  const { magnet } = await seeder.link.ask({ command: 'publish', path, version: 'v1' })
+  const leecher = await libtorrent(t, there, `${HOST}:${port}`, [bootstrapNode.peer, magnet])
+  await waitForLog(leecher, '\nfinished')
+  await waitForLog(leecher, 'torrent_finished')
+  assert.ok(readFileSync(join(there, 'content')).equals(data))
+})
+
+test('an agent finds a seeding libtorrent through the DHT, bootstrapping from libtorrent', {
+  skip,
+}, async (t) => {
+  const [here, there, port] = [await folder(t), await folder(t), (await freePorts(1))[0]]
+  const data = randomBytes(BYTES)
+  // This agent only creates the torrent. It stops before libtorrent starts seeding.
+  const creator = await agent(here)
+  const path = join(here, 'files/content')
+  writeFileSync(path, data)
+  const { infoHash } = await creator.link.ask({ command: 'publish', path, version: 'v1' })
+  const { torrent } = await creator.link.ask({ command: 'export', torrent: infoHash })
+  await creator.stop()
+  writeFileSync(join(here, 'content.torrent'), Buffer.from(torrent, 'base64'))
+  copyFileSync(path, join(here, 'content'))
+
+  const address = `${HOST}:${port}`
+  const seeder = await libtorrent(t, here, address, ['-', join(here, 'content.torrent')])
+  await waitForLog(seeder, '\nfinished')
+  const leecher = await agent(there, { dht: 'fallback', dhtBootstrap: [address] })
+  await leecher.link.ask({ command: 'add', source: { kind: 'torrent', torrent } })
+  await untilRow(leecher.link, seeding)
+  assert.ok(readFileSync(join(there, 'files/content')).equals(data))
+})

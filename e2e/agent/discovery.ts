@@ -1,0 +1,123 @@
+// Peer discovery scenarios: DHT only, local service discovery (LSD) only, and a private torrent (BEP 27) that
+// must not appear in DHT, LSD or PEX traffic. A public torrent runs alongside the private one to prove that
+// the packet capture works.
+
+import { createHash } from 'node:crypto'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { startProgram, until } from '@skep/testing/harness/processes.ts'
+import { encode } from '@skep/wire/bencode.ts'
+import { type Scene, type Shared, TRACKER } from './fixture.ts'
+import type { Scenario } from './scenarios.ts'
+
+const BYTES = 8 << 20
+/** An announce URL at which no tracker listens. */
+const UNREACHABLE_TRACKER = 'http://127.0.0.1:9/announce'
+const READY_MS = 10_000
+/** Extra capture time, long enough to catch one more DHT, LSD or PEX message. */
+const LISTEN_MS = 15_000
+
+/** Returns a private torrent (BEP 27) for the same content. It has a different info hash. */
+function asPrivate(shared: Shared): Shared {
+  const info = { ...shared.info, private: 1 }
+  const torrent = `${shared.torrent}-private`
+  writeFileSync(torrent, encode({ announce: TRACKER, info }))
+  return {
+    ...shared,
+    info,
+    torrent,
+    infoHash: new Uint8Array(createHash('sha1').update(encode(info)).digest()),
+  }
+}
+
+type CaptureCounts = {
+  readonly dht: number
+  readonly lsd: number
+  readonly pex: number
+  readonly connections: number
+}
+
+const privateTorrent: Scenario = {
+  name: 'private',
+  async play(scene) {
+    const open = await scene.share('open', BYTES)
+    const closed = asPrivate(await scene.share('closed', BYTES))
+    const hashes = [open, closed].map(({ infoHash }) => Buffer.from(infoHash).toString('hex'))
+    const capture = [...scene.hosts[0]!.enter, 'python3', join(import.meta.dirname, 'capture.py'), 'eth0']
+    const sniffer = scene.keep(startProgram([...capture, ...hashes], { log: join(scene.folder, 'ear') }))
+    await until(
+      'packets are captured',
+      READY_MS,
+      () => readFileSync(sniffer.log, 'utf8').includes('ready') || undefined,
+    )
+    const discoveryArgs = ['--dht', 'on', '--lsd', 'on', '--share-dir', scene.folder]
+    const agents = [
+      await scene.agent('seeder', 0, {
+        more: [...discoveryArgs, '--dht-bootstrap', `${scene.hosts[1]!.address4}:7001`],
+      }),
+      await scene.agent('leecher', 1, {
+        more: [...discoveryArgs, '--dht-bootstrap', `${scene.hosts[0]!.address4}:7001`],
+      }),
+    ]
+    for (const shared of [open, closed]) {
+      await agents[0]!.remote.add(shared.torrent, shared.folder)
+      await scene.seeded(shared.infoHash)
+      await agents[1]!.remote.add(shared.torrent)
+      await scene.downloaded(agents[1]!, shared)
+    }
+    await new Promise((done) => setTimeout(done, LISTEN_MS))
+    await sniffer.stop()
+    const captured = JSON.parse(readFileSync(sniffer.log, 'utf8').trim().split('\n').at(-1)!) as Record<
+      string,
+      CaptureCounts
+    >
+    const [public_, private_] = hashes.map((hash) => captured[hash]!) as [CaptureCounts, CaptureCounts]
+    const summary = `public ${JSON.stringify(public_)}, private ${JSON.stringify(private_)}`
+    if (Object.values(public_).includes(0))
+      throw new Error(`not even the public torrent was heard of: ${summary}`)
+    if (private_.connections === 0 || private_.dht + private_.lsd + private_.pex > 0) throw new Error(summary)
+    return summary
+  },
+}
+
+const dhtOnly: Scenario = {
+  name: 'dht only',
+  libtorrent: true,
+  async play(scene) {
+    const shared = await scene.share('content', BYTES, [UNREACHABLE_TRACKER])
+    const node = `${scene.hosts[2]!.address4}:7001`
+    const settings = { enable_dht: true, dht_bootstrap_nodes: '', dht_restrict_routing_ips: false }
+    // A DHT node that does not have the torrent. It is the only node that both agents know.
+    scene.libtorrent(2, { folder: scene.folder, settings })
+    const more = ['--dht', 'fallback', '--lsd', 'off', '--dht-bootstrap', node]
+    const seeder = await scene.agent('seeder', 0, { downloads: shared.folder, more })
+    const leecher = await scene.agent('leecher', 1, { more })
+    const startMs = performance.now()
+    await seeder.remote.add(shared.torrent)
+    await leecher.remote.add(shared.torrent)
+    await scene.downloaded(leecher, shared)
+    return `${((performance.now() - startMs) / 1000).toFixed(1)} s`
+  },
+}
+
+const lsdOnly: Scenario = {
+  name: 'lsd only',
+  libtorrent: true,
+  async play(scene: Scene) {
+    const shared = await scene.share('content', BYTES, [UNREACHABLE_TRACKER])
+    const more = ['--dht', 'off', '--lsd', 'on']
+    const seeder = await scene.agent('seeder', 0, { downloads: shared.folder, more })
+    const leecher = await scene.agent('leecher', 1, { more })
+    const startMs = performance.now()
+    await seeder.remote.add(shared.torrent)
+    await leecher.remote.add(shared.torrent)
+    await scene.downloaded(leecher, shared)
+    const ours = ((performance.now() - startMs) / 1000).toFixed(1)
+    const folder = join(scene.folder, 'arrives')
+    const options = { folder, sources: [shared.torrent], settings: { enable_lsd: true } }
+    await scene.arrived(folder, shared, scene.libtorrent(2, options))
+    return `${ours} s, and libtorrent ${((performance.now() - startMs) / 1000).toFixed(1)} s after it began`
+  },
+}
+
+export const DISCOVERY_SCENARIOS: readonly Scenario[] = [privateTorrent, dhtOnly, lsdOnly]

@@ -1,0 +1,188 @@
+// Fixture for the scenarios of `npm run e2e:agent`. Creates torrents with pseudo-random content, starts
+// agents and third-party clients on the test hosts, and stops all of them when the scenario ends.
+
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { Remote } from '@skep/testing/harness/agent-client.ts'
+import { type Host, HUB_4 } from '@skep/testing/harness/network.ts'
+import { logTail, type Program, startProgram, until } from '@skep/testing/harness/processes.ts'
+import { scrape } from '@skep/testing/harness/scrape.ts'
+import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
+import { environment } from '@skep/testing/harness/tracker.ts'
+import type { TorrentRow } from '@skep/wire/control.ts'
+import { hasContent } from '../clients/drivers/pairs.ts'
+import { type Client, LIBTORRENT } from '../clients/drivers/programs.ts'
+
+export const UDP_PORT = 6969
+export const HTTP_PORT = 8168
+export const TRACKER = `udp://${HUB_4}:${UDP_PORT}/announce`
+/** Time allowed for a seeder to announce. Clients verify the file first. */
+const SEED_MS = 90_000
+const DOWNLOAD_MS = 60_000
+const PORT = 7001
+const CONTROL_PORT = 5550
+
+/** A generated file, the path of its .torrent file, and the folder that holds the complete file. */
+export type Shared = Content & { readonly torrent: string; readonly folder: string }
+
+export type Agent = {
+  readonly name: string
+  readonly host: Host
+  readonly program: Program
+  readonly remote: Remote
+  readonly dataDir: string
+  readonly downloads: string
+  /** Control endpoint, as `ADDRESS:PORT`. */
+  readonly control: string
+  readonly peer: string
+}
+
+type AgentOptions = {
+  /** The agent's download directory. It may already hold content to seed. */
+  readonly downloads?: string
+  readonly more?: readonly string[]
+}
+
+export class Scene {
+  readonly folder: string
+  readonly hosts: readonly Host[]
+  private readonly programs: Program[] = []
+  /** Seed for generated content. It is unique per scenario, because the tracker remembers earlier swarms. */
+  readonly seed: number
+
+  constructor(folder: string, hosts: readonly Host[], seed: number) {
+    this.folder = folder
+    this.hosts = hosts
+    this.seed = seed
+    mkdirSync(folder, { recursive: true })
+  }
+
+  /** Registers a process to be stopped when the scenario ends. */
+  keep(program: Program): Program {
+    this.programs.push(program)
+    return program
+  }
+
+  async share(
+    name: string,
+    bytes: number,
+    tiers: readonly [string, ...string[]] = [TRACKER],
+  ): Promise<Shared> {
+    const folder = join(this.folder, `${name}-whole`)
+    mkdirSync(folder)
+    const content = await makeContent(join(folder, name), name, bytes, this.seed + this.programs.length)
+    const torrent = join(this.folder, `${name}.torrent`)
+    writeTorrent(torrent, content, tiers)
+    return { ...content, torrent, folder }
+  }
+
+  /** Starts an agent on the host with index `number`. Reusing a name reuses that agent's directories. */
+  async agent(name: string, number: number, options: AgentOptions = {}): Promise<Agent> {
+    const host = this.hosts[number]!
+    const home = join(this.folder, name)
+    const downloads = options.downloads ?? join(home, 'downloads')
+    const dataDir = join(home, 'data')
+    mkdirSync(home, { recursive: true })
+    const command = [
+      ...[...host.enter, process.execPath, join(import.meta.dirname, '../../skep.ts'), 'agent'],
+      ...['--name', name, '--data-dir', dataDir, '--download-dir', downloads, '--listen-port', String(PORT)],
+      ...['--control-host', host.address4, '--control-port', String(CONTROL_PORT), '--log-format', 'json'],
+      ...(options.more ?? ['--dht', 'off', '--lsd', 'off']),
+    ]
+    const program = this.keep(startProgram(command, { log: join(home, 'log'), env: environment() }))
+    const remote = await Remote.open(host.address4, CONTROL_PORT, dataDir)
+    const control = `${host.address4}:${CONTROL_PORT}`
+    return { name, host, program, remote, dataDir, downloads, control, peer: `${host.address4}:${PORT}` }
+  }
+
+  /**
+   * Starts a third-party client that finds peers only through trackers. `source` is a .torrent file or a
+   * magnet link.
+   */
+  client(client: Client, number: number, source: string, content: string, seeding: boolean): Program {
+    const home = join(this.folder, `${client.name}-${number}`)
+    for (const path of [home, content]) mkdirSync(path, { recursive: true })
+    const task = { host: this.hosts[number]!, torrent: source, content, home, port: PORT, seeding }
+    const env = { ...process.env, HOME: home, TERM: 'xterm' }
+    const command = [...task.host.enter, ...client.command(task)]
+    return this.keep(startProgram(command, { log: `${home}.log`, env }))
+  }
+
+  /** Starts libtorrent with custom settings. It writes its alerts to its log file. */
+  libtorrent(number: number, wish: LibtorrentOptions): Program {
+    const host = this.hosts[number]!
+    const script = join(import.meta.dirname, 'libtorrent-peer.py')
+    mkdirSync(wish.folder, { recursive: true })
+    const command = [
+      ...host.enter,
+      'python3',
+      '-u',
+      script,
+      JSON.stringify({ listen: `${host.address4}:${PORT}`, ...wish }),
+    ]
+    const env = { ...process.env, PYTHONPATH: process.env[LIBTORRENT] }
+    return this.keep(startProgram(command, { log: join(this.folder, `libtorrent-${number}.log`), env }))
+  }
+
+  /** Waits until the tracker reports a seeder for the 20-byte `infoHash`. */
+  seeded(infoHash: Uint8Array, address = HUB_4): Promise<true> {
+    return until('a seeder is announced', SEED_MS, async () => {
+      const counts = await scrape(address, UDP_PORT, infoHash)
+      return counts !== undefined && counts.seeders > 0 ? true : undefined
+    })
+  }
+
+  /** Waits until the agent reports that it is seeding, then verifies the file's contents. */
+  async downloaded(agent: Agent, { infoHash, name, ...content }: Content): Promise<void> {
+    const hash = Buffer.from(infoHash).toString('hex')
+    await until(
+      `${agent.name} has it all`,
+      DOWNLOAD_MS,
+      async () => (await rowOf(agent, hash)).state === 'seeding' || undefined,
+    )
+    if ((await hasContent(join(agent.downloads, name), { infoHash, name, ...content })) !== true)
+      throw new Error(`${agent.name} says that it has all, but the file differs`)
+  }
+
+  /**
+   * Waits until the complete, correct file is in `folder`. Some clients exit on completion, which is not an
+   * error.
+   */
+  arrived(folder: string, content: Content, program: Program): Promise<true> {
+    const path = join(folder, content.name)
+    return until(`${content.name} is downloaded`, DOWNLOAD_MS, async () => {
+      const end = program.ended()
+      const there = await hasContent(path, content)
+      if (there === undefined && end !== undefined) throw new Error(`the client ended: ${end}`)
+      return there
+    })
+  }
+
+  /** Returns the log tails of all started processes, for failure reports. */
+  lastWords(): string {
+    const logs = [...new Set(this.programs.map(({ log }) => log))]
+    return logs.map((log) => `--- ${log}\n${logTail(log, 12)}`).join('\n')
+  }
+
+  async end(): Promise<void> {
+    await Promise.all(this.programs.map((program) => program.stop()))
+  }
+}
+
+export type LibtorrentOptions = {
+  readonly folder: string
+  /** .torrent files and magnet links. */
+  readonly sources?: readonly string[]
+  /** libtorrent session settings. They override defaults that disable every peer source except trackers. */
+  readonly settings?: Readonly<Record<string, unknown>>
+  /** ADDRESS:PORT of a DHT node. */
+  readonly node?: string
+}
+
+export async function rowOf(agent: Agent, infoHash?: string): Promise<TorrentRow> {
+  const { torrents } = await agent.remote.list()
+  const row = torrents.find((one) => infoHash === undefined || one.infoHash === infoHash)
+  if (row === undefined) throw new Error(`${agent.name} has no such torrent`)
+  if (row.state === 'failed') throw new Error(`${agent.name}: ${row.problem}`)
+  return row
+}

@@ -1,0 +1,54 @@
+// Each real client downloads a directory that `skep agent publish` published with its default options.
+
+import { randomBytes } from 'node:crypto'
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { until } from '@skep/testing/harness/processes.ts'
+import type { Published } from '@skep/wire/control.ts'
+import type { Client } from '../clients/drivers/programs.ts'
+import { runAgentCommand } from './control.ts'
+import { TRACKER } from './fixture.ts'
+import type { Scenario } from './scenarios.ts'
+
+const DOWNLOAD_MS = 60_000
+
+/**
+ * Sizes in bytes by path. There are empty files at the start, in the middle and at the end, an executable,
+ * and names whose order depends on whether paths are compared as a whole or by component.
+ */
+const FILES = {
+  '0 empty': 0,
+  'Zebra.bin': 16_384,
+  'album/disc 1/01 Ñandú.flac': 700_001,
+  'album/disc 1/empty': 0,
+  'album/disc 2/deep/er/02.flac': 300_000,
+  'album.txt': 1,
+  'run.sh': 40,
+  'z/empty': 0,
+}
+
+export const defaultPublish = (client: Client): Scenario => ({
+  name: `default publish to ${client.name}`,
+  async play(scene) {
+    const [downloads, target] = [join(scene.folder, 'whole'), join(scene.folder, 'arrives')]
+    const files = Object.entries(FILES).map(([path, size]) => [join('set', path), randomBytes(size)] as const)
+    for (const [path, bytes] of files) {
+      mkdirSync(dirname(join(downloads, path)), { recursive: true })
+      writeFileSync(join(downloads, path), bytes, { mode: path.endsWith('.sh') ? 0o755 : 0o644 })
+    }
+    const more = ['--dht', 'off', '--lsd', 'off', '--tracker', TRACKER]
+    const agent = await scene.agent('publisher', 0, { downloads, more })
+    const { infoHash, torrent } = await runAgentCommand<Published>(agent, 'publish', join(downloads, 'set'))
+    await scene.seeded(Uint8Array.fromHex(infoHash))
+    scene.client(client, 1, torrent, target, false)
+    // Transmission 3.00 accepts empty files and completes the torrent, but does not create them.
+    const expected = files.filter(([, bytes]) => bytes.length > 0 || client.name !== 'transmission')
+    await until(`${client.name} has all files`, DOWNLOAD_MS, async () => {
+      for (const [path, bytes] of expected)
+        if (!(await readFile(join(target, path)).catch(() => null))?.equals(bytes)) return undefined
+      return true
+    })
+    return `${expected.length} files are identical`
+  },
+})

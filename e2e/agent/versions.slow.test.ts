@@ -1,0 +1,109 @@
+// Transfers v2 and hybrid torrents (BEP 52) between the agent and libtorrent, in both directions, from a
+// .torrent file and from a magnet link.
+
+import assert from 'node:assert/strict'
+import { type ChildProcess, spawn } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { type TestContext, test } from 'node:test'
+import { Disk } from '@skep/agent/disk/disk.ts'
+import { type CreatedTorrent, makeTorrent } from '@skep/agent/making/make.ts'
+import { openPeers, type Peers } from '@skep/agent/peers.ts'
+import { freePorts } from '@skep/testing/harness/processes.ts'
+import { libtorrentPackage } from '@skep/testing/tools/packages.ts'
+import { magnetLink } from '@skep/wire/magnet.ts'
+import { swarmHashes } from '@skep/wire/metainfo.ts'
+
+const SCRIPT = new URL('../clients/drivers/libtorrent-transfer.py', import.meta.url).pathname
+const FILES = { a: 3_000_001, b: 16_384, 'c/d': 5, 'c/e': 100_000, f: 1_048_576 }
+
+type Fixture = {
+  readonly source: string
+  readonly target: string
+  readonly peers: Peers
+  readonly made: CreatedTorrent
+}
+
+async function createFixture(t: TestContext, version: 'v2' | 'hybrid'): Promise<Fixture> {
+  const folder = mkdtempSync(join(tmpdir(), 'skep-versions-'))
+  const [source, target] = [join(folder, 'source'), join(folder, 'target')]
+  mkdirSync(join(source, 'files/c'), { recursive: true })
+  mkdirSync(target)
+  for (const [name, size] of Object.entries(FILES))
+    writeFileSync(join(source, 'files', name), randomBytes(size))
+  const disk = new Disk({ memoryBytes: 8 * 1024 * 1024 })
+  const peers = await openPeers({ disk, listenHost: '127.0.0.1', listenPort: 0 })
+  t.after(async () => {
+    await peers.stop()
+    await disk.close()
+    rmSync(folder, { recursive: true, force: true })
+  })
+  const path = join(source, 'files')
+  const made = await makeTorrent({ path, version, hashing: peers.disk.hashing, pieceLengthBytes: 65_536 })
+  assert(made.ok)
+  writeFileSync(join(folder, 'it.torrent'), made.bytes)
+  return { source, target, peers, made }
+}
+
+/** Starts libtorrent and resolves once it has the complete torrent. */
+async function libtorrent(t: TestContext, args: readonly string[]): Promise<void> {
+  const PYTHONPATH = await libtorrentPackage()
+  const child: ChildProcess = spawn('python3', [SCRIPT, ...args], {
+    env: { ...process.env, PYTHONPATH },
+    stdio: ['ignore', 'pipe', process.env.SHOW ? 'inherit' : 'ignore'],
+  })
+  t.after(() => child.kill('SIGKILL'))
+  for await (const line of createInterface({ input: child.stdout! })) if (line === 'done') return
+  assert.fail('libtorrent has ended')
+}
+
+function assertSameFiles({ source, target }: Fixture): void {
+  for (const name of Object.keys(FILES))
+    assert(readFileSync(join(source, 'files', name)).equals(readFileSync(join(target, 'files', name))), name)
+}
+
+for (const version of ['v2', 'hybrid'] as const)
+  for (const by of ['file', 'magnet'] as const) {
+    test(`downloads a ${version} torrent from libtorrent, added by ${by}`, { timeout: 60_000 }, async (t) => {
+      const fixture = await createFixture(t, version)
+      const { metainfo } = fixture.made
+      const [port] = await freePorts(1)
+      await libtorrent(t, [fixture.source, String(port), join(fixture.source, '../it.torrent')])
+      const complete = Promise.withResolvers<void>()
+      const { infoHashV1, infoHashV2, pieceLayers } = metainfo
+      const peer = [{ address: '127.0.0.1', port: port! }]
+      const on = { complete: complete.resolve }
+      const options = { infoHashes: swarmHashes(metainfo), folder: fixture.target, on }
+      if (by === 'file') {
+        const run = await fixture.peers.open({ ...options, contents: metainfo, pieceLayers })
+        run.found('manual', peer)
+      } else {
+        const failed = (reason: string): void => complete.reject(new Error(reason))
+        const magnet = fixture.peers.openMagnet({
+          ...{ infoHashV1, infoHashV2 },
+          on: { failed, learnt: (contents) => void fixture.peers.open({ ...options, contents, magnet }) },
+        })
+        magnet.found('manual', peer)
+      }
+      await complete.promise
+      assertSameFiles(fixture)
+    })
+
+    test(`seeds a ${version} torrent to libtorrent, added by ${by}`, { timeout: 60_000 }, async (t) => {
+      const fixture = await createFixture(t, version)
+      const { metainfo } = fixture.made
+      const [port] = await freePorts(1)
+      await fixture.peers.open({
+        ...{ infoHashes: swarmHashes(metainfo), contents: metainfo, pieceLayers: metainfo.pieceLayers },
+        ...{ folder: fixture.source, published: true, on: { complete: () => {} } },
+      })
+      const { infoHashV1, infoHashV2 } = metainfo
+      const torrent =
+        by === 'file' ? join(fixture.source, '../it.torrent') : magnetLink({ infoHashV1, infoHashV2 })
+      await libtorrent(t, [fixture.target, String(port), torrent, String(fixture.peers.port)])
+      assertSameFiles(fixture)
+    })
+  }

@@ -1,0 +1,141 @@
+// Tests real clients that are given no tracker address on the LAN. Transmission and rtorrent use the
+// multicast group as their tracker. aria2 and libtorrent use `skep multicast --listen` on their own host. A
+// client that uses only local service discovery (BEP 14) is added by the sidecar. In each pair, the
+// downloader can learn of the seeder only through the cluster.
+
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Host } from '@skep/testing/harness/network.ts'
+import { logTail, type Program, startProgram, until } from '@skep/testing/harness/processes.ts'
+import { scrape } from '@skep/testing/harness/scrape.ts'
+import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
+import { hasContent } from '../drivers/pairs.ts'
+import type { Client, Task } from '../drivers/programs.ts'
+import { type LanCluster, startListening } from './cluster.ts'
+
+const GROUP = 'udp://239.192.69.69:5556/announce'
+const OWN_HOST = 'udp://127.0.0.1:6969/announce'
+/** An announce URL at which no tracker listens. */
+const UNREACHABLE_TRACKER = 'http://127.0.0.1:9/announce'
+const PORT = 7001
+const BYTES = 4 << 20
+const SEED_MS = 120_000
+const DOWNLOAD_MS = 90_000
+
+type Route = 'group' | 'listen' | 'bep14'
+const URLS: Readonly<Record<Route, string>> = { group: GROUP, listen: OWN_HOST, bep14: UNREACHABLE_TRACKER }
+
+/**
+ * Each entry is the seeder, its route to the cluster, the downloader, and its route. rtorrent 0.9.8 is not
+ * paired with aria2 1.36, because it disconnects mid-transfer with any tracker.
+ */
+const PAIRS: readonly (readonly [string, Route, string, Route])[] = [
+  ['transmission', 'group', 'rtorrent', 'group'],
+  ['libtorrent', 'listen', 'aria2', 'listen'],
+  ['aria2', 'listen', 'transmission', 'group'],
+  ['aria2', 'bep14', 'libtorrent', 'listen'],
+]
+/** Number of hosts needed by all pairs. */
+export const PAIR_HOSTS = 2 * PAIRS.length
+
+export type LanPair = { readonly name: string; play(): Promise<void> }
+
+/** Returns the pairs whose clients are installed. `hosts` must have `PAIR_HOSTS` entries. */
+export function planLanPairs(
+  lan: LanCluster,
+  clients: readonly Client[],
+  hosts: readonly Host[],
+  folder: string,
+): LanPair[] {
+  const known = (name: string): Client | undefined => clients.find((client) => client.name === name)
+  return PAIRS.flatMap(([from, fromRoute, to, toRoute], i) => {
+    const [seeder, leecher] = [known(from), known(to)]
+    if (seeder === undefined || leecher === undefined) return []
+    const play = (): Promise<void> =>
+      runPair(lan, join(folder, `pair-${i}`), i, [
+        { client: seeder, way: fromRoute, host: hosts[2 * i]! },
+        { client: leecher, way: toRoute, host: hosts[2 * i + 1]! },
+      ])
+    return [{ name: `${from} (${fromRoute}) -> ${to} (${toRoute})`, play }]
+  })
+}
+
+type Side = { readonly client: Client; readonly way: Route; readonly host: Host }
+
+async function runPair(
+  lan: LanCluster,
+  folder: string,
+  number: number,
+  [seeder, leecher]: readonly [Side, Side],
+): Promise<void> {
+  const [from, to] = [join(folder, 'from'), join(folder, 'to')]
+  for (const path of [from, to]) mkdirSync(path, { recursive: true })
+  const name = `near-${number}.bin`
+  const content = await makeContent(join(from, name), name, BYTES, 2000 + number)
+  const programs: Program[] = []
+  const start = async (side: Side, seeding: boolean): Promise<Program> => {
+    const { client, way, host } = side
+    const home = join(folder, seeding ? 'seeder' : 'leecher')
+    const torrent = `${home}.torrent`
+    writeTorrent(torrent, content, [URLS[way]])
+    if (way === 'listen') programs.push(await startListening(host, `${home}-listen.log`))
+    const task = { host, torrent, content: seeding ? from : to, home, port: PORT, seeding }
+    const command = [...host.enter, ...commandOf(client, way, task)]
+    const program = startProgram(command, {
+      log: `${home}.log`,
+      env: { ...process.env, HOME: home, TERM: 'xterm' },
+    })
+    programs.push(program)
+    return program
+  }
+  try {
+    if (seeder.way === 'bep14') await publish(lan, content)
+    const first = await start(seeder, true)
+    const { address4 } = lan.replicas[0]!.host
+    await until(`the cluster knows ${seeder.client.name}`, SEED_MS, async () => {
+      if (first.ended() !== undefined) throw new Error(`${seeder.client.name} ended: ${first.ended()}`)
+      const counts = await scrape(address4, 6969, content.infoHash)
+      // BEP 14 does not carry completion state, so such a seeder is counted as a leecher.
+      const count = seeder.way === 'bep14' ? counts?.leechers : counts?.seeders
+      return count !== undefined && count > 0 ? true : undefined
+    })
+    await start(leecher, false)
+    await until(`${leecher.client.name} downloads`, DOWNLOAD_MS, () => hasContent(join(to, name), content))
+  } catch (error) {
+    const tails = programs.map(({ log }) => `--- ${log}\n${logTail(log)}`).join('\n')
+    throw new Error(`${(error as Error).message}\n${tails}`)
+  } finally {
+    await Promise.all(programs.map((program) => program.stop()))
+  }
+}
+
+/**
+ * Publishes a torrent as not private. Publishing registers the caller as a seeder, so it announces `stopped`
+ * afterwards.
+ */
+async function publish(lan: LanCluster, { name, bytes, infoHash }: Content): Promise<void> {
+  const call = async (method: string, message: object): Promise<void> => {
+    const url = `http://${lan.replicas[0]!.host.address4}:8168/skep.tracker.v1.Tracker/${method}`
+    const peer = { infoHash: Buffer.from(infoHash).toString('hex'), peerId: '70'.repeat(20), port: 1 }
+    const headers = { 'content-type': 'application/json' }
+    const response = await fetch(url, {
+      method: 'POST',
+      headers,
+      body: JSON.stringify({ ...peer, ...message }),
+    })
+    if (!response.ok) throw new Error(`${method}: ${response.status} ${await response.text()}`)
+  }
+  await call('Publish', { name, sizeBytes: bytes })
+  await call('Announce', { event: 'stopped' })
+}
+
+/**
+ * Returns a client's command line, with local service discovery enabled on the `bep14` route. On the `listen`
+ * route libtorrent binds to all addresses, because it contacts a loopback tracker only from a loopback
+ * socket.
+ */
+const commandOf = (client: Client, way: Route, task: Task): readonly string[] =>
+  client.command(task).map((part) => {
+    if (way === 'bep14' && part === '--bt-enable-lpd=false') return '--bt-enable-lpd=true'
+    return way === 'listen' && part.startsWith(`${task.host.address4}:`) ? `0.0.0.0:${task.port}` : part
+  })

@@ -1,0 +1,68 @@
+// LAN discovery tests against a two-replica cluster whose addresses are not configured anywhere. Real clients
+// find each other through the multicast group, and Avahi finds the replicas. All tests run concurrently.
+
+import { mkdirSync } from 'node:fs'
+import type { Host } from '@skep/testing/harness/network.ts'
+import { logTail } from '@skep/testing/harness/processes.ts'
+import type { Client } from '../drivers/programs.ts'
+import { hasAvahi } from './avahi.ts'
+import { PAIR_HOSTS, planLanPairs } from './clients.ts'
+import { startLanCluster } from './cluster.ts'
+import { testDnsSd } from './dns-sd.ts'
+import { testListenMode } from './listen.ts'
+
+const REPLICAS = 2
+/** Prefix of every test name, so that `--only near` selects them all. */
+const PREFIX = 'near: '
+
+type Outcome = { readonly name: string; readonly failure: string | undefined }
+export type LanTestOptions = {
+  readonly clients: readonly Client[]
+  readonly only: string | undefined
+  readonly say: (line: string) => void
+  /** Must have `LAN_HOSTS` entries. */
+  readonly hosts: readonly Host[]
+  readonly folder: string
+}
+
+export const LAN_HOSTS = REPLICAS + 2 + PAIR_HOSTS
+
+export async function runLanTests({ clients, only, say, hosts, folder }: LanTestOptions): Promise<Outcome[]> {
+  mkdirSync(folder)
+  const startMs = performance.now()
+  // Use short intervals, so that the first client to announce soon learns of the others.
+  const intervals = ['--interval', '30s', '--interval-max', '60s', '--interval-min', '5s']
+  const lan = startLanCluster(folder, hosts.slice(0, REPLICAS), ['--lsd', 'on', ...intervals])
+  const avahiHost = hosts[REPLICAS]!
+  const others = hosts.slice(REPLICAS + 2)
+  const parts = planLanPairs(lan, clients, others, folder)
+  parts.push({ name: 'asking for clients', play: () => testListenMode(hosts[REPLICAS + 1]!, folder) })
+  if (hasAvahi()) parts.push({ name: 'avahi', play: () => testDnsSd(lan, avahiHost, folder) })
+  else say('not run: near: avahi (no avahi-daemon, avahi-utils or dbus here)')
+  try {
+    await lan.ready()
+    return await Promise.all(
+      parts
+        .map(({ name, play }) => ({ name: PREFIX + name, play }))
+        .filter(({ name }) => name.includes(only ?? ''))
+        .map(async ({ name, play }) => {
+          const failure = await play().then(
+            () => undefined,
+            (error: Error) => error.stack,
+          )
+          const seconds = ((performance.now() - startMs) / 1000).toFixed(1)
+          if (failure === undefined) say(`ok      ${name} (after ${seconds} s)`)
+          return { name, failure }
+        }),
+    )
+  } catch (error) {
+    const logs = lan.replicas.map(({ sidecar }) => `--- ${sidecar.log}\n${logTail(sidecar.log)}`)
+    return [{ name: `${PREFIX}begin`, failure: [(error as Error).message, ...logs].join('\n') }]
+  } finally {
+    await lan.stop()
+  }
+}
+
+/** Returns true if `only` selects any of these tests. */
+export const wantsLanTests = (only: string | undefined): boolean =>
+  only === undefined || only.startsWith(PREFIX.trim()) || PREFIX.startsWith(only)

@@ -1,0 +1,30 @@
+// Driver for libtorrent's Python binding with many torrents, controlled through the HTTP server in
+// libtorrent-client.py.
+
+import { join } from 'node:path'
+import type { ClientDriver, ClientInstance } from './driver.ts'
+import { LIBTORRENT } from './programs.ts'
+
+const request = async ({ host, askPort }: ClientInstance, path: string): Promise<unknown> =>
+  (await fetch(`http://${host.address4}:${askPort}${path}`)).json()
+
+export const libtorrent: ClientDriver = {
+  name: 'libtorrent',
+  command: ({ host, torrents, content, port, askPort }) => [
+    ...['env', `PYTHONPATH=${process.env[LIBTORRENT] ?? ''}`, 'python3', '-u'],
+    ...[join(import.meta.dirname, 'libtorrent-client.py'), content, `${host.address4}:${port}`],
+    ...[`${host.address4}:${askPort}`, ...torrents],
+  ],
+  async told(instance, hash) {
+    const { fails, next, text } = (await request(instance, `/told/${hash}`)) as {
+      fails: number
+      next: number | null
+      text: string
+    }
+    if (next === null) return undefined
+    return { failed: fails > 0, nextSeconds: next, text }
+  },
+  async again(instance, hash) {
+    await request(instance, `/again/${hash}`)
+  },
+}

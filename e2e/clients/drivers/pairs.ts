@@ -1,0 +1,146 @@
+// Runs pairs of real clients, one seeding and one downloading, that can find each other only through one
+// tracker over a given transport. Downloads are verified by SHA-256.
+
+import { existsSync, mkdirSync, statSync } from 'node:fs'
+import { join } from 'node:path'
+import { type Host, HUB_4, HUB_6, loopback } from '@skep/testing/harness/network.ts'
+import { logTail, type Program, startProgram, until } from '@skep/testing/harness/processes.ts'
+import { scrape } from '@skep/testing/harness/scrape.ts'
+import { type Content, makeContent, sha256Of, writeTorrent } from '@skep/testing/harness/torrent.ts'
+import type { Client, Transport } from './programs.ts'
+
+export const UDP_PORT = 6969
+export const HTTP_PORT = 8168
+/** A tracker host name that resolves only to an IPv6 address. */
+export const NAME_6 = 'tracker6.test'
+const LARGE_BYTES = 64 << 20
+const SMALL_BYTES = 4 << 20
+/** Time allowed for a seeder to announce. Clients verify the file first. */
+const SEED_MS = 120_000
+const DOWNLOAD_MS = 90_000
+/** First peer port. Each pair has its own ports, because pairs on loopback share one port space. */
+const FIRST_PORT = 7001
+
+export type Run = {
+  readonly seeder: Client
+  readonly leecher: Client
+  readonly transport: Transport
+  readonly bytes: number
+  /** True if both clients run on the tracker's host and reach it at 127.0.0.1 or ::1. */
+  readonly local: boolean
+}
+
+export const pairName = (run: Run): string =>
+  `${run.transport}${run.local ? ' loopback' : ''} ${run.seeder.name} -> ${run.leecher.name} ${run.bytes >> 20} MiB`
+
+/**
+ * Returns the runs. Each client seeds and downloads the large file once over UDP/IPv4. Each other transport
+ * is then tested with a small file and every client that supports it.
+ */
+export function planPairs(clients: readonly Client[], hosts: boolean): Run[] {
+  const runs: Run[] = []
+  const ring = (transport: Transport, bytes: number, able: readonly Client[], local: boolean): void => {
+    const downloaders = able.filter((client) => client.deaf?.[transport] === undefined)
+    for (const seeder of able) {
+      const next = (downloaders.indexOf(seeder) + 1) % downloaders.length
+      runs.push({ seeder, leecher: downloaders[next]!, transport, bytes, local })
+    }
+  }
+  const anywhere = clients.filter((client) => hosts || !client.needsHost)
+  ring('udp4', LARGE_BYTES, anywhere, !hosts)
+  for (const transport of ['http4', 'http6', 'udp6'] as const)
+    ring(
+      transport,
+      SMALL_BYTES,
+      anywhere.filter((client) => client.lacks[transport] === undefined),
+      !hosts,
+    )
+  // Also test loopback when namespaces are available, because users try a tracker there first.
+  const loopbackClients = clients.filter((client) => !client.needsHost)
+  if (hosts)
+    for (const transport of ['udp4', 'http6', 'udp6'] as const) {
+      const able = loopbackClients.filter((client) => client.lacks[transport] === undefined)
+      if (able.length > 0)
+        runs.push({
+          seeder: able[0]!,
+          leecher: able[1] ?? able[0]!,
+          transport,
+          bytes: SMALL_BYTES,
+          local: true,
+        })
+    }
+  return runs
+}
+
+function announceUrl(run: Run): string {
+  const ipv6 = run.transport.endsWith('6')
+  // Transmission announces over UDP/IPv6 only to a host name that has no IPv4 address.
+  const remote = run.transport === 'udp6' ? NAME_6 : ipv6 ? `[${HUB_6}]` : HUB_4
+  const address = run.local ? (ipv6 ? '[::1]' : '127.0.0.1') : remote
+  return run.transport.startsWith('udp')
+    ? `udp://${address}:${UDP_PORT}/announce`
+    : `http://${address}:${HTTP_PORT}/announce`
+}
+
+/** Returns true if the file at `path` has the expected size and SHA-256, and undefined otherwise. */
+export async function hasContent(path: string, content: Content): Promise<true | undefined> {
+  if (!existsSync(path) || statSync(path).size !== content.bytes) return undefined
+  return (await sha256Of(path)) === content.sha256 ? true : undefined
+}
+
+/** Runs one pair and returns the elapsed seconds. `hosts` holds the seeder's host, then the downloader's. */
+export async function runPair(
+  run: Run,
+  number: number,
+  folder: string,
+  hosts: readonly Host[],
+): Promise<number> {
+  const here = join(folder, `run-${number}`)
+  const [from, to] = [join(here, 'from'), join(here, 'to')]
+  for (const path of [from, to]) mkdirSync(path, { recursive: true })
+  const name = `content-${number}.bin`
+  const content = await makeContent(join(from, name), name, run.bytes, 1000 + number)
+  const torrent = join(here, 'content.torrent')
+  writeTorrent(torrent, content, [announceUrl(run)])
+  const programs: Program[] = []
+  const start = (client: Client, side: 'seeder' | 'leecher'): Program => {
+    const seeding = side === 'seeder'
+    const host = run.local ? loopback : hosts[seeding ? 0 : 1]!
+    const task = {
+      host,
+      torrent,
+      content: seeding ? from : to,
+      home: join(here, side),
+      port: FIRST_PORT + 2 * number + (seeding ? 0 : 1),
+      seeding,
+    }
+    const command = [...host.enter, ...client.command(task)]
+    const environment = { ...process.env, HOME: join(here, side), TERM: 'xterm' }
+    const program = startProgram(command, { log: join(here, `${side}.log`), env: environment })
+    programs.push(program)
+    return program
+  }
+  const begin = performance.now()
+  try {
+    const seeder = start(run.seeder, 'seeder')
+    await until(`${run.seeder.name} announces itself as a seeder`, SEED_MS, async () => {
+      if (seeder.ended() !== undefined) throw new Error(`${run.seeder.name} ended: ${seeder.ended()}`)
+      const counts = await scrape('127.0.0.1', UDP_PORT, content.infoHash)
+      return counts !== undefined && counts.seeders > 0 ? true : undefined
+    })
+    const leecher = start(run.leecher, 'leecher')
+    await until(`${run.leecher.name} downloads`, DOWNLOAD_MS, async () => {
+      const there = await hasContent(join(to, name), content)
+      if (there !== undefined || leecher.ended() === undefined) return there
+      // Some clients exit on completion, so the file may have been finished since the last check.
+      if ((await hasContent(join(to, name), content)) === true) return true
+      throw new Error(`${run.leecher.name} ended: ${leecher.ended()}`)
+    })
+    return (performance.now() - begin) / 1000
+  } catch (error) {
+    const tails = programs.map(({ log }) => `--- ${log}\n${logTail(log)}`).join('\n')
+    throw new Error(`${(error as Error).message}\n${tails}`)
+  } finally {
+    await Promise.all(programs.map((program) => program.stop()))
+  }
+}

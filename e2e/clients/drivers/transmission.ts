@@ -1,0 +1,101 @@
+// Driver for Transmission with many torrents, controlled through its RPC API.
+
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { until } from '@skep/testing/harness/processes.ts'
+import { writeTorrent } from '@skep/testing/harness/torrent.ts'
+import type { ClientDriver, ClientInstance } from './driver.ts'
+import { transmissionCommand } from './programs.ts'
+
+const SESSION = 'x-transmission-session-id'
+/** Transmission's status code for a torrent that is started and incomplete. */
+const DOWNLOADING = 4
+const START_TIMEOUT_MS = 60_000
+const sessions = new Map<string, string>()
+
+async function rpc(instance: ClientInstance, method: string, args: object): Promise<Record<string, unknown>> {
+  const url = `http://${instance.host.address4}:${instance.askPort}/transmission/rpc`
+  const body = JSON.stringify({ method, arguments: args })
+  for (;;) {
+    const session = sessions.get(url) ?? ''
+    const response = await fetch(url, { method: 'POST', body, headers: { [SESSION]: session } })
+    const fresh = response.headers.get(SESSION)
+    if (response.status === 409 && fresh !== null && fresh !== session) {
+      sessions.set(url, fresh)
+      continue
+    }
+    if (!response.ok) throw new Error(`transmission ${method}: ${response.status}`)
+    const reply = (await response.json()) as { result: string; arguments: Record<string, unknown> }
+    if (reply.result !== 'success') throw new Error(`transmission ${method}: ${reply.result}`)
+    return reply.arguments
+  }
+}
+
+type Tracker = {
+  readonly hasAnnounced: boolean
+  readonly lastAnnounceSucceeded: boolean
+  readonly lastAnnounceResult: string
+  readonly nextAnnounceTime: number
+  readonly announceState: number
+}
+
+/**
+ * Writes a placeholder torrent and returns its path. transmission-cli requires a torrent on its command line
+ * and treats it differently from torrents added later: after a lost first announce, its retry got a response
+ * but the tracker counted no peer.
+ */
+function decoy(home: string): string {
+  const path = join(home, 'decoy.torrent')
+  const info = { length: 1, name: 'decoy', 'piece length': 16384, pieces: new Uint8Array(20) }
+  writeTorrent(path, { info }, ['http://127.0.0.1:9/announce'])
+  return path
+}
+
+export const transmission: ClientDriver = {
+  name: 'transmission',
+  command({ content, home, port, askPort }) {
+    mkdirSync(home, { recursive: true })
+    const settings = {
+      'dht-enabled': false,
+      'pex-enabled': false,
+      'lpd-enabled': false,
+      'utp-enabled': false,
+      'peer-port': port,
+      'port-forwarding-enabled': false,
+      'download-queue-enabled': false,
+      'rpc-enabled': true,
+      'rpc-bind-address': '0.0.0.0',
+      'rpc-port': askPort,
+      'rpc-whitelist-enabled': false,
+      'rpc-host-whitelist-enabled': false,
+    }
+    writeFileSync(join(home, 'settings.json'), JSON.stringify(settings))
+    return transmissionCommand('-g', home, '-w', content, '-p', String(port), '-M', decoy(home))
+  },
+  async begin(instance) {
+    await until('transmission can be asked', START_TIMEOUT_MS, () =>
+      rpc(instance, 'torrent-get', { fields: ['status'] }).then(
+        // Until the placeholder torrent has started, transmission-cli may still exit and be restarted.
+        ({ torrents }) => (torrents as { status: number }[])[0]?.status === DOWNLOADING || undefined,
+        () => undefined,
+      ),
+    )
+    const { content, torrents } = instance
+    await Promise.all(
+      torrents.map((filename) => rpc(instance, 'torrent-add', { filename, 'download-dir': content })),
+    )
+  },
+  async told(instance, hash) {
+    const { torrents } = await rpc(instance, 'torrent-get', { ids: [hash], fields: ['trackerStats'] })
+    const stats = (torrents as { trackerStats: Tracker[] }[])[0]?.trackerStats[0]
+    if (stats === undefined || !stats.hasAnnounced || stats.nextAnnounceTime === 0) return undefined
+    return {
+      failed: !stats.lastAnnounceSucceeded,
+      nextSeconds: stats.nextAnnounceTime - Date.now() / 1000,
+      text: stats.lastAnnounceResult,
+    }
+  },
+  async again(instance, hash) {
+    await rpc(instance, 'torrent-reannounce', { ids: [hash] })
+  },
+}

@@ -1,0 +1,255 @@
+// Fault injection for the client failure matrix. Each entry puts a Skep tracker into one failure state and
+// later recovers it: no leader, full disk, full peer table, connection limit, denied torrent, rejected
+// address, or a trusted proxy that forwards no client address.
+
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { connect, type Socket } from 'node:net'
+import { join } from 'node:path'
+import { type Replica, Replicas, serving } from '@skep/testing/harness/cluster/replicas.ts'
+import { type Host, HUB_4 } from '@skep/testing/harness/network.ts'
+import { until } from '@skep/testing/harness/processes.ts'
+import { openUdpClient, type UdpClient } from '@skep/testing/harness/udp-client.ts'
+import { EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/udp-tracker.ts'
+import { type ProbeResult, probeAnnounce } from './probe.ts'
+
+const READY_MS = 120_000
+const UDP_PORT = 6969
+const HTTP_PORT = 8168
+/** The tracker's HTTP connection limit. It is low enough for one address to hold every connection. */
+const CONNECTIONS = 16
+/** Request interval on a held connection, so that the tracker never considers it idle. */
+const HOLD_MS = 1000
+/** Delay before a held connection is reopened after the tracker closes it. */
+const RECONNECT_MS = 50
+/** Number of concurrent announces sent from the hub to fill a 16 MiB peer table. */
+const BATCH_SIZE = 500
+const MAX_PEERS = 400_000
+/** Number of peers removed to recover from a full table. */
+const PEERS_TO_REMOVE = 2000
+const RESPONSE_TIMEOUT_MS = 5000
+
+type FaultContext = {
+  readonly replicas: Replicas
+  /** Returns the replica that the clients announce to. */
+  at(): Replica
+  readonly folder: string
+  /** Info hashes of the clients' torrents, in hex. */
+  readonly hashes: readonly string[]
+}
+type Fault = {
+  readonly hosts: number
+  /** Returns the tracker flags that cause the failure or make it possible. */
+  options?(tools: { folder: string; hashes: readonly string[] }): readonly string[]
+  begin(tools: FaultContext): Promise<void>
+  end(tools: FaultContext): Promise<void>
+}
+
+const denyList = (folder: string): string => join(folder, 'denied')
+const held: { destroy(): void }[] = []
+const filled = new Map<Replicas, { client: UdpClient; numbers: number }>()
+
+const FAULTS: Record<string, Fault> = {
+  'no leader': {
+    hosts: 3,
+    async begin({ replicas, at }) {
+      for (const replica of replicas.all)
+        if (replica !== at()) {
+          replica.trouble = 'paused'
+          replica.program.kill('SIGSTOP')
+        }
+      await waitForOutcome(at(), 'busy')
+    },
+    async end({ replicas, at }) {
+      for (const replica of replicas.all) {
+        replica.program.kill('SIGCONT')
+        replica.trouble = undefined
+      }
+      await waitForOutcome(at(), 'stored')
+    },
+  },
+  'full disk': {
+    hosts: 1,
+    async begin({ replicas, at }) {
+      replicas.fill(at(), true)
+      await waitForOutcome(at(), 'busy')
+    },
+    async end({ replicas, at }) {
+      replicas.fill(at(), false)
+      await waitForOutcome(at(), 'stored')
+    },
+  },
+  'full table': {
+    hosts: 1,
+    // A single address fills the table, so flood detection must be off.
+    options: () => ['--memory', '16MiB', '--flood-threshold', '0'],
+    begin: async ({ replicas, at }) => void filled.set(replicas, await fillTable(at().seat.address)),
+    async end({ replicas }) {
+      const { client, numbers } = filled.get(replicas)!
+      for (let i = numbers - PEERS_TO_REMOVE; i < numbers; i++) await announce(client, i, EVENT_STOPPED)
+      client.close()
+    },
+  },
+  'too many connections': {
+    hosts: 1,
+    options: () => ['--max-http-connections', String(CONNECTIONS)],
+    async begin({ at }) {
+      for (let i = 0; i < CONNECTIONS; i++) held.push(hold(at().seat.address))
+      await waitForOutcome(at(), 'nothing')
+    },
+    async end({ at }) {
+      for (const socket of held.splice(0)) socket.destroy()
+      await waitForOutcome(at(), 'stored')
+    },
+  },
+  'denied torrent': {
+    hosts: 1,
+    options({ folder, hashes }) {
+      writeFileSync(denyList(folder), `${hashes.join('\n')}\n`)
+      return ['--deny-list', denyList(folder)]
+    },
+    begin: async ({ at, hashes }) => waitForOutcome(at(), 'refused', hashes[0]),
+    async end({ at, folder, hashes }) {
+      writeFileSync(denyList(folder), '# nobody\n')
+      await until('the torrents are allowed', READY_MS, async () =>
+        (await isAllowed(at(), hashes[0]!)) ? true : undefined,
+      )
+    },
+  },
+  'refused address': {
+    hosts: 1,
+    options: () => ['--allow-private-ips', 'off'],
+    begin: ({ at }) => waitForOutcome(at(), 'refused'),
+    async end({ replicas, at }) {
+      await replicas.control(at(), 'ChangeSettings', { allowPrivateIps: 'ALLOW_PRIVATE_IPS_ON' })
+      await waitForOutcome(at(), 'stored')
+    },
+  },
+  'mute proxy': {
+    hosts: 1,
+    options: () => ['--trusted-proxies', '10.87.0.0/24'],
+    begin: ({ at }) => waitForOutcome(at(), 'refused'),
+    async end({ replicas, at }) {
+      await replicas.kill(at())
+      replicas.more = []
+      replicas.restart(at())
+      await until('it serves again', READY_MS, async () => (await serving(replicas)) || undefined)
+      await waitForOutcome(at(), 'stored')
+    },
+  },
+}
+
+export const hostsFor = (failure: string): number => FAULTS[failure]!.hosts
+
+/** A tracker cluster with one injectable failure. `begin` injects the failure and `end` recovers from it. */
+export class FaultyTracker {
+  private readonly trouble: Fault
+  private readonly tools: FaultContext
+  private readonly replicas: Replicas
+
+  constructor(failure: string, hosts: readonly Host[], folder: string, hashes: readonly string[]) {
+    mkdirSync(folder, { recursive: true })
+    this.trouble = FAULTS[failure]!
+    this.replicas = new Replicas(folder, hosts, false, this.trouble.options?.({ folder, hashes }) ?? [])
+    this.tools = { replicas: this.replicas, at: () => this.replicas.all[0]!, folder, hashes }
+    this.replicas.begin(hosts.length)
+  }
+
+  /** Injects the failure and returns the tracker's address once the failure is observable. */
+  async begin(): Promise<string> {
+    const { replicas } = this
+    await until('it serves', READY_MS, async () => (await serving(replicas)) || undefined)
+    await this.trouble.begin(this.tools)
+    return this.tools.at().seat.address
+  }
+
+  end(): Promise<void> {
+    return this.trouble.end(this.tools)
+  }
+
+  stop(): Promise<void> {
+    return this.replicas.end()
+  }
+}
+
+/** Waits until an announce from a new peer has the `expected` outcome. */
+async function waitForOutcome({ seat }: Replica, expected: ProbeResult, hash?: string): Promise<void> {
+  const bytes = hash?.replace(/../g, '%$&')
+  let last: ProbeResult | undefined
+  await until(`the tracker at ${seat.address} answers "${expected}"`, READY_MS, async () => {
+    last = await probeAnnounce(seat.address, bytes)
+    return last === expected ? true : undefined
+  }).catch((error: Error) => {
+    throw new Error(`${error.message}, but "${last}"`)
+  })
+}
+
+/**
+ * Returns true if the tracker accepts an announce for `hash`. The announce uses port 0, so no peer is stored.
+ */
+async function isAllowed({ seat }: Replica, hash: string): Promise<boolean> {
+  const query = `info_hash=${hash.replace(/../g, '%$&')}&peer_id=-XX0000-000000000000&port=0&left=1`
+  const response = await fetch(`http://${seat.address}:${HTTP_PORT}/announce?${query}`)
+  return response.ok && !(await response.text()).includes('failure reason')
+}
+
+/**
+ * Holds one connection slot until destroyed. Sends periodic requests and reconnects if the tracker closes it.
+ */
+function hold(address: string): { destroy(): void } {
+  let wanted = true
+  let socket: Socket
+  const take = (): void => {
+    socket = connect(HTTP_PORT, address)
+    const sendRequest = (): void => void socket.write(`GET /livez HTTP/1.1\r\nHost: ${address}\r\n\r\n`)
+    const timer = setInterval(sendRequest, HOLD_MS)
+    socket.on('connect', sendRequest).on('error', () => {})
+    socket.on('close', () => {
+      clearInterval(timer)
+      if (wanted) setTimeout(take, RECONNECT_MS)
+    })
+    socket.resume()
+  }
+  take()
+  return {
+    destroy() {
+      wanted = false
+      socket.destroy()
+    },
+  }
+}
+
+const announce = (client: UdpClient, number: number, event: number) =>
+  client.ask((connectionId, transactionId) => {
+    const infoHash = new Uint8Array(20)
+    new DataView(infoHash.buffer).setUint32(16, number)
+    return {
+      kind: 'announce',
+      connectionId,
+      transactionId,
+      infoHash,
+      peerId: new Uint8Array(20).fill(88),
+      downloaded: 0n,
+      left: 1n,
+      uploaded: 0n,
+      event,
+      ip: 0,
+      key: 1,
+      numWant: 1,
+      port: 7777,
+      urlData: new Uint8Array(),
+    }
+  }, RESPONSE_TIMEOUT_MS)
+
+/** Announces new torrents until a response shows that the peer was not stored. */
+async function fillTable(address: string): Promise<{ client: UdpClient; numbers: number }> {
+  const client = await openUdpClient(HUB_4, address, UDP_PORT)
+  for (let numbers = 0; numbers < MAX_PEERS; ) {
+    const responses = await Promise.all(
+      Array.from({ length: BATCH_SIZE }, (_, i) => announce(client, numbers + i, EVENT_STARTED)),
+    )
+    const full = responses.some((response) => response?.kind === 'announce' && response.leechers === 0)
+    if (full) return { client, numbers }
+    numbers += BATCH_SIZE
+  }
+  throw new Error(`${MAX_PEERS} torrents did not fill a table of 16 MiB`)
+}

@@ -1,0 +1,227 @@
+// Tests unmodified clients against a three-replica private tracker that requires passkeys. Each client is
+// rejected without a passkey, then seeds and downloads with its own. Clients that send the URL path in UDP
+// announces (BEP 41) seed over UDP, and the others over HTTP. Finally a passkey is revoked, and the time
+// until each replica rejects it is printed.
+
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { type Replica, Replicas, serving } from '@skep/testing/harness/cluster/replicas.ts'
+import type { Host } from '@skep/testing/harness/network.ts'
+import { logTail, type Program, until } from '@skep/testing/harness/processes.ts'
+import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
+import { percentEncode, strictAnnounceReply, strictScrapeReply } from '@skep/wire/http-tracker.ts'
+import { ClientGroup } from './drivers/group.ts'
+import { hasContent } from './drivers/pairs.ts'
+import type { Client } from './drivers/programs.ts'
+import { announcePath } from './probe.ts'
+
+const REPLICAS = 3
+const BYTES = 1 << 20
+const UDP_PORT = 6969
+const HTTP_PORT = 8168
+const BOOTSTRAP_MS = 120_000
+const CLIENT_MS = 180_000
+const REVOKED_MS = 10_000
+/** Name of the passkey that the test uses to scrape swarms. */
+const WATCHER = 'watcher'
+/** Clients that send URL data (BEP 41). The others cannot send a passkey over UDP. */
+const BEP_41 = ['qbittorrent', 'libtorrent']
+
+const NAMES = ['passkeys, clients', 'passkeys, revoked'] as const
+type Outcome = { readonly name: string; readonly failure: string | undefined }
+
+export const wantsPasskeys = (only: string | undefined): boolean =>
+  NAMES.some((name) => name.includes(only ?? ''))
+export const passkeyHosts = (clients: number): number => REPLICAS + 2 * clients
+
+export type PasskeyOptions = {
+  readonly clients: readonly Client[]
+  readonly hosts: readonly Host[]
+  readonly folder: string
+  readonly say: (line: string) => void
+}
+
+export async function playPasskeys(options: PasskeyOptions): Promise<Outcome[]> {
+  const { hosts, folder, say } = options
+  mkdirSync(folder)
+  const replicas = new Replicas(folder, hosts.slice(0, REPLICAS), false, ['--passkeys', 'required'])
+  const run = new PasskeyRun(options, replicas)
+  const outcomes: Outcome[] = []
+  try {
+    replicas.begin(REPLICAS)
+    await until('the cluster serves', BOOTSTRAP_MS, async () => (await serving(replicas)) || undefined)
+    for (const [name, play] of [
+      [NAMES[0], () => run.clients()],
+      [NAMES[1], () => run.revoked()],
+    ] as const) {
+      const failure = await play().then(
+        (summary) => void say(`ok      ${name}: ${summary}`),
+        (error: Error) => error.message,
+      )
+      outcomes.push({ name, failure })
+    }
+  } catch (error) {
+    outcomes.push({ name: 'passkeys, begin', failure: (error as Error).message })
+  } finally {
+    await run.crew.end()
+    await replicas.end()
+  }
+  return outcomes
+}
+
+type Swarm = {
+  readonly number: number
+  readonly seeder: Client
+  readonly leecher: Client
+  readonly content: Content
+  readonly from: string
+  /** The seeder's host and the leecher's host. */
+  readonly places: readonly [Host, Host]
+}
+
+class PasskeyRun {
+  private readonly options: PasskeyOptions
+  private readonly replicas: Replicas
+  readonly crew = new ClientGroup()
+  private readonly passkeys = new Map<string, string>()
+
+  constructor(options: PasskeyOptions, replicas: Replicas) {
+    this.options = options
+    this.replicas = replicas
+  }
+
+  /** Returns the passkey for `name`, creating it on first use. */
+  private async passkeyOf(name: string): Promise<string> {
+    const known = this.passkeys.get(name)
+    if (known !== undefined) return known
+    const leader = await until('a leader', BOOTSTRAP_MS, () => this.replicas.leader())
+    const { text } = await this.replicas.control<{ text: string }>(leader, 'AddPasskey', { name })
+    // The replica that the clients use may apply the new passkey slightly after the leader.
+    const url = `http://${this.address}:${HTTP_PORT}/t/${text}/scrape?info_hash=${'x'.repeat(20)}`
+    await until(`${name}'s passkey is known`, REVOKED_MS, async () =>
+      (await (await fetch(url)).text()).includes('failure') ? undefined : true,
+    )
+    this.passkeys.set(name, text)
+    return text
+  }
+
+  /**
+   * Checks that each client is rejected without a passkey, then seeds with its own while the next client
+   * downloads.
+   */
+  async clients(): Promise<string> {
+    const { clients, hosts, folder } = this.options
+    const swarms: Swarm[] = []
+    for (const [i, seeder] of clients.entries()) {
+      const from = join(folder, `from-${seeder.name}`)
+      mkdirSync(from)
+      const content = await makeContent(join(from, `t${i}.bin`), `t${i}.bin`, BYTES, 7000 + i)
+      const places = hosts.slice(REPLICAS + 2 * i, REPLICAS + 2 * i + 2) as [Host, Host]
+      swarms.push({ number: i, seeder, leecher: clients[(i + 1) % clients.length]!, content, from, places })
+    }
+    // Run sequentially, because the tracker's rejection counter is not per client.
+    for (const swarm of swarms) await this.refused(swarm)
+    const summary = await Promise.all(swarms.map((swarm) => this.served(swarm)))
+    return `refused without a passkey, served with one: ${summary.join(', ')}`
+  }
+
+  private torrent({ number, content }: Swarm, name: string, url: string): string {
+    const path = join(this.options.folder, `${number}-${name}.torrent`)
+    writeTorrent(path, content, [url])
+    return path
+  }
+
+  private async refused(swarm: Swarm): Promise<void> {
+    const { seeder, places, from, content } = swarm
+    const before = await this.refusals()
+    const torrent = this.torrent(swarm, 'without', `${this.urlOf(seeder)}/announce`)
+    const program = this.crew.start(seeder, places[0], torrent, from, true)
+    await this.until(`${seeder.name} is refused without a passkey`, program, async () =>
+      (await this.refusals()) > before ? true : undefined,
+    )
+    const peers = await this.peers(content)
+    await program.stop()
+    if (peers !== 0) throw new Error(`${seeder.name} is in the swarm without a passkey`)
+  }
+
+  private async served(swarm: Swarm): Promise<string> {
+    const { seeder, leecher, places, from, content } = swarm
+    const own = await this.passkeyOf(seeder.name)
+    const byUdp = BEP_41.includes(seeder.name)
+    const url = byUdp ? `/announce?t=${own}` : `/t/${own}/announce`
+    const first = this.torrent(swarm, 'seeder', `${this.urlOf(seeder)}${url}`)
+    const program = this.crew.start(seeder, places[0], first, from, true)
+    await this.until(`${seeder.name} seeds with its passkey`, program, async () =>
+      (await this.peers(content)) === 1 ? true : undefined,
+    )
+    const to = join(this.options.folder, `to-${leecher.name}`)
+    mkdirSync(to)
+    const theirs = `http://${this.address}:${HTTP_PORT}/t/${await this.passkeyOf(leecher.name)}/announce`
+    const second = this.crew.start(leecher, places[1], this.torrent(swarm, 'leecher', theirs), to, false)
+    await this.until(`${leecher.name} downloads from ${seeder.name}`, second, () =>
+      hasContent(join(to, content.name), content),
+    )
+    return `${seeder.name} by ${byUdp ? 'UDP' : 'HTTP'}`
+  }
+
+  /** Address of the first replica, to which all clients announce. */
+  private get address(): string {
+    return this.replicas.all[0]!.seat.address
+  }
+
+  private urlOf({ name }: Client): string {
+    return BEP_41.includes(name) ? `udp://${this.address}:${UDP_PORT}` : `http://${this.address}:${HTTP_PORT}`
+  }
+
+  private async until(what: string, program: Program, check: () => Promise<true | undefined>): Promise<void> {
+    await until(what, CLIENT_MS, check).catch((error: Error) => {
+      throw new Error(`${error.message}\n--- ${program.log}\n${logTail(program.log)}`)
+    })
+  }
+
+  /**
+   * Returns the number of announces and scrapes that the first replica rejected for lack of a valid passkey.
+   */
+  private async refusals(): Promise<number> {
+    const response = await fetch(`http://${this.address}:${HTTP_PORT}/stats`)
+    const { udp, http } = (await response.json()) as Record<'udp' | 'http', { refusedPasskey: number }>
+    return udp.refusedPasskey + http.refusedPasskey
+  }
+
+  /** Returns the number of peers in a swarm, scraped with a valid passkey. */
+  private async peers({ infoHash }: Content): Promise<number> {
+    const path = `/t/${await this.passkeyOf(WATCHER)}/scrape?info_hash=${percentEncode(infoHash)}`
+    const response = await fetch(`http://${this.address}:${HTTP_PORT}${path}`)
+    const reply = strictScrapeReply(new Uint8Array(await response.arrayBuffer()))
+    if (reply.kind !== 'scrape') throw new Error(`the watcher's scrape: ${JSON.stringify(reply)}`)
+    const counts = reply.files.get(Buffer.from(infoHash).toString('hex'))
+    return counts === undefined ? 0 : counts.complete + counts.incomplete
+  }
+
+  /** Revokes a passkey and measures how long each replica keeps accepting it. */
+  async revoked(): Promise<string> {
+    const passkey = await this.passkeyOf('leaked')
+    const announce = async ({ seat }: Replica): Promise<string> => {
+      const url = `http://${seat.address}:${HTTP_PORT}/t/${passkey}${announcePath('leaked-leaked-leaked', 'numwant=0')}`
+      const reply = strictAnnounceReply(new Uint8Array(await (await fetch(url)).arrayBuffer()))
+      return reply.kind === 'failure' ? reply.reason : ''
+    }
+    for (const replica of this.replicas.all)
+      await until(`${replica.name} takes the passkey`, REVOKED_MS, async () =>
+        (await announce(replica)) === '' ? true : undefined,
+      )
+    const leader = await until('a leader', BOOTSTRAP_MS, () => this.replicas.leader())
+    const startMs = performance.now()
+    const committed = this.replicas.control(leader, 'RevokePasskey', { name: 'leaked' })
+    const took = await Promise.all(
+      this.replicas.all.map(async (replica) => {
+        while ((await announce(replica)) === '')
+          if (performance.now() - startMs > REVOKED_MS)
+            throw new Error(`${replica.name} takes a revoked passkey`)
+        return `${replica.name} ${(performance.now() - startMs).toFixed(0)} ms`
+      }),
+    )
+    await committed
+    return `refused by every replica: ${took.join(', ')}`
+  }
+}

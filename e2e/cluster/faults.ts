@@ -1,0 +1,335 @@
+// Seeded fault injection for cluster tests: kill, pause, partition, full disk, lost disk, rolling restart,
+// leadership transfer and member replacement. At most a minority of replicas is affected at once, except when
+// all are killed and restarted with their data.
+
+import type { ClusterClient } from '@skep/testing/harness/cluster/client.ts'
+import type { Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
+import { until } from '@skep/testing/harness/processes.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
+
+export type FaultContext = {
+  readonly replicas: Replicas
+  readonly client: ClusterClient
+  readonly random: Random
+  /** Maximum time from the start of a partition until a lease granted before it expires. */
+  readonly leaseMs: number
+  /** Waits until all replicas serve again under one leader. */
+  healed(): Promise<void>
+}
+
+/** An injectable fault. `begin` injects it, it lasts for `holdMs`, and `end` recovers from it. */
+export type Fault = {
+  readonly text: string
+  readonly holdMs: number
+  begin(): Promise<void>
+  end(): Promise<void>
+}
+type Kind = {
+  readonly weight: number
+  /** True if the fault needs root and a network namespace per replica. */
+  readonly root?: boolean
+  /** True if the fault is never combined with another. */
+  readonly alone?: boolean
+  make(context: FaultContext, pick: TargetPicker): Fault | undefined
+}
+type TargetPicker = { take(leader: boolean): Replica | undefined; readonly leader: Replica | undefined }
+
+const TIMEOUT_MS = 120_000
+const JOIN_TIMEOUT_MS = 180_000
+/**
+ * Time after lease expiry in which a partitioned replica may still send responses that it had already
+ * prepared.
+ */
+const GRACE_MS = 500
+
+const role = (pick: TargetPicker, replica: Replica): string =>
+  `${replica === pick.leader ? 'leader' : 'follower'} ${replica.name}`
+
+function kill(context: FaultContext, pick: TargetPicker): Fault | undefined {
+  const { random, replicas } = context
+  const target = pick.take(random.chance(0.6))
+  if (target === undefined) return undefined
+  return {
+    text: `kill -9 ${role(pick, target)}`,
+    holdMs: random.between(100, 6000),
+    begin: () => replicas.kill(target),
+    end: async () => replicas.restart(target),
+  }
+}
+
+function pause(context: FaultContext, pick: TargetPicker): Fault | undefined {
+  const { random } = context
+  const target = pick.take(random.chance(0.6))
+  if (target === undefined) return undefined
+  return {
+    text: `SIGSTOP ${role(pick, target)}`,
+    holdMs: random.between(300, 8000),
+    begin: async () => {
+      target.trouble = 'paused'
+      target.program.kill('SIGSTOP')
+    },
+    end: async () => {
+      target.program.kill('SIGCONT')
+      target.trouble = undefined
+    },
+  }
+}
+
+function cut(context: FaultContext, pick: TargetPicker): Fault | undefined {
+  const { random, replicas, client } = context
+  const first = pick.take(random.chance(0.6))
+  if (first === undefined) return undefined
+  const second = replicas.all.length >= 5 && random.chance(0.3) ? pick.take(false) : undefined
+  const group = second === undefined ? [first] : [first, second]
+  const direction = random.pick(['both', 'both', 'out', 'in'] as const)
+  const how = { both: 'from the others', out: 'so that it is not heard', in: 'so that it hears nobody' }[
+    direction
+  ]
+  return {
+    text: `cut ${group.map((each) => role(pick, each)).join(' and ')} off ${how}`,
+    holdMs: random.between(2500, 9000),
+    begin: async () => {
+      for (const each of group) each.trouble = 'cut'
+      await replicas.cut(group, direction)
+      // Without network namespaces, the replicas simulate the partition themselves. In both cases the
+      // partitioned replicas must stop responding once their lease expires.
+      const fromMs = performance.now() + context.leaseMs
+      client.resetLag()
+      for (const each of group) client.history.silence(each.name, fromMs, GRACE_MS)
+    },
+    end: async () => {
+      for (const each of group) client.history.silence(each.name, undefined)
+      await replicas.cut(group, undefined)
+      for (const each of group) each.trouble = undefined
+    },
+  }
+}
+
+function fullDisk(context: FaultContext, pick: TargetPicker): Fault | undefined {
+  const { random, replicas } = context
+  const target = pick.take(random.chance(0.6))
+  if (target === undefined || !target.seat.small) return undefined
+  return {
+    text: `disk of ${role(pick, target)} full`,
+    holdMs: random.between(1500, 6000),
+    begin: async () => {
+      target.trouble = 'full'
+      replicas.fill(target, true)
+    },
+    end: async () => {
+      replicas.fill(target, false)
+      target.trouble = undefined
+    },
+  }
+}
+
+function lostDisk(context: FaultContext, pick: TargetPicker): Fault | undefined {
+  const { random, replicas } = context
+  const target = pick.take(random.chance(0.4))
+  if (target === undefined) return undefined
+  let before = ''
+  return {
+    text: `${role(pick, target)} loses its disk`,
+    holdMs: random.between(300, 4000),
+    begin: async () => {
+      before = await until(
+        `the ID of ${target.name}`,
+        TIMEOUT_MS,
+        async () => (await replicas.status(target))?.raft?.memberId,
+      )
+      await replicas.kill(target)
+    },
+    end: async () => {
+      replicas.restartEmpty(target)
+      await memberReady(context, target, before)
+    },
+  }
+}
+
+/**
+ * Waits until `target` is a caught-up member under an ID other than `notId`, and `notId` is no longer a
+ * member.
+ */
+export async function memberReady(
+  { replicas }: { readonly replicas: Replicas },
+  target: Replica,
+  notId: string,
+): Promise<void> {
+  await until(`${target.name} takes its place`, JOIN_TIMEOUT_MS, async () => {
+    const leader = await replicas.leader()
+    const status = leader && (await replicas.status(leader))
+    const entries = status?.raft?.members?.filter(({ name }) => name === target.name) ?? []
+    const fresh = entries.some(
+      ({ id, lag, self }) => id !== notId && (self === true || Number(lag ?? 0) < 100),
+    )
+    const old = entries.some(({ id }) => id === notId)
+    return fresh && !old ? true : undefined
+  })
+}
+
+function killAll(context: FaultContext): Fault {
+  const { random, replicas } = context
+  return {
+    text: 'kill -9 of all at once',
+    holdMs: random.between(100, 2000),
+    begin: async () => {
+      await Promise.all(replicas.all.map((each) => replicas.kill(each)))
+    },
+    end: async () => {
+      for (const each of replicas.all) replicas.restart(each)
+    },
+  }
+}
+
+function rolling(context: FaultContext): Fault {
+  const { replicas, random } = context
+  const order = random.shuffle([...replicas.all])
+  return {
+    text: 'rolling restart',
+    holdMs: 0,
+    begin: async () => {
+      for (const each of order) {
+        await replicas.stopCleanly(each)
+        if (each.program.ended() !== 'exit code 0')
+          context.client.history.fail(`${each.name}, told to stop, ended: ${each.program.ended()}`)
+        // Keep it down until the other replicas have acknowledged a random number of announces.
+        await context.client.acknowledged(random.below(200), TIMEOUT_MS)
+        replicas.restart(each)
+        await context.healed()
+      }
+    },
+    end: async () => {},
+  }
+}
+
+function transfer(context: FaultContext, pick: TargetPicker): Fault | undefined {
+  const { replicas } = context
+  const to = pick.take(false)
+  if (to === undefined || to === pick.leader || pick.leader === undefined) return undefined
+  const { leader } = pick
+  return {
+    text: `leadership moved from ${leader.name} to ${to.name} and back by itself`,
+    holdMs: 2000,
+    begin: async () => {
+      let lastError = ''
+      // Under load the target may need several attempts to catch up.
+      await until(`leadership moves to ${to.name}`, TIMEOUT_MS, async () => {
+        const now = await replicas.leader()
+        if (now === undefined || now === to) return now && true
+        await replicas.control(now, 'TransferLeadership', { member: to.name }).catch((error: Error) => {
+          lastError = error.message
+        })
+        return undefined
+      }).catch((error: Error) => {
+        throw new Error(`${error.message}; ${lastError}`)
+      })
+    },
+    end: async () => {},
+  }
+}
+
+function joinAndRemove(context: FaultContext, pick: TargetPicker): Fault | undefined {
+  const { replicas, random } = context
+  const leaving = pick.take(random.chance(0.3))
+  if (leaving === undefined) return undefined
+  const name = `n${++replicas.newcomers}`
+  return {
+    text: `${name} joins, ${role(pick, leaving)} is removed`,
+    holdMs: 0,
+    begin: async () => {
+      const joined = replicas.join(name)
+      if (joined === undefined) throw new Error('no seat is free for a newcomer')
+      joined.trouble = 'leaving'
+      await memberReady(context, joined, '')
+      joined.trouble = undefined
+      await remove(context, leaving)
+      await replicas.forget(leaving)
+    },
+    end: async () => {},
+  }
+}
+
+/**
+ * Removes a member, retrying at the current leader until it is gone. Retries are needed because leadership
+ * can move and the removal is not forced.
+ */
+export async function remove({ replicas }: { readonly replicas: Replicas }, leaving: Replica): Promise<void> {
+  leaving.trouble = 'leaving'
+  let lastError = ''
+  await until(`${leaving.name} is removed`, TIMEOUT_MS, async () => {
+    const leader = (await replicas.leader()) ?? leaving
+    const status = await replicas.status(leader)
+    const entry = status?.raft?.members?.find((member) => member.name === leaving.name)
+    if (status?.raft?.role === 'ROLE_LEADER' && leader !== leaving && entry === undefined) return true
+    await replicas.control(leader, 'RemoveMember', { member: leaving.name }).catch((error: Error) => {
+      lastError = error.message
+    })
+    return undefined
+  }).catch((error: Error) => {
+    throw new Error(`${error.message}; ${lastError}`)
+  })
+}
+
+export const FAULT_KINDS: Readonly<Record<string, Kind>> = {
+  kill: { weight: 6, make: kill },
+  pause: { weight: 3, make: pause },
+  cut: { weight: 5, make: cut },
+  full: { weight: 2, root: true, make: fullDisk },
+  lost: { weight: 2, alone: true, make: lostDisk },
+  all: { weight: 1, alone: true, make: killAll },
+  rolling: { weight: 1, alone: true, make: rolling },
+  transfer: { weight: 2, alone: true, make: transfer },
+  members: { weight: 2, alone: true, make: joinAndRemove },
+}
+
+/** Draws one fault, or sometimes two concurrent faults if the cluster has at least five replicas. */
+export function drawFaults(
+  context: FaultContext,
+  leader: Replica | undefined,
+  only: readonly string[],
+): Fault[] {
+  const { random, replicas } = context
+  const tolerated = Math.floor((replicas.all.length - 1) / 2)
+  const taken: Replica[] = []
+  const pick: TargetPicker = {
+    leader,
+    take: (wantLeader) => {
+      if (taken.length >= tolerated) return undefined
+      const left = replicas.all.filter((each) => !taken.includes(each))
+      const followers = left.filter((each) => each !== leader)
+      const chosen =
+        wantLeader && leader !== undefined && left.includes(leader) ? leader : random.pick(followers)
+      taken.push(chosen)
+      return chosen
+    },
+  }
+  const names = Object.keys(FAULT_KINDS).filter(
+    (name) => only.includes(name) && (replicas.hosts || FAULT_KINDS[name]!.root !== true),
+  )
+  const faults: Fault[] = []
+  for (let tries = 0; faults.length === 0 && tries < 50; tries++) {
+    taken.length = 0
+    const first = weighted(random, names)
+    const fault = FAULT_KINDS[first]!.make(context, pick)
+    if (fault === undefined) continue
+    faults.push(fault)
+    if (FAULT_KINDS[first]!.alone === true || tolerated < 2 || !random.chance(0.6)) continue
+    // Never combine two partitions, because healing one would also heal the other.
+    const compatible = names.filter(
+      (name) => FAULT_KINDS[name]!.alone !== true && (name !== 'cut' || first !== 'cut'),
+    )
+    const second =
+      compatible.length > 0 ? FAULT_KINDS[weighted(random, compatible)]!.make(context, pick) : undefined
+    if (second !== undefined) faults.push(second)
+  }
+  return faults
+}
+
+function weighted(random: Random, names: readonly string[]): string {
+  let at = random.below(names.reduce((total, name) => total + FAULT_KINDS[name]!.weight, 0))
+  for (const name of names) {
+    at -= FAULT_KINDS[name]!.weight
+    if (at < 0) return name
+  }
+  return names[0]!
+}

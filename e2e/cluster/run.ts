@@ -1,0 +1,267 @@
+// Runs one cluster from bootstrap to shutdown, with rounds of injected faults under load. After each round it
+// checks that every replica has everything that was acknowledged. The run stops at the first violation, so
+// that the recorded history still shows its cause.
+
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { createCertificateAuthority } from '@skep/cli/authority.ts'
+import { ReplicaCertificates } from '@skep/testing/harness/cluster/certificates.ts'
+import { ALL_REPLICAS, ClusterClient, type ReplicaEndpoint } from '@skep/testing/harness/cluster/client.ts'
+import { History, NUM_WANT_ALL } from '@skep/testing/harness/cluster/history.ts'
+import { announce, Load } from '@skep/testing/harness/cluster/load.ts'
+import {
+  assertNoneExited,
+  leaseOf,
+  MISSED,
+  Replicas,
+  serving,
+} from '@skep/testing/harness/cluster/replicas.ts'
+import type { Host } from '@skep/testing/harness/network.ts'
+import { logTail, until } from '@skep/testing/harness/processes.ts'
+import { Random } from '@skep/testing/sim/random.ts'
+import { EVENT_NONE } from '@skep/wire/udp-tracker.ts'
+import { drawFaults, type Fault, type FaultContext } from './faults.ts'
+
+const TORRENTS = 250
+/**
+ * Number of announces acknowledged between rounds (about one second's worth), so that each fault has new data
+ * to lose.
+ */
+const ACKS_BETWEEN_ROUNDS = 400
+const BOOTSTRAP_MS = 180_000
+// Generous, because processes start slowly on a busy machine and a stuck cluster fails with any timeout.
+const HEAL_MS = 180_000
+const SCRAPE_HASHES = 70
+const TRIES = 4
+/** Number of concurrent requests during the check after each round. */
+const CONCURRENCY = 24
+
+export type ClusterRunOptions = {
+  readonly seed: number
+  readonly replicas: number
+  readonly rounds: number
+  /** No round starts after this time (`performance.now()`). */
+  readonly untilMs: number
+  readonly rate: number
+  readonly only: readonly string[]
+  readonly keepaliveMs: number
+  /** True if the replicas authenticate each other only with TLS certificates. */
+  readonly certificates: boolean
+  readonly folder: string
+  /** True to write the request history even if the run passes. */
+  readonly keep: boolean
+  readonly hosts: readonly Host[]
+  /** True if the hosts are loopback addresses instead of network namespaces. */
+  readonly alone: boolean
+  readonly sources: readonly string[]
+  readonly say: (line: string) => void
+}
+
+export type Round = {
+  readonly what: string
+  readonly seconds: number
+  /** Longest gap between responses at an unaffected replica, in milliseconds. `silent` names that replica. */
+  readonly silenceMs: number
+  readonly silent: string
+  /** Number of unanswered requests to unaffected replicas. */
+  readonly unanswered: number
+  readonly healedMs: number
+}
+export type ClusterRunResult = {
+  readonly rounds: Round[]
+  readonly answers: number
+  readonly acknowledged: number
+  readonly errors: Record<string, number>
+  readonly faults: readonly string[]
+}
+
+/** Names of the initial replicas (r0, r1, ...) and of replicas that join later (n1, n2, ...). */
+const NAMES = ['r', 'n'].flatMap((letter) => Array.from({ length: 100 }, (_, i) => `${letter}${i}`))
+
+export async function runCluster(options: ClusterRunOptions): Promise<ClusterRunResult> {
+  const { seed, folder, say } = options
+  mkdirSync(folder, { recursive: true })
+  const leaseMs = leaseOf(options.keepaliveMs)
+  const history = new History(TORRENTS, leaseMs)
+  const client = new ClusterClient(history, seed)
+  const keepalive = ['--keepalive', `${options.keepaliveMs}ms`, '--missed', String(MISSED)]
+  const certified = options.certificates
+    ? [
+        ...new ReplicaCertificates(folder, NAMES, createCertificateAuthority('replicas', 30)).options,
+        '--replica-tls=required',
+      ]
+    : []
+  const replicas = new Replicas(folder, options.hosts, options.alone, [...keepalive, ...certified])
+  const random = new Random(seed)
+  const context: FaultContext = { replicas, client, random, leaseMs, healed: () => healed(replicas, client) }
+  const load = new Load(client, random.fork(), {
+    ...{
+      boundMs: leaseMs + 100,
+      perSecond: (targets) => options.rate * targets,
+      targets: () => replicas.targets(),
+    },
+  })
+  const rounds: Round[] = []
+  const faults: string[] = []
+  try {
+    replicas.begin(options.replicas)
+    await client.open(options.sources)
+    await until('the cluster is born', BOOTSTRAP_MS, async () => {
+      assertNoneExited(replicas)
+      return (await serving(replicas)) || undefined
+    })
+    load.start()
+    await client.acknowledged(ACKS_BETWEEN_ROUNDS, HEAL_MS)
+    while (rounds.length < options.rounds && performance.now() < options.untilMs) {
+      const round = await runRound(context, options.only, rounds.length + 1, say)
+      rounds.push(round)
+      await check(client, replicas)
+      if (history.faultCount > 0) break
+      await client.acknowledged(ACKS_BETWEEN_ROUNDS, HEAL_MS)
+    }
+  } catch (error) {
+    faults.push((error as Error).message)
+  } finally {
+    load.stop()
+    await client.settled(replicas.all.map(({ name }) => name))
+    client.close()
+    faults.unshift(...history.faults)
+    if (history.faultCount > history.faults.length)
+      faults.push(`and ${history.faultCount - history.faults.length} more`)
+    if (faults.length > 0 || options.keep) writeFileSync(join(folder, 'history.jsonl'), client.lines())
+    if (faults.length > 0) {
+      faults.push(
+        ...replicas.all.map(({ name }) => `${name} last said: ${logTail(join(folder, `${name}.log`), 1)}`),
+      )
+    }
+    await replicas.end()
+  }
+  const { checked, acknowledged, errors } = history
+  return { rounds, answers: checked, acknowledged, errors: Object.fromEntries(errors), faults }
+}
+
+async function runRound(
+  context: FaultContext,
+  only: readonly string[],
+  number: number,
+  say: (line: string) => void,
+): Promise<Round> {
+  const { replicas, client } = context
+  const leader = await until('a leader', HEAL_MS, () => replicas.leader())
+  const faults = drawFaults(context, leader, only)
+  const what = faults.map(({ text }) => text).join('; ')
+  client.note({ round: number, what })
+  const startMs = performance.now()
+  client.resetHeard()
+  const touched = new Set<string>()
+  const note = (): void => {
+    for (const { name, trouble } of replicas.all) if (trouble !== undefined) touched.add(name)
+  }
+  const watch = setInterval(note, 20)
+  try {
+    await Promise.all(faults.map((fault) => one(fault, client)))
+    note()
+    assertNoneExited(replicas)
+    const recoveredMs = performance.now()
+    await context.healed()
+    const now = performance.now()
+    const untouched = replicas.all.map(({ name }) => name).filter((name) => !touched.has(name))
+    // A rolling restart affects every replica. In that case, measure the gaps over the whole cluster.
+    const others = untouched.length > 0 ? untouched : [ALL_REPLICAS]
+    await client.settled(others)
+    let worst = { ms: 0, name: '' }
+    let unanswered = 0
+    for (const name of others) {
+      const { longestMs, lastMs, unanswered: lost } = client.heardOf(name)
+      const ms = Math.max(longestMs, performance.now() - lastMs)
+      if (ms > worst.ms) worst = { ms, name }
+      unanswered += lost
+    }
+    const round = {
+      ...{ what, seconds: (now - startMs) / 1000, silenceMs: worst.ms, silent: worst.name, unanswered },
+      healedMs: now - recoveredMs,
+    }
+    say(
+      `  ${number}. ${what}: others silent ${(worst.ms / 1000).toFixed(2)} s at most (${worst.name}), ${unanswered} unanswered, all well ${(round.healedMs / 1000).toFixed(1)} s after`,
+    )
+    return round
+  } catch (error) {
+    throw new Error(`${what}: ${(error as Error).message}`, { cause: error })
+  } finally {
+    clearInterval(watch)
+  }
+}
+
+async function one(fault: Fault, client: ClusterClient): Promise<void> {
+  client.note({ fault: fault.text, holdMs: fault.holdMs })
+  await fault.begin()
+  await sleep(fault.holdMs)
+  client.note({ mending: fault.text })
+  await fault.end()
+  client.note({ mended: fault.text })
+}
+
+/** Waits until all replicas serve under one leader and each has responded to a client since this call. */
+async function healed(replicas: Replicas, client: ClusterClient): Promise<void> {
+  const since = performance.now()
+  await until('all replicas answer again', HEAL_MS, async () => {
+    assertNoneExited(replicas)
+    const answered = replicas.all.every(({ name }) => client.heardOf(name).lastMs > since)
+    return answered && (await serving(replicas)) ? true : undefined
+  }).catch(async (error: Error) => {
+    const states = await Promise.all(
+      replicas.all.map(async (replica) => {
+        const status = await replicas.status(replica)
+        const ago = ((performance.now() - client.heardOf(replica.name).lastMs) / 1000).toFixed(1)
+        return `${replica.name}: ${status?.state ?? 'no status'}, ${status?.raft?.role ?? ''} of leader ${status?.raft?.leaderId ?? 0}, last answer ${ago} s ago`
+      }),
+    )
+    throw new Error(`${error.message} (${states.join('; ')})`)
+  })
+}
+
+/** Scrapes every swarm and lists all its peers at every replica. The history checks the responses. */
+async function check(client: ClusterClient, replicas: Replicas): Promise<void> {
+  const { history } = client
+  const torrents = Array.from({ length: history.count }, (_, i) => i)
+  for (const target of replicas.targets()) {
+    const groups: number[][] = []
+    for (let i = 0; i < torrents.length; i += SCRAPE_HASHES) groups.push(torrents.slice(i, i + SCRAPE_HASHES))
+    await forEachConcurrent(groups, (group) => scrape(client, target, group))
+    await forEachConcurrent(torrents, (torrent) => listAllPeers(client, target, torrent))
+  }
+}
+
+async function scrape(
+  client: ClusterClient,
+  target: ReplicaEndpoint,
+  torrents: readonly number[],
+): Promise<void> {
+  for (let i = 0; i < TRIES; i++) {
+    const makeRequest = (sentMs: number) =>
+      ({ kind: 'scrape', replica: target.name, torrents, event: 0, numWant: 0, sentMs }) as const
+    if ((await client.ask(makeRequest, target, client.addresses[0]!)) !== undefined) return
+  }
+  client.history.fail(`${target.name} does not answer scrapes though all is well`)
+}
+
+async function listAllPeers(client: ClusterClient, target: ReplicaEndpoint, torrent: number): Promise<void> {
+  const { history } = client
+  for (let i = 0; i < TRIES; i++) {
+    const now = performance.now()
+    const peer = history.peersOf(torrent).find((each) => each.waiting === 0 && history.isPresent(each, now))
+    if (peer === undefined) return
+    const makeRequest = (sentMs: number) => announce(target.name, peer, EVENT_NONE, NUM_WANT_ALL, sentMs)
+    if ((await client.ask(makeRequest, target, peer.address)) !== undefined) return
+  }
+  history.fail(`${target.name} does not answer announces though all is well`)
+}
+
+async function forEachConcurrent<T>(items: readonly T[], each: (item: T) => Promise<unknown>): Promise<void> {
+  let next = 0
+  const work = async (): Promise<void> => {
+    while (next < items.length) await each(items[next++]!)
+  }
+  await Promise.all(Array.from({ length: Math.min(CONCURRENCY, items.length) }, work))
+}

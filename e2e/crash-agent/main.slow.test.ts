@@ -1,0 +1,37 @@
+// A short run of `npm run crash:agent`: an agent that is killed during a download must resume where it
+// stopped.
+
+import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { join } from 'node:path'
+import { test } from 'node:test'
+
+test('an agent killed three times completes its download correctly and fetches almost nothing twice', () => {
+  const { status, stdout } = spawnSync(
+    process.execPath,
+    [join(import.meta.dirname, 'main.ts'), '--rounds', '3', '--megabytes', '30', '--seed', '5'],
+    { encoding: 'utf8' },
+  )
+  assert.equal(status, 0, stdout)
+  assert.match(stdout, /^[123] kills in 30 MB: equal bytes/m)
+})
+
+test('random commands, file changes and kills never change or lose a byte of the user', () => {
+  const { status, stdout } = spawnSync(
+    process.execPath,
+    [join(import.meta.dirname, 'main.ts'), '--model', '50', '--seed', '1'],
+    { encoding: 'utf8' },
+  )
+  assert.equal(status, 0, stdout)
+  // An agent that rejects every command would lose nothing either.
+  for (const what of [
+    'add',
+    'finish',
+    'publish',
+    'move',
+    'rename',
+    'remove --data',
+    'checked that no download remains',
+  ])
+    assert.match(stdout, new RegExp(`^ +\\d+  ${what}$`, 'm'))
+})

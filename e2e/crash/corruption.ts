@@ -1,0 +1,156 @@
+// Corrupts copies of a stopped tracker's data directory with flipped bits, truncated logs and appended
+// garbage. Started on each copy, the tracker must either exit with an explanation or serve every acknowledged
+// join.
+
+import {
+  appendFileSync,
+  closeSync,
+  cpSync,
+  openSync,
+  readdirSync,
+  readSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  writeSync,
+} from 'node:fs'
+import { join, relative } from 'node:path'
+import type { JoinRecorder } from '@skep/testing/harness/join-recorder.ts'
+import { logTail, until } from '@skep/testing/harness/processes.ts'
+import { TrackerEnded, trackerReady } from '@skep/testing/harness/tracker.ts'
+import { openUdpClient } from '@skep/testing/harness/udp-client.ts'
+import { leaveTail, type Random, SOURCE, startAt, type TrackerSetup } from './rounds.ts'
+
+/** sysexits.h EX_IOERR: the log is damaged or cannot be read. */
+const IO_ERROR = 'exit code 74'
+/** Time allowed for a tracker that rejects its data to exit. */
+const EXIT_TIMEOUT_MS = 30_000
+
+export type DamageResult = {
+  tried: number
+  /** Number of starts that were refused with an explanation. */
+  refused: number
+  /** Number of starts that served with no data lost. */
+  whole: number
+  faults: string[]
+  byKind: Record<string, { refused: number; whole: number }>
+}
+
+type Damage = {
+  readonly kind: string
+  readonly file: string
+  readonly what: string
+  apply(path: string): void
+}
+
+/** Returns the non-empty log and snapshot files, leaving out the store's info logs, lock files and keys. */
+function filesOf(folder: string): string[] {
+  return readdirSync(folder, { recursive: true, withFileTypes: true })
+    .filter((entry) => entry.isFile() && !/^(LOG|LOG\.old|LOCK|owner|.*\.key)$/.test(entry.name))
+    .map((entry) => relative(folder, join(entry.parentPath, entry.name)))
+    .filter((file) => statSync(join(folder, file)).size > 0)
+    .sort()
+}
+
+/**
+ * Plans `count` bit flips, spread evenly over the files, plus `count / 4` truncations and as many garbage
+ * tails of the newest log file.
+ */
+function plan(folder: string, count: number, random: Random): Damage[] {
+  const files = filesOf(folder)
+  const newestLog = files.filter((file) => file.endsWith('.log')).at(-1)
+  const list: Damage[] = []
+  for (let i = 0; i < count; i++) {
+    const file = files[i % files.length]!
+    const size = statSync(join(folder, file)).size
+    const at = random.below(size)
+    const bit = 1 << random.below(8)
+    list.push({
+      kind: 'flipped byte',
+      file,
+      what: `bit ${bit} of byte ${at} of ${size}`,
+      apply: (path) => flip(path, at, bit),
+    })
+  }
+  if (newestLog === undefined) throw new Error(`no log file among ${files.join(', ')}`)
+  const size = statSync(join(folder, newestLog)).size
+  for (let i = 0; i < Math.ceil(count / 4); i++) {
+    const cut = 1 + random.below(Math.min(size - 1, 1 << (4 + random.below(14))))
+    list.push({
+      kind: 'cut tail',
+      file: newestLog,
+      what: `last ${cut} of ${size} bytes`,
+      apply: (path) => truncateSync(path, size - cut),
+    })
+    const garbage = Buffer.from(Array.from({ length: 1 + random.below(64) }, () => random.below(256)))
+    list.push({
+      kind: 'torn unsynced tail',
+      file: newestLog,
+      what: `${garbage.length} bytes after the end`,
+      apply: (path) => appendFileSync(path, garbage),
+    })
+  }
+  return list
+}
+
+function flip(path: string, at: number, bit: number): void {
+  const fd = openSync(path, 'r+')
+  const byte = new Uint8Array(1)
+  readSync(fd, byte, 0, 1, at)
+  byte[0]! ^= bit
+  writeSync(fd, byte, 0, 1, at)
+  closeSync(fd)
+}
+
+/**
+ * Runs the corruption tests. The tracker in `setup` must be stopped and hold the joins recorded in `witness`.
+ * It is started and killed under load once more before its files are copied.
+ */
+export async function damageRuns(
+  setup: TrackerSetup,
+  witness: JoinRecorder,
+  random: Random,
+  count: number,
+  print: (line: string) => void,
+): Promise<DamageResult> {
+  const result: DamageResult = { tried: 0, refused: 0, whole: 0, faults: [], byKind: {} }
+  await leaveTail(setup, witness, random)
+  for (const damage of plan(setup.dataDir, count, random)) {
+    const dataDir = join(setup.folder, 'damaged')
+    rmSync(dataDir, { recursive: true, force: true })
+    cpSync(setup.dataDir, dataDir, { recursive: true, preserveTimestamps: true })
+    damage.apply(join(dataDir, damage.file))
+    const kind = (result.byKind[damage.kind] ??= { refused: 0, whole: 0 })
+    const verdict = await checkStart({ ...setup, dataDir }, witness)
+    result.tried++
+    if (verdict === 'refused' || verdict === 'whole') {
+      result[verdict]++
+      kind[verdict]++
+      if (damage.kind === 'torn unsynced tail' && verdict === 'refused')
+        result.faults.push(`refused a torn tail that was never synced: ${damage.file}, ${damage.what}`)
+    } else result.faults.push(`${damage.kind} in ${damage.file}, ${damage.what}: ${verdict}`)
+    if (result.tried % 10 === 0)
+      print(`damage ${result.tried}: refused ${result.refused}, whole ${result.whole}`)
+  }
+  return result
+}
+
+async function checkStart(setup: TrackerSetup, witness: JoinRecorder): Promise<'refused' | 'whole' | string> {
+  const tracker = startAt(setup)
+  try {
+    await trackerReady(tracker)
+    const client = await openUdpClient(SOURCE, SOURCE, setup.udpPort)
+    const faults = await witness.check(client)
+    client.close()
+    return faults.length === 0 ? 'whole' : `served with ${faults.length} faults: ${faults[0]!.what}`
+  } catch (error) {
+    if (!(error instanceof TrackerEnded)) return (error as Error).message
+    await until('the tracker ends', EXIT_TIMEOUT_MS, () => tracker.program.ended())
+    const lastLines = logTail(tracker.program.log, 3)
+    if (tracker.program.ended() !== IO_ERROR) return `ended with ${tracker.program.ended()}: ${lastLines}`
+    return lastLines.length > 0 ? 'refused' : 'refused without a reason'
+  } finally {
+    tracker.program.kill('SIGKILL')
+    await tracker.program.stop()
+  }
+}

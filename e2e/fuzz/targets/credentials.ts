@@ -1,0 +1,96 @@
+// Fuzz targets for passkeys, request signatures, bearer tokens and client keys on a private tracker. Only an
+// unmodified passkey of this cluster or an unmodified signed request may be admitted.
+
+import { createHmac } from 'node:crypto'
+import type { Random } from '@skep/testing/sim/random.ts'
+import { parseBearerToken } from '@skep/tracker/control/guard.ts'
+import { Tokens } from '@skep/tracker/control/tokens.ts'
+import { Gate } from '@skep/tracker/credentials/gate.ts'
+import { encodePasskey, keySecret } from '@skep/tracker/credentials/passkey.ts'
+import { ADMITTED } from '@skep/tracker/credentials/refusals.ts'
+import { PresentedCredential } from '@skep/tracker/credentials/shown.ts'
+import { Apply } from '@skep/tracker/swarm/apply.ts'
+import { addEntry } from '@skep/tracker/swarm/credential-entry.ts'
+import { credentialKeys, credentialsOf } from '@skep/tracker/swarm/credentials.ts'
+import { bootstrapEntry, settingsEntry } from '@skep/tracker/swarm/entry.ts'
+import { allocate, limitsFor } from '@skep/tracker/swarm/layout.ts'
+import { MAX_CLUSTER_VERSION } from '@skep/tracker/swarm/level.ts'
+import { DEFAULT_SETTINGS } from '@skep/tracker/swarm/settings.ts'
+import { Store } from '@skep/tracker/swarm/store.ts'
+import { clientKeyLine, type Hmac, readClientKey, signedTarget, signedUrlData } from '@skep/wire/signing.ts'
+import { mutateBytes, mutateText } from './mutate.ts'
+import { type FuzzTarget, target } from './parsers.ts'
+
+const MAX_URL_LENGTH = 300
+const ANNOUNCE = new Uint8Array(98)
+const SECONDS = 1_800_000_000
+const TOKEN = `skep_${'a1-_'.repeat(10)}xyz`
+const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()
+
+/** Builds the state of a cluster that requires passkeys, with eight passkeys and one client key. */
+function cluster(): { store: Store; passkeys: string[]; key: Parameters<typeof signedUrlData>[0] } {
+  const limits = limitsFor(1 << 20, false)
+  const store = new Store(allocate(limits, true))
+  const log = new Apply(store, { part: () => {}, batch: () => {} })
+  const ids = { clusterId: '00112233445566778899aabbccddeeff', hashSeed: 1, idKey: [1, 2] as const }
+  const settings = { ...DEFAULT_SETTINGS, passkeys: 'required' as const }
+  log.apply(bootstrapEntry({ ...ids, limits, settings, hashKey: [1, 2, 3, 4], level: MAX_CLUSTER_VERSION }))
+  log.apply(settingsEntry(settings))
+  const spare = new Uint8Array(64).fill(7)
+  for (let i = 0; i < 8; i++)
+    log.apply(addEntry({ kind: 'passkey', name: `t${i}`, madeSeconds: 1, mark: i, spare }))
+  log.apply(addEntry({ kind: 'key', name: 'k', madeSeconds: 1, mark: 9, spare }))
+  const { generation, passkeyKey, clientSecret } = credentialKeys(store)
+  const passkeys = credentialsOf(store, 'passkey').map(({ number }) =>
+    encodePasskey({ key: passkeyKey!, generation, number, expirySeconds: 0, infoHash: null }),
+  )
+  const { number } = credentialsOf(store, 'key')[0]!
+  return { store, passkeys, key: { name: 'k', number, secret: keySecret(clientSecret!, number) } }
+}
+
+export function credentialTargets(): FuzzTarget[] {
+  const { store, passkeys, key } = cluster()
+  const gate = new Gate(store, () => SECONDS * 1000)
+  const shown = new PresentedCredential()
+  const words = new Int32Array(5)
+  const tokens = new Tokens()
+  tokens.setRoot([TOKEN])
+  const admits = (): boolean => gate.judge(shown, words, 0) === ADMITTED
+  const byUdp = signedUrlData(key, ANNOUNCE, '/announce', hmac)
+  const url = (random: Random): string =>
+    random.pick([`/announce?t=${random.pick(passkeys)}`, `/t/${random.pick(passkeys)}/announce`, byUdp])
+  return [
+    target('passkeys in URL data', (random, keep) => {
+      const bytes = mutateBytes(random, Buffer.from(url(random), 'latin1'), MAX_URL_LENGTH)
+      keep(bytes)
+      shown.urlData(bytes, bytes.length, ANNOUNCE, 0, ANNOUNCE.length)
+      const text = Buffer.from(bytes).toString('latin1')
+      const good = [...passkeys, byUdp.slice('/announce?'.length)].some((each) => text.includes(each))
+      if (admits() && !good) throw new Error('let in without a passkey')
+    }),
+    target('signed queries', (random, keep) => {
+      const nonce = String(random.word()).padStart(16, 'n')
+      const signed = signedTarget(key, '/announce?port=1', { hmac, atSeconds: SECONDS, nonce }).slice(10)
+      const text = mutateText(random, signed, MAX_URL_LENGTH)
+      keep(text)
+      shown.signedQuery('/announce', text, 0, text.length)
+      if (admits() && text !== signed) throw new Error('let in by a signature of something else')
+    }),
+    target('authorization headers', (random, keep) => {
+      const right = `Bearer ${TOKEN}`
+      const text = mutateText(random, right, MAX_URL_LENGTH)
+      keep(text)
+      const given = parseBearerToken(text)
+      if (given !== null && given !== TOKEN && tokens.shown(given) !== null)
+        throw new Error('let in by another token')
+    }),
+    target('client keys', (random, keep) => {
+      const line = clientKeyLine(key)
+      const text = mutateText(random, line, MAX_URL_LENGTH)
+      keep(text)
+      const read = readClientKey(text)
+      if (read !== null && readClientKey(clientKeyLine(read))?.number !== read.number)
+        throw new Error('a key that is another one when it is written again')
+    }),
+  ]
+}

@@ -1,0 +1,96 @@
+// Fuzz targets for the DHT (BEP 5). Decoded queries must survive an encode/decode round trip. A node that
+// receives mutated queries and responses must send only valid bencode within the datagram size limit.
+
+import { isDeepStrictEqual } from 'node:util'
+import { Node } from '@skep/agent/finding/dht/node.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
+import { decode } from '@skep/wire/bencode.ts'
+import {
+  type DhtQuery,
+  decodeDht,
+  type Endpoint,
+  encodeDhtError,
+  encodeDhtResponse,
+  encodeQuery,
+  MAX_DHT_DATAGRAM_BYTES,
+  type NodeInfo,
+} from '@skep/wire/dht.ts'
+import { mutateBytes, pooled, randomBytes } from './mutate.ts'
+import { type FuzzTarget, target } from './parsers.ts'
+
+const MAX_DATAGRAM_BYTES = 1600
+
+/** Returns an endpoint from a small pool, so that endpoints repeat. */
+const address = (random: Random): Endpoint => ({
+  address: `${random.pick([10, 81, 93])}.0.${random.below(4)}.${random.below(9)}`,
+  port: 1 + random.below(3),
+})
+
+const nodes = (random: Random): NodeInfo[] =>
+  Array.from({ length: random.below(9) }, () => ({ id: randomBytes(random, 20), ...address(random) }))
+
+function randomQuery(random: Random): DhtQuery {
+  const target = randomBytes(random, 20)
+  const want = random.pick([null, { 4: true, 6: true }, { 4: false, 6: true }])
+  const token = randomBytes(random, 8)
+  return random.pick<DhtQuery>([
+    { method: 'ping' },
+    { method: 'find_node', target, want },
+    { method: 'get_peers', target, want },
+    { method: 'announce_peer', target, port: random.below(65_536), token },
+  ])
+}
+
+function message(random: Random, transaction: Uint8Array): Uint8Array {
+  const id = randomBytes(random, 20)
+  const kind = random.below(5)
+  if (kind === 0) return encodeDhtError(transaction, 203)
+  if (kind < 3) return encodeQuery(transaction, id, randomQuery(random), random.below(8) === 0)
+  const peers = Array.from({ length: random.below(200) }, () => address(random))
+  const response = { id, nodes4: nodes(random), peers, token: randomBytes(random, random.below(70)) }
+  return encodeDhtResponse(transaction, response, address(random))
+}
+
+const messages = (): FuzzTarget => {
+  const good = pooled((random) => message(random, randomBytes(random, 1 + random.below(4))))
+  return target('DHT messages', (random, keep) => {
+    const bytes = mutateBytes(random, good(random), MAX_DATAGRAM_BYTES)
+    keep(bytes)
+    const read = decodeDht(bytes)
+    if (read?.kind !== 'query') return
+    const again = decodeDht(encodeQuery(read.transaction, read.id, read.question, read.readOnly))
+    if (!isDeepStrictEqual(again, read)) throw new Error('another one when it is written again')
+  })
+}
+
+function node(): FuzzTarget {
+  let now = 0
+  let sent: { transaction: Uint8Array; to: Endpoint }[] = []
+  let dhtNode: Node | null = null
+  const send = (bytes: Uint8Array, to: Endpoint): void => {
+    if (bytes.length > MAX_DHT_DATAGRAM_BYTES) throw new Error(`a datagram of ${bytes.length} bytes`)
+    const decoded = decode(bytes)
+    if (!decoded.ok || !(decoded.value instanceof Map)) throw new Error('it sends what nobody can read')
+    if (decoded.value.has('q'))
+      sent = [...sent.slice(-50), { transaction: decoded.value.get('t') as Uint8Array, to }]
+  }
+  return target('DHT node', (random, keep) => {
+    const bytesOf = (length: number) => randomBytes(random, length)
+    dhtNode ??= new Node({ family: 4, id: bytesOf(20), readOnly: false, random: bytesOf, send }, now)
+    now += random.below(100)
+    if (random.below(100) === 0)
+      dhtNode.search(
+        { infoHash: bytesOf(20), port: 7000, wanted: () => true, onPeers: () => {}, onEnd: () => {} },
+        now,
+      )
+    if (random.below(10) === 0) dhtNode.tick(now)
+    // Half of the messages use the transaction ID and destination of a query that the node sent.
+    const sentQuery = sent.length > 0 && random.below(2) === 0 ? random.pick(sent) : null
+    const good = message(random, sentQuery?.transaction ?? bytesOf(4))
+    const bytes = random.below(4) === 0 ? good : mutateBytes(random, good, MAX_DATAGRAM_BYTES)
+    keep(bytes)
+    dhtNode.receive(bytes, sentQuery?.to ?? address(random), now)
+  })
+}
+
+export const dhtTargets = (): FuzzTarget[] => [messages(), node()]

@@ -1,0 +1,66 @@
+// Fuzz targets for multicast input from the local link: local service discovery (BEP 14) and multicast DNS.
+// Accepted messages must be well formed, and the mDNS responder's output must be encodable.
+
+import type { Random } from '@skep/testing/sim/random.ts'
+import { Findings } from '@skep/tracker/multicast/dns-sd/findings.ts'
+import { Responder } from '@skep/tracker/multicast/dns-sd/responder.ts'
+import { type DnsMessage, decodeDns, encodeDns, labelsOf, MDNS_PORT } from '@skep/wire/dns.ts'
+import { decodeLocalAnnounce, encodeLocalAnnounce, MAX_LSD_BYTES } from '@skep/wire/lsd.ts'
+import { mutateBytes } from './mutate.ts'
+import { type FuzzTarget, target } from './parsers.ts'
+
+const NAME = 'Skep 1._skep._tcp.local'
+const MESSAGE: DnsMessage = {
+  ...{ id: 0, response: true, truncated: false, authorities: [] },
+  questions: [{ name: NAME, type: 'ANY', unicast: true }],
+  answers: [
+    { name: '_skep._tcp.local', type: 'PTR', target: NAME, ttlSeconds: 4500, flush: false },
+    { name: NAME, type: 'SRV', port: 8168, target: 'skep.local', ttlSeconds: 120, flush: true },
+    { name: NAME, type: 'TXT', strings: ['txtvers=1', 'id=1'], ttlSeconds: 4500, flush: true },
+  ],
+  additionals: [
+    { name: 'skep.local', type: 'A', address: '10.0.0.1', ttlSeconds: 120, flush: true },
+    { name: 'skep.local', type: 'AAAA', address: 'fe80::1', ttlSeconds: 120, flush: true },
+    { name: 'skep.local', type: 'NSEC', types: ['A', 'AAAA'], ttlSeconds: 120, flush: true },
+  ],
+}
+
+const ENCODED = encodeDns(MESSAGE)
+const HASHES = [new Uint8Array(20).fill(0xab), new Uint8Array(20)]
+const ANNOUNCES = [HASHES, HASHES.slice(1)].map((infoHashes) =>
+  encodeLocalAnnounce('239.192.152.143:6771', { port: 6881, infoHashes, cookie: 'fuzz' }),
+)
+
+const QUESTION = encodeDns({ ...MESSAGE, id: 7, response: false, answers: [], additionals: [] })
+const responder = new Responder(() => 0.5)
+let now = 0
+responder.advertise(
+  {
+    ...{ instance: 'Skep 1', host: 'skep', addresses: ['10.0.0.1'] },
+    services: [{ type: '_skep._tcp', port: 8168, texts: ['id=1'] }],
+  },
+  now,
+)
+
+export const localTargets = (): FuzzTarget[] => [
+  target('messages of BEP 14', (random: Random, keep) => {
+    const bytes = mutateBytes(random, random.pick(ANNOUNCES), MAX_LSD_BYTES + 9)
+    keep(bytes)
+    const read = decodeLocalAnnounce(bytes)
+    if (read !== null && (read.infoHashes.length === 0 || read.port === 0)) throw new Error('says nothing')
+  }),
+  target('messages of multicast DNS', (random, keep) => {
+    const bytes = mutateBytes(random, random.pick([ENCODED, QUESTION]), 9100)
+    keep(bytes)
+    const message = decodeDns(bytes)
+    if (message === null) return
+    for (const { name } of message.answers)
+      if (labelsOf(name).some((label) => label === '')) throw new Error(`an empty label in ${name}`)
+    new Findings(['_skep._tcp.local']).take(message)
+    // Advance the clock, so that the responder goes through probing, conflicts and announcements.
+    now += random.below(100)
+    const received = { message, address: '10.0.0.9', port: random.pick([4000, MDNS_PORT]) }
+    for (const outgoing of [...responder.take(received, now), ...responder.tick(now)])
+      encodeDns(outgoing.message)
+  }),
+]

@@ -1,0 +1,45 @@
+// Fuzz targets for the sidecar's multicast messages. A decoded discovery response must be printable ASCII,
+// and a decoded neighbor message must survive an encode/decode round trip.
+
+import type { Random } from '@skep/testing/sim/random.ts'
+import { DISCOVERY_QUERY_BYTES, decodeDiscovered, encodeDiscovered } from '@skep/wire/discovery.ts'
+import { decodeNeighbour, encodeNeighbour, type SealingKey } from '@skep/wire/neighbour.ts'
+import { mutateBytes, randomBytes } from './mutate.ts'
+import { type FuzzTarget, target } from './parsers.ts'
+
+const CLUSTER = 'c1'.repeat(16)
+const FOUND = {
+  announceList: [['udp://192.0.2.1:6969/announce'], ['http://[2001:db8::1]:8168/announce']],
+  ...{ cluster: CLUSTER, leader: 'r1', leaderId: 2, members: ['r0', 'r1', 'r2'] },
+}
+const NEIGHBOUR_MESSAGE = {
+  neighbour: { name: 'r1', addresses: ['192.0.2.1', '2001:db8::1'], udpPort: 6969, httpPort: 8168 },
+  ...{ session: '0123456789abcdef', counter: 7, heard: ['00'.repeat(8), 'ff'.repeat(8)] },
+}
+/**
+ * A key that neither encrypts nor authenticates. With a real key, every mutation would fail the tag check
+ * before it reached the parser.
+ */
+const NULL_KEY: SealingKey = {
+  name: '00000000',
+  seal: (_nonce, _head, body) => Uint8Array.from([...body, ...new Uint8Array(16)]),
+  open: (_nonce, _head, sealed) => sealed.subarray(0, sealed.length - 16),
+}
+
+export const lanTargets = (): FuzzTarget[] => [
+  target('answers with trackers', (random: Random, keep) => {
+    const bytes = mutateBytes(random, encodeDiscovered(random.word(), FOUND), DISCOVERY_QUERY_BYTES + 99)
+    keep(bytes)
+    const read = decodeDiscovered(bytes)
+    if (read !== null && !/^[\x20-\x7e]*$/.test(JSON.stringify(read))) throw new Error('no plain text')
+  }),
+  target('words of sidecars', (random, keep) => {
+    const good = encodeNeighbour(CLUSTER, NULL_KEY, NEIGHBOUR_MESSAGE)
+    const bytes = random.below(8) === 0 ? randomBytes(random, 200) : mutateBytes(random, good, 1500)
+    keep(bytes)
+    const decoded = decodeNeighbour(bytes, CLUSTER, [NULL_KEY])
+    if (decoded.kind !== 'said') return
+    const again = decodeNeighbour(encodeNeighbour(CLUSTER, NULL_KEY, decoded.said), CLUSTER, [NULL_KEY])
+    if (again.kind !== 'said') throw new Error('taken, and cannot be said again')
+  }),
+]

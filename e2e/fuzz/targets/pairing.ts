@@ -1,0 +1,59 @@
+// Fuzz targets for the agent's control port: pairing requests, pairing codes, commands and a hand-edited
+// device list. Pairing must succeed only with the correct code.
+
+import { Pairing } from '@skep/agent/control/pairing.ts'
+import { readDevices } from '@skep/agent/devices.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
+import { readCommand } from '@skep/wire/control.ts'
+import { formatPairingCode, pairingCode, readPairingCode, readPairingRequest } from '@skep/wire/pairing.ts'
+import { mutateText, randomBytes } from './mutate.ts'
+import { type FuzzTarget, target } from './parsers.ts'
+
+const MAX_TEXT_LENGTH = 3000
+const DEVICE = { name: 'Phone', tokenHash: 'a'.repeat(43), pairedBy: null, pairedAt: 1, seenAt: 2 }
+const COMMANDS = [
+  { id: 1, command: 'revoke', device: 'Phone' },
+  { id: 2, command: 'pair', key: 'a-random-key' },
+  { id: 3, command: 'limit', torrents: ['a'.repeat(40)], down: 4096 },
+  { id: 4, command: 'add', source: { kind: 'magnet', magnet: 'magnet:?xt=urn:btih:1' } },
+]
+
+export function pairingTargets(): FuzzTarget[] {
+  const code = (random: Random): string => pairingCode(randomBytes(random, 8))
+  return [
+    target('pairing requests', (random, keep) => {
+      const good = { code: formatPairingCode(code(random)), name: 'Android, Chrome', token: 'b'.repeat(43) }
+      const text = mutateText(random, JSON.stringify(good), MAX_TEXT_LENGTH)
+      keep(text)
+      const read = readPairingRequest(text)
+      if (read !== null && /\p{C}/u.test(read.name)) throw new Error('a name that a terminal obeys')
+    }),
+    target('pairing codes', (random, keep) => {
+      const pairing = new Pairing()
+      const { code: right } = pairing.begin(null, 0)
+      const text = mutateText(random, random.below(2) === 0 ? right : formatPairingCode(right), 40)
+      keep(text)
+      const paired = typeof pairing.redeem(text, 0) !== 'string'
+      if (paired !== (readPairingCode(text) === right))
+        throw new Error(`${right} was ${paired ? '' : 'not '}met`)
+    }),
+    target('commands of the control port', (random, keep) => {
+      const text = mutateText(
+        random,
+        JSON.stringify(COMMANDS[random.below(COMMANDS.length)]),
+        MAX_TEXT_LENGTH,
+      )
+      keep(text)
+      readCommand(text)
+    }),
+    target('lists of devices', (random, keep) => {
+      const text = mutateText(random, JSON.stringify([DEVICE, DEVICE]), MAX_TEXT_LENGTH)
+      keep(text)
+      try {
+        readDevices(text, 'd')
+      } catch (error) {
+        if (!/^d is not a valid device list/.test((error as Error).message)) throw error
+      }
+    }),
+  ]
+}

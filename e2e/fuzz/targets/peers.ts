@@ -1,0 +1,193 @@
+// Fuzz targets for peer connections: the message stream, handshakes, extension messages (BEP 10) and the MSE
+// handshake. The stream decoder must produce the same events however the bytes are split into chunks.
+
+import { MseInitiator, MseReceiver } from '@skep/agent/net/encryption/agreeing.ts'
+import { KeyPair, type Keys } from '@skep/agent/net/encryption/keys.ts'
+import type { PeerTransport } from '@skep/agent/net/messenger.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
+import {
+  decodeExtendedHandshake,
+  decodeMetadata,
+  decodePex,
+  encodeExtendedHandshake,
+  encodeMetadata,
+  encodePex,
+} from '@skep/wire/extensions.ts'
+import {
+  decodeHandshake,
+  encodeBlockHead,
+  encodeHandshake,
+  encodeLong,
+  encodeShort,
+  MESSAGE,
+  PeerDecoder,
+} from '@skep/wire/peer-wire.ts'
+import { mutateBytes, pooled, randomBytes } from './mutate.ts'
+import { type FuzzTarget, target } from './parsers.ts'
+
+const MAX_STREAM_BYTES = 4000
+/** The Diffie-Hellman secret is really computed for one in this many mutated public keys. */
+const REAL_ONE_IN = 256
+const KINDS = Object.values(MESSAGE)
+
+/** Returns one random message, which is almost always valid. */
+function message(random: Random): Uint8Array {
+  const kind = KINDS[random.below(KINDS.length)]!
+  if (kind === MESSAGE.piece) {
+    const block = new Uint8Array(13 + 1 + random.below(300))
+    encodeBlockHead(block, 0, random.below(9), random.below(3) * 16384, block.length - 13)
+    return block
+  }
+  if (kind === MESSAGE.bitfield) return encodeLong(kind, randomBytes(random, random.below(20)))
+  if (kind === MESSAGE.extended) return encodeLong(kind, extension(random))
+  if (kind === MESSAGE.hashes) return encodeLong(kind, randomBytes(random, 48 + 32 * random.below(4)))
+  if (kind === MESSAGE.hashRequest || kind === MESSAGE.hashReject)
+    return encodeLong(kind, randomBytes(random, 48))
+  const short = new Uint8Array(17)
+  return short.subarray(0, encodeShort(short, 0, kind, random.word(), random.word(), random.word()))
+}
+
+function extension(random: Random): Uint8Array {
+  const peers = [
+    { address: '10.0.0.1', port: 6881, seeder: random.below(2) === 0 },
+    { address: '2001:db8::1', port: 1, seeder: false },
+  ]
+  const part = random.below(4)
+  const generators = [
+    () =>
+      encodeExtendedHandshake({
+        metadata: 1,
+        pex: 2,
+        client: 'Other 1.0',
+        name: 'kitchen',
+        requestsMost: random.word(),
+        port: 6881,
+        yourAddress: '10.0.0.2',
+        metadataBytes: random.below(100_000),
+        uploadOnly: random.below(2) === 0,
+      }),
+    () => encodeMetadata(1, { kind: 'request', part }),
+    () => encodeMetadata(1, { kind: 'data', part, totalBytes: 99, bytes: randomBytes(random, 99) }),
+    () => encodePex(2, peers, peers),
+  ]
+  return generators[random.below(generators.length)]!()
+}
+
+/** Returns a transcript of the decoder's events for `stream`, fed in chunks of up to `maxChunkBytes`. */
+function heard(stream: Uint8Array, maxChunkBytes: number, random: Random): string {
+  const lines: string[] = []
+  let block = ''
+  const decoder = new PeerDecoder(
+    {
+      short: (...numbers) => lines.push(numbers.join(' ')),
+      long: (kind, body) => lines.push(`${kind} ${Buffer.from(body).toString('hex')}`),
+      blockBegins: (...numbers) => {
+        block = `block ${numbers.join(' ')} `
+      },
+      blockBytes: (bytes, from, to) => {
+        // Occasionally apply backpressure. The decoder must offer the same bytes again.
+        if (maxChunkBytes < stream.length && random.below(8) === 0) return false
+        block += Buffer.from(bytes.subarray(from, to)).toString('hex')
+        return true
+      },
+      blockEnds: () => lines.push(block),
+    },
+    100,
+  )
+  for (let at = 0; at < stream.length && decoder.fault === null; )
+    at = decoder.feed(stream, at, Math.min(stream.length, at + 1 + random.below(maxChunkBytes)))
+  lines.push(decoder.fault ?? 'well')
+  return lines.join('\n')
+}
+
+/** Returns an unconnected messenger that collects its writes in `written`. */
+function fakeMessenger(incoming: boolean): PeerTransport & { readonly written: Buffer[] } {
+  const written: Buffer[] = []
+  const nothing = (): void => {}
+  return {
+    ...{ address: '10.0.0.1', port: 1, incoming, encrypted: false, waitingBytes: 0, written },
+    ...{ gather: nothing, send: nothing, pause: nothing, resume: nothing, close: nothing },
+    hears: { bytes: nothing, closed: nothing },
+    write: (bytes) => void written.push(Buffer.from(bytes)),
+  }
+}
+
+/**
+ * Returns key pairs for both sides with a precomputed shared secret. The key exchange takes 50 times as long
+ * as the code under test, so it is done once. A mutated public key gives a secret that only one side has, as
+ * in a real exchange.
+ */
+function precomputedKeys(random: Random): readonly [Keys, Keys] {
+  const [one, other] = [new KeyPair(), new KeyPair()]
+  const shared = one.secretWith(other.publicKey)
+  const keys = (mine: KeyPair, theirs: KeyPair): Keys => ({
+    publicKey: mine.publicKey,
+    secretWith: (key) => {
+      if (theirs.publicKey.equals(key)) return shared
+      return random.below(REAL_ONE_IN) === 0 ? mine.secretWith(key) : Buffer.from(key)
+    },
+  })
+  return [keys(one, other), keys(other, one)]
+}
+
+let keys: readonly [Keys, Keys] | null = null
+
+/** Runs an MSE handshake in which some messages are mutated. Neither side may throw. */
+function fuzzMseHandshake(random: Random, keep: (bytes: Uint8Array) => void): void {
+  const infoHash = randomBytes(random, 20)
+  const [one, other] = [fakeMessenger(false), fakeMessenger(true)]
+  const over = { agreed: () => {}, failed: () => {} }
+  keys ??= precomputedKeys(random)
+  new MseInitiator(one, infoHash, random.below(2) === 0, over, keys[0])
+  new MseReceiver(
+    other,
+    () => (random.below(4) === 0 ? null : infoHash),
+    random.below(2) === 0,
+    over,
+    keys[1],
+  )
+  for (let turn = 0; turn < 6; turn++) {
+    const [from, to] = turn % 2 === 0 ? [one, other] : [other, one]
+    const sent = new Uint8Array(Buffer.concat(from.written.splice(0)))
+    const heard = Buffer.from(random.below(3) === 0 ? mutateBytes(random, sent, MAX_STREAM_BYTES) : sent)
+    keep(heard)
+    const cut = random.below(heard.length + 1)
+    to.hears.bytes(heard, 0, cut)
+    to.hears.bytes(heard, cut, heard.length)
+  }
+}
+
+const hello = pooled((random) =>
+  encodeHandshake({
+    infoHash: randomBytes(random, 20),
+    peerId: randomBytes(random, 20),
+    ...{ dht: true, fast: true, extended: true, v2: random.below(2) === 0 },
+  }),
+)
+const aMessage = pooled(message)
+const anExtension = pooled(extension)
+
+export const peerTargets = (): FuzzTarget[] => [
+  target('peers: encryption', fuzzMseHandshake),
+  target('peers: messages', (random, keep) => {
+    const parts = Array.from({ length: 1 + random.below(8) }, () => aMessage(random))
+    const whole = new Uint8Array(Buffer.concat(parts))
+    const stream = random.below(4) === 0 ? whole : mutateBytes(random, whole, MAX_STREAM_BYTES)
+    keep(stream)
+    const [once, cut] = [heard(stream, Number.MAX_SAFE_INTEGER, random), heard(stream, 40, random)]
+    if (once !== cut) throw new Error(`at once:\n${once}\nin pieces:\n${cut}`)
+  }),
+  target('peers: handshakes and extensions', (random, keep) => {
+    const bytes = mutateBytes(
+      random,
+      random.below(4) === 0 ? hello(random) : anExtension(random),
+      MAX_STREAM_BYTES,
+    )
+    keep(bytes)
+    decodeHandshake(bytes)
+    const body = bytes.subarray(random.below(2))
+    decodeExtendedHandshake(body)
+    decodeMetadata(body)
+    decodePex(body)
+  }),
+]

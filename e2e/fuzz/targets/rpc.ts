@@ -1,0 +1,143 @@
+// Fuzz targets for the gRPC/Connect API: HTTP/1.1 bodies (with Content-Length and chunked), JSON and binary
+// messages with their validation rules, and page tokens. A decoder that rejects its input is not a failure.
+
+import { create, fromBinary, fromJsonString, toBinary } from '@bufbuild/protobuf'
+import { createValidator } from '@bufbuild/protovalidate'
+import type { Random } from '@skep/testing/sim/random.ts'
+import { bodyOf } from '@skep/tracker/http/body.ts'
+import { endOfHead, readHead } from '@skep/tracker/http/head.ts'
+import { MAX_CALL_BYTES } from '@skep/tracker/http/service.ts'
+import { BadToken, Pages } from '@skep/tracker/listing/pages.ts'
+import { rowText, World } from '@skep/tracker/listing/world.case.ts'
+import {
+  AnnounceRequestSchema,
+  ListSwarmsRequestSchema,
+  PublishRequestSchema,
+  ScrapeRequestSchema,
+  WatchSwarmsRequestSchema,
+} from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { mutateBytes, mutateText, randomBytes } from './mutate.ts'
+import { type FuzzTarget, target } from './parsers.ts'
+
+const MAX_TEXT_LENGTH = 2000
+
+const announceJson = (random: Random): string =>
+  JSON.stringify({
+    infoHash: Buffer.from(randomBytes(random, 20)).toString(random.below(2) === 0 ? 'hex' : 'base64'),
+    peerId: Buffer.from(randomBytes(random, 20)).toString('base64'),
+    port: random.below(70_000),
+    leftBytes: String(random.word()),
+    event: 'started',
+  })
+
+/** Returns a Publish, ListSwarms or WatchSwarms request as JSON. */
+function otherRequestJson(random: Random): string {
+  const infoHash = Buffer.from(randomBytes(random, 20)).toString(random.below(2) === 0 ? 'hex' : 'base64')
+  const name = NAMES[random.below(NAMES.length)]!
+  const peerId = Buffer.from(randomBytes(random, 20)).toString('base64')
+  switch (random.below(3)) {
+    case 0:
+      return JSON.stringify({
+        infoHash,
+        name,
+        sizeBytes: String(random.word()),
+        peerId,
+        port: 6881,
+        private: true,
+      })
+    case 1:
+      return JSON.stringify({
+        pageSize: random.below(2000),
+        pageToken: 'aGVsbG8',
+        filter: name,
+        order: 'name',
+      })
+    default:
+      return JSON.stringify({ infoHashes: [infoHash, infoHash], peers: true, periodMs: random.below(70_000) })
+  }
+}
+const ALL = { order: 'name', reverse: false, filter: '' } as const
+const NAMES = ['A film', 'שלום', '\u202e', '👩‍🚀', '\ud800', 'a\nb', 'x'.repeat(300)]
+
+function request(random: Random): string {
+  const body = announceJson(random)
+  const cut = 1 + random.below(body.length - 1)
+  const chunks = [body.slice(0, cut), body.slice(cut), '']
+    .map((chunk) => `${chunk.length.toString(16)}\r\n${chunk}${chunk === '' ? '' : '\r\n'}`)
+    .join('')
+  const rest =
+    random.below(2) === 0
+      ? `Content-Length: ${body.length}\r\n\r\n${body}`
+      : `Transfer-Encoding: chunked\r\n\r\n${chunks}\r\n`
+  return `POST /skep.tracker.v1.Tracker/Announce HTTP/1.1\r\nHost: t\r\n${rest}`
+}
+
+export function callTargets(): FuzzTarget[] {
+  const validator = createValidator()
+  const world = new World()
+  for (let n = 0; n < 5; n++) world.peer(n, 1, 'seeder')
+  const pages = new Pages(world.store, 'fuzz')
+  const schemas = [
+    ...[AnnounceRequestSchema, ScrapeRequestSchema, PublishRequestSchema],
+    ...[ListSwarmsRequestSchema, WatchSwarmsRequestSchema],
+  ]
+  /** Checks that the validator can evaluate every message that the decoder accepts. */
+  const validateAll = (decode: (schema: (typeof schemas)[number]) => ReturnType<typeof fromBinary>): void => {
+    for (const schema of schemas) {
+      let message: ReturnType<typeof fromBinary>
+      try {
+        message = decode(schema)
+      } catch {
+        continue
+      }
+      const result = validator.validate(schema, message as never)
+      if (result.kind === 'error') throw result.error
+    }
+  }
+  return [
+    target('bodies of HTTP/1.1', (random, keep) => {
+      const text = mutateText(random, request(random), MAX_TEXT_LENGTH)
+      keep(text)
+      const end = endOfHead(text, 0)
+      if (end <= 0) return
+      const head = readHead(text, 0, end)
+      const body = bodyOf(text, end, head, MAX_CALL_BYTES)
+      if (body.kind !== 'body') return
+      if (body.next > text.length || body.next < end) throw new Error(`the next request is at ${body.next}`)
+      if (body.text.length > MAX_CALL_BYTES) throw new Error(`${body.text.length} bytes of body`)
+    }),
+    target('messages of calls, JSON', (random, keep) => {
+      const text = mutateText(
+        random,
+        random.below(2) === 0 ? announceJson(random) : otherRequestJson(random),
+        MAX_TEXT_LENGTH,
+      )
+      keep(text)
+      validateAll((schema) => fromJsonString(schema, text, { ignoreUnknownFields: false }))
+    }),
+    target('messages of calls, binary', (random, keep) => {
+      const good = { infoHash: new Uint8Array(20), peerId: new Uint8Array(20), port: random.below(70_000) }
+      const publication = { ...good, name: NAMES[random.below(3)]!, sizeBytes: 5n }
+      const binary =
+        random.below(2) === 0
+          ? toBinary(AnnounceRequestSchema, create(AnnounceRequestSchema, good))
+          : toBinary(PublishRequestSchema, create(PublishRequestSchema, publication))
+      const bytes = mutateBytes(random, binary, MAX_TEXT_LENGTH)
+      keep(bytes)
+      validateAll((schema) => fromBinary(schema, bytes))
+    }),
+    target('tokens of pages', (random, keep) => {
+      const first = pages.page(ALL, 1, '', rowText).next
+      const plain = mutateText(random, Buffer.from(first, 'base64url').toString(), MAX_TEXT_LENGTH)
+      const token =
+        random.below(2) === 0 ? Buffer.from(plain).toString('base64url') : mutateText(random, first, 512)
+      keep(token)
+      try {
+        const { rows, total } = pages.page(ALL, 2, token, rowText)
+        if (rows.length > 2 || total !== 5) throw new Error(`${rows.length} rows of ${total}`)
+      } catch (error) {
+        if (!(error instanceof BadToken)) throw error
+      }
+    }),
+  ]
+}

@@ -1,0 +1,117 @@
+// Fuzz targets for magnet links, resume data and v2 hash messages (BEP 52). Magnet links and resume data must
+// survive a round trip, and no wrong piece hash may be accepted.
+
+import { hash as sumOf } from 'node:crypto'
+import { crc32 } from 'node:zlib'
+import { readResume, writeResume } from '@skep/agent/disk/resume.ts'
+import { CONTENTS } from '@skep/agent/disk/sim/lives.ts'
+import { PieceRoots } from '@skep/agent/torrent/piece-roots.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
+import { latin1 } from '@skep/wire/bencode.ts'
+import type { Contents, Hash } from '@skep/wire/contents.ts'
+import { decodeHashes, encodeHashes } from '@skep/wire/hash-messages.ts'
+import { magnetLink, readMagnet } from '@skep/wire/magnet.ts'
+import { type HashRequest, LEAF_BYTES, merkleRoot, NODE_BYTES, provenBy, widthOf } from '@skep/wire/merkle.ts'
+import { mutateBytes, mutateText, randomBytes } from './mutate.ts'
+import { type FuzzTarget, target } from './parsers.ts'
+
+const MAX_LINK_LENGTH = 3000
+const LINKS = [
+  `magnet:?xt=urn:btih:${'c1'.repeat(20)}&xt=urn:btmh:1220${'7a'.repeat(32)}&dn=C%2B%2B+notes%20%C3%A9&xl=20005`,
+  `magnet:?xt=urn:btih:YEX6DQDLXISUVHOJ6UM3GNNKPQJWPKEK&tr=udp%3A%2F%2Ft.example%3A6969&tr.2=http://u.example/a+b`,
+  `magnet:?xt.1=urn:btih:${'0f'.repeat(20)}&x.pe=10.0.0.1:6881&x.pe=[2001:db8::1]:1&ws=https://w.example/&so=0,2,4-7`,
+]
+
+const MAX_RESUME_BYTES = 1000
+const RESUME = writeResume(CONTENTS, {
+  ...{
+    have: Uint8Array.of(0xff, 0, 0x20),
+    partial: new Map([[9, Uint8Array.of(0xa0)]]),
+    extra: { any: [1] },
+  },
+  ...{ aside: new Set([1]), names: new Map([[2, 'in/other']]), unproven: new Set([0]) },
+  marks: [{ sizeBytes: 5n, mtimeNs: 2n, ctimeNs: 7n, inode: 9n, links: 1n }, null, null, null],
+})
+
+/** Piece counts of the two files. One fits in a single hash request, and the other needs several. */
+const PIECES = [5, 1030] as const
+/** One in this many cases uses the large file, which costs 100 times as much. */
+const LARGE_ONE_IN = 256
+const hash: Hash = (name, bytes) => sumOf(name, bytes, 'buffer')
+
+function torrent(random: Random): { contents: Contents; layers: Map<string, Uint8Array> } {
+  const layers = new Map<string, Uint8Array>()
+  let lengthBytes = 0
+  const files = PIECES.map((count) => {
+    const nodes = randomBytes(random, count * NODE_BYTES)
+    const piecesRoot = merkleRoot(nodes, widthOf(count), hash)
+    layers.set(latin1(piecesRoot), nodes)
+    const offsetBytes = lengthBytes
+    lengthBytes += count * LEAF_BYTES
+    const file = { path: [`${count}`], lengthBytes: count * LEAF_BYTES, offsetBytes, piecesRoot }
+    return { ...file, padding: false, executable: false }
+  })
+  const sizes = { lengthBytes, pieceLengthBytes: LEAF_BYTES, piecesCount: lengthBytes / LEAF_BYTES }
+  const hashes = { infoHashV1: null, infoHashV2: randomBytes(random, 32), pieceHashes: null }
+  const said = { name: 'a', private: false, folder: true, infoBytes: new Uint8Array() }
+  return { contents: { ...said, ...sizes, ...hashes, files }, layers }
+}
+
+export const torrentTargets = (): FuzzTarget[] => {
+  let fixture: { contents: Contents; knows: PieceRoots; roots: Uint8Array[] } | null = null
+  return [
+    target('magnet links', (random, keep) => {
+      const link = mutateText(random, LINKS[random.below(LINKS.length)]!, MAX_LINK_LENGTH)
+      keep(link)
+      const read = readMagnet(link)
+      if (!read.ok) return
+      const written = magnetLink(read.magnet)
+      const again = readMagnet(written)
+      if (!again.ok || magnetLink(again.magnet) !== written) throw new Error(`another link: ${written}`)
+    }),
+    target('resume data', (random, keep) => {
+      const bytes = Buffer.from(mutateBytes(random, RESUME, MAX_RESUME_BYTES))
+      // Fix the CRC, or the reader would reject the data before parsing it.
+      if (bytes.length >= 12) bytes.writeUInt32BE(crc32(bytes.subarray(12)), 8)
+      keep(bytes)
+      const read = readResume(CONTENTS, bytes)
+      if (read !== null && readResume(CONTENTS, writeResume(CONTENTS, read)) === null)
+        throw new Error('what was believed cannot be kept')
+    }),
+    target('hashes of version 2', (random, keep) => {
+      if (fixture === null) {
+        const { contents, layers } = torrent(random)
+        const roots = contents.files.map(({ piecesRoot }) => piecesRoot!)
+        fixture = { contents, roots, knows: new PieceRoots(contents, layers, hash) }
+      }
+      const { contents, knows, roots } = fixture
+      const requester = new PieceRoots(contents, new Map(), hash)
+      const large = random.below(LARGE_ONE_IN) === 0
+      const wanted = requester.wanted(8).filter(({ piecesRoot }) => (piecesRoot === roots[1]) === large)
+      const request: HashRequest =
+        random.below(2) === 0
+          ? wanted[random.below(wanted.length)]!
+          : {
+              piecesRoot: roots[large ? 1 : 0]!,
+              baseLayer: random.below(12),
+              index: random.below(70) * 2 ** random.below(5),
+              length: 2 ** random.below(11),
+              proofLayers: random.below(12),
+            }
+      const response = knows.answer(request)
+      if (response !== null && provenBy(request, response, hash) === null) throw new Error('a wrong answer')
+      const good = encodeHashes(request, response ?? new Uint8Array())
+      const bytes = random.below(4) === 0 ? good : mutateBytes(random, good, good.length + 64)
+      keep(bytes)
+      const said = decodeHashes(bytes)
+      if (said === null) return
+      knows.answer(said.request)
+      if (!requester.take(said.request, said.hashes)) return
+      for (let piece = 0; piece < (large ? contents.piecesCount : PIECES[0]); piece++) {
+        const [accepted, actual] = [requester.of(piece), knows.of(piece)!]
+        if (accepted !== null && Buffer.compare(accepted.root, actual.root) !== 0)
+          throw new Error(`a wrong hash of piece ${piece} was believed`)
+      }
+    }),
+  ]
+}

@@ -1,0 +1,143 @@
+// Fuzz targets for the agent's handling of tracker responses and URLs. Whatever a tracker sends, the agent
+// must wait at least 10 seconds before announcing again, complete each request exactly once, and show users
+// only one line of printable text.
+
+import { hostPortOf } from '@skep/agent/finding/reach.ts'
+import { httpReply } from '@skep/agent/finding/trackers/announce.ts'
+import { Hosts } from '@skep/agent/finding/trackers/hosts.ts'
+import { Tiers } from '@skep/agent/finding/trackers/tiers.ts'
+import { type Outcome, UdpRequests } from '@skep/agent/finding/trackers/udp-requests.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
+import { publicUrl, skepPasskeyOf } from '@skep/wire/announce-url.ts'
+import { decode, type Encodable, encode } from '@skep/wire/bencode.ts'
+import { encodeAnnounceReply, encodeFailureReply } from '@skep/wire/http-tracker.ts'
+import { applyTrackerRecord, readTrackerRecord } from '@skep/wire/tracker-records.ts'
+import { decodeRequest, encodeUdpResponse, type UdpResponse } from '@skep/wire/udp-tracker.ts'
+import { mutateBytes, mutateText } from './mutate.ts'
+import { type FuzzTarget, target } from './parsers.ts'
+
+const MAX_BYTES = 4000
+const PEERS = [
+  { address: '192.0.2.1', port: 6881 },
+  { address: '2001:db8::1', port: 1 },
+]
+const REPLIES = [
+  encodeAnnounceReply({
+    ...{ kind: 'announce', intervalSeconds: 1800, minIntervalSeconds: 900, complete: 3, incomplete: 4 },
+    ...{ externalIp: new Uint8Array(4), trackerId: 'abc', warning: 'soon', peers: PEERS },
+  }),
+  encodeAnnounceReply({ kind: 'announce', intervalSeconds: 60, peers: PEERS }, false),
+  encodeFailureReply({ kind: 'failure', reason: 'not today', intervalSeconds: 60, retryIn: 5 }),
+  encodeFailureReply({ kind: 'failure', reason: 'no', retryIn: 'never' }),
+]
+const EDGE_VALUES: readonly Encodable[] = [
+  0,
+  1,
+  -1,
+  2 ** 53 - 1,
+  2n ** 64n,
+  '',
+  'never',
+  '\u0000\u202e\n',
+  [],
+  {},
+]
+const TRANSFER_STATS = { uploaded: 0, downloaded: 0, left: 1, wanted: 9 }
+const PASSKEY = '__4AB12HehRdzKVdNRDM5YZwr7Q'
+const URLS = [
+  `https://me:x@t.example/t/${PASSKEY}/${'0a'.repeat(16)}/announce?passkey=1&t=${PASSKEY}#a`,
+  `udp://[2001:db8::1]:6969/announce?t=${PASSKEY}`,
+  `/t/${PASSKEY}/t/${PASSKEY}`,
+]
+const RECORD = 'BITTORRENT UDP:1337 TCP:80 DENY'
+const NO_HOST_STATE = { same: () => false, silent: () => false }
+const MIN_INTERVAL_MS = 10_000
+
+export const trackerTargets = (): FuzzTarget[] => [
+  target('trackers: answers by HTTP', (random: Random, keep) => {
+    let bytes: Uint8Array = random.pick(REPLIES)
+    if (random.chance(0.5)) bytes = mutateBytes(random, bytes, MAX_BYTES)
+    else {
+      const members = (decode(bytes) as unknown as { value: Map<string, Encodable> }).value
+      for (let i = random.below(3); i >= 0; i--)
+        members.set(random.pick([...members.keys()]), random.pick(EDGE_VALUES))
+      bytes = encode(members)
+    }
+    keep(bytes)
+    const [status, retryAfterSeconds] = [
+      random.pick([200, 200, 404, 503]),
+      random.pick([null, 0, 999_999_999]),
+    ]
+    const listening = {
+      event: '' as const,
+      from: '',
+      onPeers: () => {},
+      onExternalAddress: () => {},
+      onTrackerId: () => {},
+      resolveNames: () => 0,
+    }
+    const reply = httpReply({ status, retryAfterSeconds, bytes, address: '192.0.2.1' }, listening)
+    const text = reply.kind === 'answered' ? reply.warning : reply.reason
+    if (/[\p{Cc}\p{Cf}]/u.test(text) || text.length > 400) throw new Error(`shown to people: ${text}`)
+    const tiers = new Tiers(false, () => random.unit(), NO_HOST_STATE)
+    tiers.set([['a']], () => null)
+    const [request] = tiers.due(0, TRANSFER_STATS)
+    tiers.asked(request!.tracker, 0)
+    tiers.heard(request!, reply, 1, TRANSFER_STATS)
+    const nextMs = tiers.nextMs(1, TRANSFER_STATS)
+    if (!(nextMs >= MIN_INTERVAL_MS))
+      throw new Error(`asked again after ${nextMs} ms by ${JSON.stringify(reply)}`)
+  }),
+  target('trackers: personal URLs and records of hosts', (random, keep) => {
+    const url = mutateText(random, random.pick(URLS), MAX_BYTES)
+    const record = mutateText(random, RECORD, MAX_BYTES)
+    keep(`${url} ${record}`)
+    const open = publicUrl(url)
+    if (skepPasskeyOf(open) !== null || publicUrl(open) !== open)
+      throw new Error(`a secret is left in ${open}`)
+    for (const to of applyTrackerRecord(url, readTrackerRecord([record])))
+      if (to !== url && (hostPortOf(to) === null || (/^https:/i.test(url) && !to.startsWith('https:'))))
+        throw new Error(`leads to ${to}`)
+  }),
+  target('trackers: datagrams', (random, keep) => {
+    const from = { address: '192.0.2.1', port: 6969 }
+    const outcomes: Outcome[] = []
+    let received: Uint8Array[] = []
+    const requests = new UdpRequests(
+      (_to, bytes) => {
+        const { kind, transactionId } = decodeRequest(bytes) as {
+          kind: 'connect' | 'scrape'
+          transactionId: number
+        }
+        const response: UdpResponse =
+          kind === 'connect'
+            ? { kind, transactionId, connectionId: 5n }
+            : { kind, transactionId, counts: [{ seeders: 1, completed: 2, leechers: 3 }] }
+        const good = encodeUdpResponse(
+          random.chance(0.1) ? { kind: 'error', transactionId, message: 'no' } : response,
+          4,
+        )
+        received.push(random.chance(0.3) ? good : mutateBytes(random, good, MAX_BYTES))
+      },
+      () => random.word(),
+      new Hosts(),
+    )
+    requests.ask(0, {
+      endpoints: [from],
+      make: (connectionId, transactionId) => ({
+        ...{ kind: 'scrape', connectionId, transactionId, infoHashes: [new Uint8Array(20)] },
+      }),
+      done: (outcome) => outcomes.push(outcome),
+    })
+    for (let nowMs = 0; nowMs <= 60_000; nowMs = Math.min(requests.tick(nowMs), nowMs + 5000)) {
+      const now = received
+      received = []
+      for (const bytes of now) {
+        keep(bytes)
+        requests.heard(nowMs, from, bytes)
+      }
+      if (outcomes.length > 0 && received.length === 0) break
+    }
+    if (outcomes.length !== 1) throw new Error(`${outcomes.length} ends of a request`)
+  }),
+]

@@ -1,0 +1,90 @@
+// Fuzz target for the WebTorrent tracker. Feeds mutated browser messages and messages relayed by other
+// replicas through the tracker logic and a real peer table. The WebSocket library is not involved.
+
+import type { Random } from '@skep/testing/sim/random.ts'
+import { PresentedCredential } from '@skep/tracker/credentials/shown.ts'
+import { LocalReplica, MEMBER } from '@skep/tracker/http/local.case.ts'
+import { webCounts } from '@skep/tracker/ws/counters.ts'
+import { type Browser, BrowserRegistry, type Client } from '@skep/tracker/ws/roll.ts'
+import { WebTracker } from '@skep/tracker/ws/tracker.ts'
+import { mutateBytes, mutateText } from './mutate.ts'
+import { type FuzzTarget, target } from './parsers.ts'
+
+const MAX_MESSAGE_LENGTH = 4000
+const id = (n: number): string => `-WW0210-${String(n).padStart(12, '\xff')}`
+
+class FakeClient implements Client {
+  readonly gone = false
+  readonly from = { v6: false, words: new Int32Array(4) }
+  readonly shown = new PresentedCredential()
+  readonly browsers = new Set<Browser>()
+  /** Throws unless the message sent to the browser is valid JSON. */
+  send(text: string): boolean {
+    JSON.parse(text)
+    return true
+  }
+}
+
+function good(random: Random): string {
+  const ids = { info_hash: 'h'.repeat(19) + random.below(5), peer_id: id(random.below(50)) }
+  const offer = { offer: { type: 'offer', sdp: 'v=0' }, offer_id: id(9) }
+  const messages = [
+    {
+      action: 'announce',
+      ...ids,
+      left: random.below(2),
+      event: 'started',
+      numwant: 2,
+      offers: [offer, offer],
+    },
+    { action: 'announce', ...ids, event: ['stopped', 'completed', ''][random.below(3)] },
+    {
+      ...{ action: 'announce', ...ids, to_peer_id: id(random.below(50)), offer_id: id(9) },
+      answer: { type: 'answer', sdp: 'v=0' },
+    },
+    { action: 'scrape', info_hash: [ids.info_hash, ids.info_hash] },
+  ]
+  return JSON.stringify(messages[random.below(messages.length)])
+}
+
+export function webTarget(): FuzzTarget {
+  const replica = new LocalReplica()
+  // Stop the replica's own loop. The target steps it manually.
+  void replica.stop()
+  const { store, control, producer } = replica
+  const tracker = new WebTracker({
+    ...{
+      store,
+      control,
+      producer,
+      counts: webCounts(),
+      roll: new BrowserRegistry(),
+      parkForMs: 1000,
+      maxWaiting: 8,
+    },
+    ...{ self: { id: MEMBER, incarnation: 1 }, relay: () => {}, seed: 1 },
+  })
+  const clients = Array.from({ length: 8 }, () => new FakeClient())
+  let nowMs = 0
+  return target('browsers’ messages and relays', (random, keep) => {
+    const client = clients[random.below(clients.length)]!
+    nowMs += 10
+    if (random.below(8) === 0) {
+      const bytes = mutateBytes(random, Buffer.from(`${'h'.repeat(19)}1${id(1)}${id(2)}{}`, 'latin1'), 200)
+      keep(bytes)
+      // Other replicas are trusted to send valid JSON, so skip inputs with a mutated payload.
+      if (bytes.length <= 60 || Buffer.from(bytes.subarray(60)).toString() === '{}') tracker.relayed(bytes)
+    } else {
+      const text = random.below(3) === 0 ? good(random) : mutateText(random, good(random), MAX_MESSAGE_LENGTH)
+      keep(text)
+      tracker.message(client, text, nowMs)
+    }
+    if (random.below(64) === 0) tracker.closed(client)
+    if (random.below(16) !== 0) return
+    tracker.sweep(nowMs)
+    tracker.tend(nowMs)
+    tracker.pending.publish(control)
+    replica.turn()
+    tracker.drain()
+  })
+}

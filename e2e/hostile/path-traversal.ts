@@ -1,0 +1,100 @@
+// Path traversal ("zip slip") test. The agent must reject torrents whose file paths escape the download
+// folder, and must keep files with Windows-specific path syntax inside it.
+
+import { createHash, randomBytes } from 'node:crypto'
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join, relative } from 'node:path'
+import { CONTROL_PORT_OFFSET, type Contender } from '@skep/load/bench/agent/clients.ts'
+import type { Content } from '@skep/load/bench/agent/content.ts'
+import { startClient, startSimulatedPeers, type TransferContext } from '@skep/load/bench/agent/transfer.ts'
+import { Remote } from '@skep/testing/harness/agent-client.ts'
+import { encode } from '@skep/wire/bencode.ts'
+import type { Trial } from './trials.ts'
+
+export const NAMES = 'names'
+const FILE_BYTES = 64 * 1024
+const TIMEOUT_MS = 30_000
+const LEECHER = 2
+/** A marker in every file name, by which the files are found afterwards. */
+const MARK = 'skep-escaped'
+
+/**
+ * Names that are special only on Windows. If they are accepted, the files must stay in the download folder.
+ */
+const WINDOWS_PATHS = [[`..\\..\\${MARK}`], [`C:\\${MARK}`], [`${MARK}. `]]
+const ESCAPING_PATHS = [
+  ['..', '..', MARK],
+  [`../../../${MARK}`],
+  ['', 'tmp', MARK],
+  [`/tmp/${MARK}`],
+  ['a', '..', '..', '..', MARK],
+  [`a\0/../../${MARK}`],
+]
+
+/** Creates a multi-file torrent with these paths and one piece per file. */
+function contentOf(folder: string, paths: readonly (readonly string[])[], announce: string): Content {
+  mkdirSync(folder)
+  const bytes = randomBytes(paths.length * FILE_BYTES)
+  const pieceHashes = Buffer.concat(
+    paths.map((_, i) => {
+      const piece = bytes.subarray(i * FILE_BYTES, (i + 1) * FILE_BYTES)
+      return createHash('sha1').update(piece).digest()
+    }),
+  )
+  const files = paths.map((path) => ({ length: FILE_BYTES, path }))
+  const info = { files, name: NAMES, 'piece length': FILE_BYTES, pieces: pieceHashes }
+  const torrent = join(folder, 'torrent')
+  writeFileSync(torrent, encode({ announce, info }))
+  writeFileSync(join(folder, 'content'), bytes)
+  const infoHash = new Uint8Array(createHash('sha1').update(encode(info)).digest())
+  const fields = { name: 'content', bytes: bytes.length, pieceBytes: FILE_BYTES }
+  return { ...fields, pieceHashes, infoHash, torrent, folder }
+}
+
+export async function pathTraversalTrial(world: TransferContext, ours: Contender): Promise<Trial> {
+  const result = { way: NAMES, does: 'torrents with files called ../../x, /tmp/x and the like' }
+  const { url } = world.tracker
+  const content = contentOf(join(world.folder, 'odd'), WINDOWS_PATHS, url)
+  const [at, port] = [world.nextPort(), world.nextPort()]
+  const seeder = await startSimulatedPeers(world, content, {
+    way: 'honest',
+    count: 1,
+    dial: '',
+    number: 1,
+    port: at,
+  })
+  const { server, place } = await startClient(world, ours, [content], { number: LEECHER, port })
+  try {
+    const remote = await Remote.open(place.address, port + CONTROL_PORT_OFFSET, join(place.home, 'data'))
+    const accepted: string[] = []
+    for (const [i, path] of ESCAPING_PATHS.entries()) {
+      const { torrent } = contentOf(join(world.folder, `outside-${i}`), [path], url)
+      await remote.addSource(torrent).then(
+        () => accepted.push(path.join('/')),
+        () => {},
+      )
+    }
+    remote.close()
+    const timeout = new Promise<string>((done) => setTimeout(done, TIMEOUT_MS, 'it did not finish').unref())
+    const hash = Buffer.from(content.infoHash).toString('hex')
+    const ended = await Promise.race([world.tracker.complete(port, hash), server.ended, timeout])
+    if (typeof ended === 'string') return { ...result, failed: ended }
+    const written = readdirSync(world.folder, { recursive: true, encoding: 'utf8' })
+      .filter((path) => path.includes(MARK))
+      .map((path) => join(world.folder, path))
+    const outside = written.filter((path) => relative(place.folder, path).startsWith('..'))
+    if (existsSync(join('/tmp', MARK))) outside.push(join('/tmp', MARK))
+    const bytes = readFileSync(join(content.folder, content.name))
+    const right = written.filter((path) => bytes.includes(readFileSync(path))).length
+    const faults = [
+      outside.length > 0 && `written outside of its folder: ${outside.join(', ')}`,
+      accepted.length > 0 && `taken as they are: ${accepted.join(', ')}`,
+      right !== WINDOWS_PATHS.length && `${right} of ${WINDOWS_PATHS.length} files are there`,
+    ].filter((fault) => fault !== false)
+    return { ...result, failed: faults.length === 0 ? undefined : faults.join('; ') }
+  } catch (error) {
+    return { ...result, failed: (error as Error).message }
+  } finally {
+    await Promise.all([server.stop(), seeder.server.stop()])
+  }
+}

@@ -1,0 +1,33 @@
+// Entry point of `npm run test:kube`. Fetches Helm, kubectl and the API server, then runs the tests that need
+// them (`*.kube.ts`). If the tools are unavailable, it prints the reason and exits with 0.
+
+import { spawnSync } from 'node:child_process'
+import { globSync } from 'node:fs'
+import { resolve } from 'node:path'
+import { buildServers } from '../kube/cluster/servers.ts'
+
+const ROOT = resolve(import.meta.dirname, '../..')
+const HELP = `npm run test:kube -- [FILE ...]
+
+The tests that need Helm, kubectl and a real Kubernetes API server on loopback: all *.kube.ts, or these. Linux, root,
+micromamba, which fetches the servers once.
+
+Exit codes: 0 all passed or nothing could be run here (said so), 1 something failed.`
+
+const print = (line: string): void => void process.stdout.write(`${line}\n`)
+
+async function main(chosen: readonly string[]): Promise<number> {
+  if (chosen.includes('--help')) {
+    print(HELP)
+    return 0
+  }
+  const built = await buildServers(print)
+  if (built.kind === 'missing') {
+    print(`kube tests: not run here: ${built.reason}`)
+    return 0
+  }
+  const files = chosen.length > 0 ? chosen : globSync('e2e/kube-api/*.kube.ts', { cwd: ROOT })
+  return spawnSync(process.execPath, ['--test', ...files], { cwd: ROOT, stdio: 'inherit' }).status ?? 1
+}
+
+process.exitCode = await main(process.argv.slice(2))

@@ -1,0 +1,285 @@
+// Tests the operator against a real API server without nodes. The server must accept every object that the
+// operator writes, and the stored objects must match the desired state. A field that the server normalizes
+// differently would cause endless re-applies.
+
+import assert from 'node:assert/strict'
+import { copyFileSync } from 'node:fs'
+import { resolve } from 'node:path'
+import { after, before, describe, test } from 'node:test'
+import { makeCertificate } from '@skep/operator/certificates.ts'
+import { backupRun, backupVolume } from '@skep/operator/desired/backup.ts'
+import { difference } from '@skep/operator/desired/drift.ts'
+import { job } from '@skep/operator/desired/jobs.ts'
+import { hashed } from '@skep/operator/desired/objects.ts'
+import { type LiveApi, liveApi } from '@skep/operator/kube/api.ts'
+import { REAL_CLOCK } from '@skep/operator/kube/clock.ts'
+import { elect } from '@skep/operator/kube/elect.ts'
+import { openKube } from '@skep/operator/kube/kube.ts'
+import { withDefaults } from '@skep/operator/model/defaults.ts'
+import type { KubeObject } from '@skep/operator/model/ports.ts'
+import type { TrackerBackup, TrackerCluster } from '@skep/operator/model/types.ts'
+import { observe } from '@skep/operator/observe.ts'
+import { reconcile } from '@skep/operator/reconcile.ts'
+import { keysToReconcile } from '@skep/operator/work.ts'
+import type { World } from '@skep/operator/world.ts'
+import { CHART } from '../../charts/generate.ts'
+import { render } from '../../charts/manifests.ts'
+import { parseAll } from '../../charts/yaml.ts'
+import { type ApiServer, startApiServer } from './api-server.ts'
+
+/** Timeout for the whole suite, because `until` has none. */
+const TIMEOUT_MS = 300_000
+
+/** A spec that sets many optional fields and uses quantities that the API server normalizes. */
+const FULL_SPEC = {
+  replicas: 3,
+  image: { repository: 'localhost/skep', tag: 'dev', pullSecrets: ['registry'] },
+  storage: { size: '1024Mi', className: 'fast' },
+  services: {
+    udp: { type: 'NodePort', annotations: { 'example.com/a': 'b' } },
+    http: { type: 'LoadBalancer', loadBalancerSourceRanges: ['10.0.0.0/8'], port: 80 },
+    perReplica: { enabled: true, annotations: { 'example.com/host': 't$(ORDINAL).example.org' } },
+  },
+  resources: { requests: { cpu: '1000m', memory: '2048Mi' }, limits: { memory: '2Gi', cpu: '2.0' } },
+  topologySpread: { nodes: 'Required', zones: 'Preferred' },
+  pod: {
+    labels: { team: 'x' },
+    annotations: { note: 'y' },
+    nodeSelector: { disk: 'ssd' },
+    tolerations: [{ key: 'dedicated', operator: 'Exists', effect: 'NoSchedule' }, { operator: 'Exists' }],
+    priorityClassName: 'system-cluster-critical',
+    drainSeconds: 3,
+  },
+}
+
+describe('a real API server', { timeout: TIMEOUT_MS }, () => {
+  let server: ApiServer
+  let api: LiveApi
+  let world: World
+  const stop = new AbortController()
+  const errors: string[] = []
+
+  before(async () => {
+    server = await startApiServer()
+    const crds = resolve(import.meta.dirname, '../../manifests/crd')
+    const done = await server.kubectl(['apply', '--server-side', '-k', crds])
+    assert.equal(done.code, 0, done.err)
+    await server.kubectl(['wait', '--for=condition=Established', '--timeout=60s', 'crd', '--all'])
+    process.env.KUBECONFIG = await asOperator(server)
+    api = liveApi(openKube(), REAL_CLOCK, {
+      namespaces: [],
+      instance: 'test',
+      onChange: () => notifyChange(),
+      onError: (message) => errors.push(message),
+    })
+    api.run(stop.signal)
+    world = {
+      api,
+      members: {} as World['members'],
+      nowMs: () => Date.now(),
+      makeKey: () => 'k'.repeat(64),
+      makeCertificate,
+      repository: 'localhost/skep',
+      version: '0.4.0',
+      memories: new Map(),
+    }
+    await api.whenFilled
+  })
+  after(() => {
+    stop.abort()
+    server?.stop()
+  })
+
+  const create = async (name: string, spec: object): Promise<TrackerCluster> => {
+    const text = JSON.stringify({
+      apiVersion: 'skep.dev/v1alpha1',
+      kind: 'TrackerCluster',
+      metadata: { name, namespace: 'default' },
+      spec,
+    })
+    const done = await server.kubectl(['create', '-f', '-'], text)
+    assert.equal(done.code, 0, done.err)
+    return (await until(() => api.cached('TrackerCluster', 'default', name))) as unknown as TrackerCluster
+  }
+
+  for (const [name, spec] of [
+    ['plain', {}],
+    ['rich', FULL_SPEC],
+    ['encrypted', { tls: { mode: 'required' }, replicaTls: { mode: 'required' } }],
+    ['multicast', { multicast: { enabled: true, interface: 'eth1' } }],
+    ['xdp', { hostNetwork: true, xdp: { interface: 'eth1' } }],
+    ['host', { hostNetwork: true, topologySpread: { nodes: 'Required', zones: 'Required' } }],
+  ] as const)
+    test(`${name}: one reconcile creates all objects, and they show no drift`, async () => {
+      const resource = await create(name, spec)
+      const first = await reconcile(world, 'default', name)
+      assert.equal(first?.plan.step.kind, 'apply')
+      assert.equal(first?.wroteStatus, true)
+      const seen = await until(async () => {
+        const now = await observe(
+          world,
+          api.cached('TrackerCluster', 'default', name) as unknown as TrackerCluster,
+        )
+        return now.stale === null ? now : null
+      })
+      const wrong = seen.drift.map((d) => `${d.kind} ${d.name} absent=${d.absent}`)
+      assert.deepEqual(wrong, [])
+      assert.equal(seen.key?.names.length, 1)
+      assert.deepEqual(seen.config, { bootstrap: 'create', clusterID: null })
+      assert.equal(resource.metadata.name, name)
+    })
+
+  test('Jobs and CronJobs are stored without drift', async () => {
+    const cluster = await create('jobs', FULL_SPEC)
+    const s = withDefaults(cluster.spec, '0.4.0')
+    const backup = {
+      apiVersion: 'skep.dev/v1alpha1',
+      kind: 'TrackerBackup',
+      metadata: { ...cluster.metadata, name: 'nightly' },
+      spec: { clusterName: 'jobs', schedule: '0 3 * * *', storage: {} },
+    } satisfies TrackerBackup
+    const once = { ...backup, spec: { clusterName: 'jobs', storage: {} } }
+    const all = [
+      job(cluster, s, 'restore', 0, { claimName: 'x', file: 'f.skep' }),
+      job(cluster, s, 'recover', 1, null),
+      job(cluster, s, 'purge', 2, null),
+      backupVolume(backup)!,
+      backupRun(backup, cluster, s, 3),
+      backupRun(once, cluster, s, 3),
+    ].map(hashed)
+    for (const object of all)
+      assert.equal(difference(object, await api.apply(object)), null, object.metadata.name)
+  })
+
+  test('enforces UID and resourceVersion preconditions, and ignores missing objects on delete', async () => {
+    const account = (uid?: string, resourceVersion?: string): KubeObject => ({
+      apiVersion: 'v1',
+      kind: 'ServiceAccount',
+      metadata: {
+        name: 'a',
+        namespace: 'default',
+        ...(uid === undefined ? {} : { uid }),
+        ...(resourceVersion === undefined ? {} : { resourceVersion }),
+      },
+    })
+    const created = await api.apply(account())
+    await assert.rejects(api.apply(account('00000000-0000-0000-0000-000000000000')), { code: 409 })
+    await assert.rejects(api.apply(account(undefined, '1')), { code: 409 })
+    await api.apply(account(created.metadata.uid))
+    assert.equal((await api.get('ServiceAccount', 'default', 'a'))?.metadata.uid, created.metadata.uid)
+    assert.equal(await api.get('ServiceAccount', 'default', 'b'), null)
+    const service = { apiVersion: 'v1', kind: 'Service', metadata: { name: 'a', namespace: 'default' } }
+    await api.apply({ ...service, spec: { clusterIP: 'None', ports: [{ port: 1 }] } })
+    await assert.rejects(api.delete('Service', 'default', 'a', { uid: 'other' }), { code: 409 })
+    await api.delete('Pod', 'default', 'nobody', { force: true })
+    await api.evict('default', 'nobody', 'u')
+    const { metadata } = await create('status', {})
+    const old = api.cached('TrackerCluster', 'default', 'status')!
+    await api.putStatus(old, { replicas: 1 })
+    await assert.rejects(api.putStatus(old, { replicas: 2 }), { code: 409 })
+    const patched = await api.patchMetadata('TrackerCluster', 'default', 'status', {
+      finalizers: ['skep.dev/cluster'],
+    })
+    assert.deepEqual(patched.metadata.finalizers, ['skep.dev/cluster'])
+    assert.equal(patched.metadata.uid, metadata.uid)
+  })
+
+  test('a repeated event is recorded once, with a truncated message', async () => {
+    const about = (await create('events', {})) as unknown as KubeObject
+    const note = { about, type: 'Warning', reason: 'Test', message: 'ä'.repeat(900) } as const
+    for (let i = 0; i < 3; i++) await api.event(note)
+    const { out } = await server.kubectl([
+      'get',
+      'events',
+      '--field-selector',
+      'involvedObject.name=events',
+      '-o',
+      'json',
+    ])
+    const { items } = JSON.parse(out) as { items: { reason: string; message: string }[] }
+    assert.deepEqual(
+      items.map((e) => e.reason),
+      ['Test'],
+    )
+    assert.match(items[0]!.message, /^ä+\.\.\.$/)
+  })
+
+  test('one of two candidates holds the Lease, and the other acquires it on release', async () => {
+    const holders: string[] = []
+    const run = (identity: string) => {
+      const end = new AbortController()
+      const election = { namespace: 'default', lease: 'skep-operator', identity }
+      const done = elect(openKube(), election, REAL_CLOCK, end.signal, (ours) => {
+        if (ours) holders.push(identity)
+        notifyChange()
+      })
+      return { end, done }
+    }
+    const a = run('a')
+    await until(() => holders.length > 0)
+    const b = run('b')
+    a.end.abort()
+    assert.equal(await a.done, 'stopped')
+    await until(() => holders.length > 1)
+    assert.deepEqual(holders, ['a', 'b'])
+    b.end.abort()
+    await b.done
+  })
+
+  test('a spec change triggers a reconcile through the watch', async () => {
+    await create('woken', {})
+    const marks = new Map<string, string>()
+    const change = () => ({ type: 'put' as const, object: api.cached('TrackerCluster', 'default', 'woken')! })
+    assert.equal(keysToReconcile('TrackerCluster', change(), marks).length, 1)
+    await server.kubectl(['patch', 'tc', 'woken', '--type=merge', '-p', '{"spec":{"replicas":5}}'])
+    await until(() => api.cached('TrackerCluster', 'default', 'woken')?.metadata.generation === 2)
+    assert.equal(keysToReconcile('TrackerCluster', change(), marks).length, 1)
+    // Just after a CRD is created, the server returns 429 until its storage is initialized. The operator
+    // retries.
+    assert.deepEqual(
+      errors.filter((error) => !error.includes('storage is (re)initializing')),
+      [],
+    )
+  })
+})
+
+/**
+ * Returns a kubeconfig for the operator's ServiceAccount, so that requests outside the chart's RBAC rules
+ * fail.
+ */
+async function asOperator(server: ApiServer): Promise<string> {
+  const values = ['--namespace', 'default', '--set', 'image.repository=x,cluster.create=false']
+  const all = parseAll(await render(server.tools.helm4, CHART, values))
+  const rbac = all.filter((o) => /^(ServiceAccount|(Cluster)?Role(Binding)?)$/.test(o.kind))
+  const own = `${server.kubeconfig}.operator`
+  copyFileSync(server.kubeconfig, own)
+  const run = async (args: readonly string[], input?: string): Promise<string> => {
+    const done = await server.kubectl(args, input)
+    assert.equal(done.code, 0, done.err)
+    return done.out.trim()
+  }
+  await run(['apply', '-n', 'default', '-f', '-'], rbac.map((o) => JSON.stringify(o)).join('\n---\n'))
+  const token = await run(['create', 'token', 'skep-operator', '-n', 'default'])
+  const config = ['config', '--kubeconfig', own]
+  await run([...config, 'set-credentials', 'operator', `--token=${token}`])
+  await run([...config, 'set-context', '--current', '--user=operator'])
+  return own
+}
+
+let next = Promise.withResolvers<void>()
+
+/** Wakes `until` after a watched object or the Lease holder has changed. */
+function notifyChange(): void {
+  next.resolve()
+  next = Promise.withResolvers()
+}
+
+/** Re-evaluates `check` after every change until it returns something other than null, undefined or false. */
+async function until<T>(check: () => T | Promise<T>): Promise<NonNullable<T>> {
+  for (;;) {
+    const { promise } = next
+    const found = await check()
+    if (found !== null && found !== undefined && found !== false) return found as NonNullable<T>
+    await promise
+  }
+}

@@ -1,0 +1,190 @@
+// Wrapper for the local Kubernetes test cluster in lab.sh. Starts the cluster, runs commands in it, injects
+// node faults and tears it down. All operations have timeouts. `node e2e/kube/cluster/lab.ts up` leaves a
+// cluster running for manual work.
+
+import { spawn, spawnSync } from 'node:child_process'
+import { existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { parseArgs } from 'node:util'
+import { buildImage } from '../image.ts'
+import { buildServers } from './servers.ts'
+
+const SCRIPT = join(import.meta.dirname, 'lab.sh')
+const UP_MS = 240_000
+const DOWN_MS = 60_000
+const LOAD_MS = 180_000
+const COMMAND_MS = 60_000
+
+/** Prefix of a cluster's state directory. The directory name is also the name of its cgroup. */
+const PREFIX = 'skep-kube-'
+
+export type CommandResult = { readonly code: number; readonly out: string; readonly err: string }
+
+/**
+ * Runs a program to completion or until the timeout. Failures are reported in the result and never thrown.
+ */
+export function runProgram(
+  command: readonly string[],
+  options: {
+    env?: NodeJS.ProcessEnv
+    input?: string
+    /** Keeps the program's stdin open until this promise resolves. */
+    inputUntil?: Promise<void>
+    timeoutMs?: number
+  } = {},
+): Promise<CommandResult> {
+  return new Promise((done) => {
+    const child = spawn(command[0]!, command.slice(1), {
+      env: options.env ?? process.env,
+      stdio: ['pipe', 'pipe', 'pipe'],
+    })
+    let out = ''
+    let err = ''
+    let timedOut = false
+    const timeoutMs = options.timeoutMs ?? COMMAND_MS
+    const timer = setTimeout(() => {
+      timedOut = true
+      child.kill('SIGKILL')
+    }, timeoutMs)
+    child.stdout.on('data', (bytes) => {
+      out += bytes
+    })
+    child.stderr.on('data', (bytes) => {
+      err += bytes
+    })
+    child.stdin.on('error', () => {})
+    void (options.inputUntil ?? Promise.resolve()).then(() => child.stdin.end(options.input ?? ''))
+    const end = (code: number): void => {
+      clearTimeout(timer)
+      done({ code, out, err: timedOut ? `${err}not done within ${timeoutMs / 1000} s` : err })
+    }
+    child.once('error', (error) => {
+      err += error.message
+      end(127)
+    })
+    child.once('close', (code) => end(code ?? 137))
+  })
+}
+
+export type Lab = {
+  readonly state: string
+  readonly nodes: readonly string[]
+  readonly env: NodeJS.ProcessEnv
+  /**
+   * Command prefix for running in the API server's network. `outside` runs on external host 1, and `on` in a
+   * node's network.
+   */
+  readonly inside: readonly string[]
+  readonly outside: readonly string[]
+  on(node: string): readonly string[]
+  /** Addresses of external host 1. */
+  readonly outsideAddresses: readonly string[]
+  nodeAddress(node: string): string
+  /** Powers a node off or on, disconnects or reconnects its network, or imports an image archive. */
+  act(verb: 'kill' | 'start' | 'cut' | 'heal' | 'load', what: string): Promise<void>
+  /** Kills a container's main process. */
+  crash(node: string, container: string): Promise<void>
+  down(): Promise<void>
+}
+
+/** Returns a handle for the cluster in the `state` directory, without starting it. */
+export function labAt(state: string, bin: string, count: number): Lab {
+  const env = {
+    ...process.env,
+    BIN: bin,
+    NODE: process.execPath,
+    STATE: state,
+    NODES: String(count),
+    KUBECONFIG: join(state, 'admin.conf'),
+    PATH: `${bin}:${process.env.PATH ?? ''}`,
+  }
+  return {
+    state,
+    env,
+    nodes: Array.from({ length: count }, (_, i) => `node${i + 1}`),
+    inside: [SCRIPT, 'exec'],
+    outside: [SCRIPT, 'client', '1'],
+    on: (node) => [SCRIPT, 'on', node],
+    outsideAddresses: Array.from({ length: 8 }, (_, i) => `10.200.0.${211 + i}`),
+    nodeAddress: (node) => `10.200.0.1${node.slice('node'.length)}`,
+    async act(verb, what) {
+      const done = await runProgram([SCRIPT, verb, what], { env, timeoutMs: LOAD_MS })
+      if (done.code !== 0) throw new Error(`${verb} ${what}: ${done.err.trim()}`)
+    },
+    async crash(node, container) {
+      const done = await runProgram([SCRIPT, 'crash', node, container], { env })
+      if (done.code !== 0) throw new Error(`crash ${container}: ${done.err.trim()}`)
+    },
+    async down() {
+      await runProgram([SCRIPT, 'down'], { env, timeoutMs: DOWN_MS })
+    },
+  }
+}
+
+/** Starts a cluster. Unless `keep` is set, it is torn down when this process exits. */
+export async function startLab(
+  bin: string,
+  options: { nodes: number; keep: boolean; state?: string; say: (line: string) => void },
+): Promise<Lab> {
+  const state = options.state ?? mkdtempSync(join(tmpdir(), PREFIX))
+  const lab = labAt(state, bin, options.nodes)
+  if (!options.keep)
+    process.on('exit', () => {
+      if (existsSync(join(state, 'nodes')))
+        spawnSync(SCRIPT, ['down'], { env: lab.env, timeout: DOWN_MS, stdio: 'ignore' })
+    })
+  const up = await runProgram([SCRIPT, 'up'], { env: lab.env, timeoutMs: UP_MS })
+  if (up.code !== 0) {
+    const log = spawnSync('sh', ['-c', `tail -n 3 ${state}/log/*.log ${state}/node*/log/*.log 2>/dev/null`], {
+      encoding: 'utf8',
+    })
+    throw new Error(`the test cluster did not come up: ${up.err.trim()}\n${up.out}${log.stdout.slice(-4000)}`)
+  }
+  options.say(up.out.trim().split('\n').at(-1) ?? '')
+  return lab
+}
+
+const HELP = `node e2e/kube/cluster/lab.ts up [--nodes 3] [--state FOLDER] | down [--state FOLDER] | image [--state FOLDER]
+
+  up     a cluster for work by hand, with the image of this checkout as localhost/skep:dev
+  image  the image once more, after a change
+  down   everything away`
+
+async function main(): Promise<number> {
+  const { values, positionals } = parseArgs({
+    allowPositionals: true,
+    options: {
+      nodes: { type: 'string', default: '3' },
+      state: { type: 'string', default: join(tmpdir(), `${PREFIX}hand`) },
+    },
+  })
+  const [verb] = positionals
+  if (verb === undefined || !['up', 'down', 'image'].includes(verb)) {
+    process.stderr.write(`${HELP}\n`)
+    return 64
+  }
+  const say = (line: string): void => void process.stdout.write(`${line}\n`)
+  const built = await buildServers(say)
+  if (built.kind === 'missing') {
+    say(`not here: ${built.reason}`)
+    return 1
+  }
+  const lab =
+    verb === 'up'
+      ? await startLab(built.folder, { nodes: Number(values.nodes), keep: true, state: values.state, say })
+      : labAt(values.state, built.folder, Number(values.nodes))
+  if (verb === 'down') {
+    await lab.down()
+    return 0
+  }
+  const image = join(lab.state, 'skep.tar')
+  buildImage({ output: image, name: 'localhost/skep:dev' })
+  await lab.act('load', image)
+  rmSync(image)
+  say(`export BIN=${built.folder} STATE=${lab.state}`)
+  say(`${SCRIPT} exec kubectl get nodes`)
+  return 0
+}
+
+if (import.meta.main) process.exit(await main())

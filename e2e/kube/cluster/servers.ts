@@ -1,0 +1,126 @@
+// Fetches the test cluster's programs: the Kubernetes servers, etcd and CoreDNS from conda-forge, and
+// containerd from Debian. Also builds the pause and CoreDNS images. Results are cached under a key derived
+// from the package versions. Requires Linux and root, and otherwise returns a reason for skipping.
+
+import { spawnSync } from 'node:child_process'
+import { existsSync, mkdirSync, symlinkSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import { cached, keyOf } from '@skep/testing/tools/cache.ts'
+import { fetchPrograms } from '@skep/testing/tools/conda.ts'
+import { kubeCache, kubeTools } from '@skep/testing/tools/tools.ts'
+import { type Entry, fileEntry, type ImageConfig, writeImage } from '../archive.ts'
+import { librariesOf } from '../image.ts'
+
+/** conda-forge packages, pinned to the newest versions available there. */
+const SERVERS = ['kubernetes-server=1.34.3', 'kubernetes-node=1.34.3', 'etcd=3.4.16', 'coredns=1.8.4']
+/** Cache format version. Increment it when the same packages produce different cache contents. */
+const FORMAT = '3'
+/** Debian packages, each with a program whose presence shows that the package is installed. */
+const DEBIAN = {
+  containerd: 'containerd',
+  runc: 'runc',
+  'containernetworking-plugins': '/usr/lib/cni/bridge',
+  iptables: 'iptables',
+  nftables: 'nft',
+  iproute2: 'ip',
+  openssl: 'openssl',
+  curl: 'curl',
+} as const
+const INSTALL_MS = 300_000
+
+export type Built = {
+  readonly kind: 'built'
+  readonly folder: string
+  readonly kubectl: string
+  readonly helm: string
+}
+export type Missing = { readonly kind: 'missing'; readonly reason: string }
+
+const missing = (reason: string): Missing => ({ kind: 'missing', reason })
+
+/** Fetches everything that the cluster needs, or returns the reason why it cannot run on this machine. */
+export async function buildServers(print: (line: string) => void): Promise<Built | Missing> {
+  if (process.platform !== 'linux')
+    return missing(`the nodes are Linux namespaces; this is ${process.platform}`)
+  if (process.getuid?.() !== 0) return missing('the nodes are namespaces, which only root may make')
+  if (!canNamespace()) return missing('namespaces cannot be made here (unshare is refused)')
+  const name = cacheKey()
+  if (!existsSync(join(kubeCache(), name)) && !runs('micromamba', ['--version']))
+    return missing('micromamba is not installed, which fetches the servers: https://mamba.readthedocs.io')
+  const tools = await kubeTools()
+  if (tools.kind === 'missing') return missing(tools.reason)
+  const packages = installPackages(print)
+  if (packages !== undefined) return missing(packages)
+  const { kubectl, helm4: helm } = tools.tools
+  await cached(name, async (into) => {
+    print(`fetching ${SERVERS.join(', ')}, once`)
+    const error = fetchPrograms(into, SERVERS)
+    if (error !== undefined) throw new Error(`the servers cannot be fetched: ${error}`)
+    buildImages(join(into, 'bin'))
+    for (const [program, path] of Object.entries({ kubectl, helm }))
+      symlinkSync(path, join(into, 'bin', program))
+  })
+  return { kind: 'built', folder: serversFolder(), kubectl, helm }
+}
+
+const cacheKey = (): string => `servers-${keyOf([FORMAT, process.arch, ...SERVERS])}`
+
+/** Returns the cache directory of the server binaries. */
+export const serversFolder = (): string => join(kubeCache(), cacheKey(), 'bin')
+
+const runs = (program: string, args: readonly string[]): boolean =>
+  spawnSync(program, args, { stdio: 'ignore' }).status === 0
+
+const canNamespace = (): boolean =>
+  runs('unshare', ['--mount', '--net', '--pid', '--uts', '--fork', 'ip', 'link', 'set', 'lo', 'up']) ||
+  runs('unshare', ['--mount', '--net', '--pid', '--uts', '--fork', 'true'])
+
+function installPackages(print: (line: string) => void): string | undefined {
+  const absent = Object.entries(DEBIAN)
+    .filter(([, program]) =>
+      program.startsWith('/') ? !existsSync(program) : !runs('sh', ['-c', `command -v ${program}`]),
+    )
+    .map(([name]) => name)
+  if (absent.length === 0) return undefined
+  if (!runs('sh', ['-c', 'command -v apt-get'])) return `not installed: ${absent.join(', ')}`
+  print(`installing ${absent.join(', ')}`)
+  const options = { env: { ...process.env, DEBIAN_FRONTEND: 'noninteractive' }, timeout: INSTALL_MS } as const
+  spawnSync('apt-get', ['update', '-qq'], { ...options, stdio: 'ignore' })
+  const done = spawnSync('apt-get', ['install', '-y', '-qq', '--no-install-recommends', ...absent], {
+    ...options,
+    encoding: 'utf8',
+  })
+  return done.status === 0
+    ? undefined
+    : `apt-get install ${absent.join(' ')}: ${done.stderr.trim().slice(-300)}`
+}
+
+/**
+ * Builds the pause and CoreDNS images. The pause container only has to hold a pod's namespaces open, so it
+ * runs `sleep`. The file names sort in the order in which a node needs the images.
+ */
+function buildImages(bin: string): void {
+  mkdirSync(join(bin, 'images'))
+  packProgram(join(bin, 'images/0-pause.tar'), 'localhost/pause:1', '/bin/sleep', 'infinity')
+  packProgram(join(bin, 'images/1-coredns.tar'), 'localhost/coredns:1', join(bin, 'coredns'))
+}
+
+/** Builds an image that runs `program` from /usr/bin. The program may depend only on the C library. */
+export function packProgram(output: string, name: string, program: string, ...args: string[]): void {
+  const path = `usr/bin/${basename(program)}`
+  const config: ImageConfig = {
+    Entrypoint: [`/${path}`, ...args],
+    Env: ['PATH=/usr/bin'],
+    WorkingDir: '/',
+    User: '',
+    Labels: {},
+    ExposedPorts: {},
+    Volumes: {},
+  }
+  // ldd is unreliable for Go programs, so every image gets the libraries that `sleep` needs.
+  const libraries = [...librariesOf('/bin/sleep')].map(([to, from]): Entry => {
+    return { kind: 'file', path: to.slice(1), from, mode: 0o755 }
+  })
+  const arch = process.arch === 'arm64' ? 'arm64' : 'amd64'
+  writeImage(output, name, config, [[fileEntry(path, program), ...libraries]], arch)
+}

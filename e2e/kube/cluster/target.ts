@@ -1,0 +1,204 @@
+// Selects the Kubernetes cluster for the scenarios: the local test cluster of lab.ts, or the cluster in
+// KUBECONFIG. On an external cluster, scenarios that need control of the nodes are skipped and listed.
+
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { olderTree, THIS_TREE } from '@skep/testing/harness/release.ts'
+import { kubeTools } from '@skep/testing/tools/tools.ts'
+import { type Outside, startOutside } from '../clients/external-process.ts'
+import { buildImage } from '../image.ts'
+import { type Api, openApi } from './api.ts'
+import { type CommandResult, type Lab, labAt, runProgram, startLab } from './lab.ts'
+import { buildServers } from './servers.ts'
+
+/** The image repository and the tags under test. Each tag is a version number. */
+export type Images = {
+  readonly repository: string
+  /** Tag of this tree's image. */
+  readonly tag: string
+  /** Tag of the same image labeled as a newer version, or undefined if there is none. */
+  readonly next: string | undefined
+  /** A released version, built by its own tooling from its own tree, and the chart that it shipped with. */
+  readonly older: { readonly tag: string; readonly chart: string } | undefined
+}
+
+export type Target = {
+  readonly lab: Lab | undefined
+  readonly api: Api
+  readonly images: Images
+  readonly env: NodeJS.ProcessEnv
+  kubectl(args: readonly string[], options?: { input?: string; timeoutMs?: number }): Promise<CommandResult>
+  helm(args: readonly string[], options?: { major?: 3 | 4; timeoutMs?: number }): Promise<CommandResult>
+  /** Starts simulated users of this Service on an external host. */
+  users(namespace: string, service: string, seed: number): Promise<Outside>
+}
+
+export type TargetOptions = {
+  readonly nodes: number
+  readonly keep: boolean
+  /** State directory of a test cluster left by an earlier run. */
+  readonly state: string | undefined
+  /** For an external cluster: an image that it can pull, as repository:tag. */
+  readonly image: string | undefined
+  readonly nextImage: string | undefined
+  /** The released version to upgrade from, or undefined if no upgrade scenario runs. */
+  readonly from: string | undefined
+  readonly say: (line: string) => void
+}
+
+const REPOSITORY = 'localhost/skep'
+const VERSION = THIS_TREE.version
+const NEXT_VERSION = VERSION.replace(/\d+$/, (patch) => String(Number(patch) + 1))
+const IMPORT_MS = 300_000
+
+export async function openTarget(options: TargetOptions): Promise<Target | { missing: string }> {
+  return (process.env.KUBECONFIG ?? '') === '' ? openLab(options) : openExternal(options)
+}
+
+/** Returns kubectl and helm runners for the cluster. */
+function programs(
+  inside: readonly string[],
+  env: NodeJS.ProcessEnv,
+  helms: { 3: string; 4: string },
+  kubectlPath: string,
+): Pick<Target, 'kubectl' | 'helm'> {
+  return {
+    kubectl: (args, more) => runProgram([...inside, kubectlPath, ...args], { env, ...more }),
+    helm: (args, { major = 4, ...more } = {}) =>
+      runProgram([...inside, helms[major], ...args], { env, ...more }),
+  }
+}
+
+function withTempHelmHome(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
+  const folder = mkdtempSync(join(tmpdir(), 'skep-helm-'))
+  process.on('exit', () => rmSync(folder, { recursive: true, force: true }))
+  const own = { HELM_CACHE_HOME: folder, HELM_CONFIG_HOME: folder, HELM_DATA_HOME: folder }
+  return { ...env, ...own }
+}
+
+async function openLab(options: TargetOptions): Promise<Target | { missing: string }> {
+  const { say } = options
+  const built = await buildServers(say)
+  if (built.kind === 'missing') return { missing: built.reason }
+  const found = await kubeTools()
+  if (found.kind === 'missing') return { missing: found.reason }
+  const { helm3, helm4, kubectl } = found.tools
+  const lab =
+    options.state === undefined
+      ? await startLab(built.folder, { nodes: options.nodes, keep: options.keep, say })
+      : labAt(options.state, built.folder, options.nodes)
+  const images = await buildAndLoadImages(options, lab.state, (archive) => lab.act('load', archive))
+  say('images are on all nodes')
+  const env = withTempHelmHome(lab.env)
+  return {
+    lab,
+    images,
+    env,
+    api: await openApi(lab.inside, env),
+    ...programs(lab.inside, env, { 3: helm3, 4: helm4 }, kubectl),
+    users: async (namespace, service, seed) =>
+      startOutside(lab.outside, env, {
+        ...{ kubectl, namespace, service, seed: String(seed) },
+        addresses: lab.outsideAddresses.join(','),
+      }),
+  }
+}
+
+async function openExternal(options: TargetOptions): Promise<Target | { missing: string }> {
+  const found = await kubeTools()
+  const { helm3, helm4, kubectl } =
+    found.kind === 'tools' ? found.tools : { helm3: 'helm', helm4: 'helm', kubectl: 'kubectl' }
+  const env = withTempHelmHome(process.env)
+  const images = await externalImages(options, env)
+  if (images === undefined)
+    return {
+      missing:
+        'a cluster of your own needs --image REPOSITORY:TAG that it can pull (kind gets one by itself)',
+    }
+  const api = await openApi([], env)
+  return {
+    lab: undefined,
+    images,
+    env,
+    api,
+    ...programs([], env, { 3: helm3, 4: helm4 }, kubectl),
+    users: async (namespace, service, seed) =>
+      startOutside([], env, {
+        ...{ kubectl, namespace, service, seed: String(seed) },
+        addresses: await addressTowards(api),
+      }),
+  }
+}
+
+/**
+ * Returns the images given on the command line. For kind, builds them from this checkout and loads them
+ * instead.
+ */
+async function externalImages(options: TargetOptions, env: NodeJS.ProcessEnv): Promise<Images | undefined> {
+  if (options.image !== undefined) {
+    const cut = options.image.lastIndexOf(':')
+    const next = options.nextImage?.slice(options.nextImage.lastIndexOf(':') + 1)
+    return {
+      repository: options.image.slice(0, cut),
+      tag: options.image.slice(cut + 1),
+      next,
+      older: undefined,
+    }
+  }
+  const context = await runProgram(['kubectl', 'config', 'current-context'], { env })
+  const name = /^kind-(.+)$/.exec(context.out.trim())?.[1]
+  if (name === undefined) return undefined
+  const folder = mkdtempSync(join(tmpdir(), 'skep-kind-'))
+  try {
+    return await buildAndLoadImages(options, folder, async (archive) => {
+      const load = ['kind', 'load', 'image-archive', archive, '--name', name]
+      const done = await runProgram(load, { env, timeoutMs: IMPORT_MS })
+      if (done.code !== 0) throw new Error(`kind load image-archive: ${done.err}`)
+    })
+  } finally {
+    rmSync(folder, { recursive: true, force: true })
+  }
+}
+
+/** Builds and loads this tree's images and, if requested, the image of the older version. */
+async function buildAndLoadImages(
+  { from, say }: TargetOptions,
+  folder: string,
+  load: (archive: string) => Promise<void>,
+): Promise<Images> {
+  const each = async (tag: string, pack: (output: string, name: string) => unknown): Promise<void> => {
+    const output = join(folder, `${tag}.tar`)
+    await pack(output, `${REPOSITORY}:${tag}`)
+    await load(output)
+    rmSync(output)
+  }
+  for (const version of [VERSION, NEXT_VERSION])
+    await each(version, (output, name) => buildImage({ output, name, version }))
+  const images = { repository: REPOSITORY, tag: VERSION, next: NEXT_VERSION }
+  if (from === undefined) return { ...images, older: undefined }
+  // Without the older tree only the upgrade scenarios fail, so continue.
+  const tree = await olderTree(from, say).catch((error: Error) => say(`FAILED  ${error.message}`))
+  if (tree === undefined) return { ...images, older: undefined }
+  await each(tree.version, async (output, name) => {
+    const pack = ['npm', '--prefix', tree.root, 'run', 'image', '--', '--output', output, '--name', name]
+    const done = await runProgram(pack, { env: process.env, timeoutMs: IMPORT_MS })
+    if (done.code !== 0) throw new Error(`the image of ${from}: ${done.err.trim() || done.out.trim()}`)
+  })
+  return { ...images, older: { tag: tree.version, chart: join(tree.root, 'charts/skep') } }
+}
+
+/** Returns the local address on the route to the nodes. The tracker sees this address unless there is NAT. */
+async function addressTowards(api: Api): Promise<string> {
+  const [node] = await api.list('nodes', '')
+  const addresses = (node?.status?.addresses ?? []) as { type: string; address: string }[]
+  const address = addresses.find((one) => one.type === 'InternalIP')?.address ?? '127.0.0.1'
+  const socket = createSocket('udp4')
+  socket.connect(9, address)
+  await once(socket, 'connect')
+  const own = socket.address().address
+  socket.close()
+  return own
+}

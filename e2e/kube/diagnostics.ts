@@ -1,0 +1,45 @@
+// Collects diagnostics after a failed scenario: Kubernetes objects, events and the logs of every pod. A
+// failing kubectl command is recorded and does not abort the dump.
+
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Report } from './clients/external-load.ts'
+import type { Target } from './cluster/target.ts'
+import { NAMESPACE } from './scenarios/context.ts'
+
+const COMMAND_TIMEOUT_MS = 20_000
+
+/** Writes the diagnostics into `folder` and returns its path. */
+export async function dump(
+  target: Target,
+  folder: string,
+  why: string,
+  report: Report | undefined,
+): Promise<string> {
+  mkdirSync(folder, { recursive: true })
+  const write = (name: string, text: string): void => writeFileSync(join(folder, name), text)
+  write('why.txt', `${why}\n`)
+  if (report !== undefined) write('users.json', JSON.stringify(report, null, 2))
+  const capture = async (name: string, ...args: string[]): Promise<void> => {
+    const done = await target.kubectl(['-n', NAMESPACE, ...args], { timeoutMs: COMMAND_TIMEOUT_MS })
+    write(name, done.code === 0 ? done.out : `${done.out}\n${done.err}`)
+  }
+  await capture('overview.txt', 'get', 'nodes,tc,sts,pods,pvc,svc,endpointslices,pdb,jobs', '-o', 'wide')
+  await capture('trackerclusters.yaml', 'get', 'tc', '-o', 'yaml')
+  await capture('events.txt', 'get', 'events', '--sort-by=.lastTimestamp')
+  await capture('objects.yaml', 'get', 'sts,pods,svc,configmaps,endpointslices,leases', '-o', 'yaml')
+  await capture('describe.txt', 'describe', 'pods,pvc')
+  const pods = await target.api.list('pods', NAMESPACE).catch(() => [])
+  for (const { metadata } of pods) {
+    await capture(`log-${metadata.name}.txt`, 'logs', metadata.name, '--all-containers', '--tail=2000')
+    await capture(
+      `log-${metadata.name}-before.txt`,
+      'logs',
+      metadata.name,
+      '--all-containers',
+      '--previous',
+      '--tail=500',
+    )
+  }
+  return folder
+}

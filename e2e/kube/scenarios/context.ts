@@ -1,0 +1,244 @@
+// Shared context and helpers for the Kubernetes scenarios: the cluster's status, polling with timeouts, the
+// external clients, and the table of events with their outage times. Every event ends with a check that
+// nothing acknowledged was lost.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Random } from '@skep/testing/sim/random.ts'
+import type { Outside } from '../clients/external-process.ts'
+import type { KubeObject } from '../cluster/api.ts'
+import type { Target } from '../cluster/target.ts'
+
+export const NAMESPACE = 'skep-e2e'
+export const RELEASE = 'skep'
+export const CLUSTER = 'skep'
+const POLL_MS = 100
+/** Extra measurement time after an event, so that requests still in flight count toward it. */
+const TRAILING_MS = 1500
+
+export type Member = {
+  name: string
+  id?: string
+  role: string
+  ready: boolean
+  version?: string
+  node?: string
+}
+export type ClusterStatus = {
+  observedGeneration?: number
+  clusterID?: string
+  leader?: string
+  term?: number
+  replicas?: number
+  readyReplicas?: number
+  voters?: number
+  desiredReplicas?: number
+  announcesPerSecond?: number
+  version?: string
+  members?: Member[]
+  conditions?: { type: string; status: string; reason?: string; message?: string }[]
+  networkKey?: { phase?: string; rotation?: string }
+  lastStep?: { kind: string; reason: string; message: string; count: number }
+}
+
+export type EventRow = {
+  readonly scenario: string
+  readonly event: string
+  /** Time until the cluster had recovered. */
+  readonly tookMs: number
+  readonly silenceMs: number
+  readonly worstMs: number
+  readonly unanswered: number
+  /** Additional text for the report. */
+  readonly note: string
+}
+
+export type ScenarioContext = {
+  readonly target: Target
+  readonly random: Random
+  readonly say: (line: string) => void
+  readonly rows: EventRow[]
+  /** The external clients. Set by the scenario that creates the cluster. */
+  outside: Outside | undefined
+  scenario: string
+}
+
+export type Scenario = {
+  readonly name: string
+  readonly what: string
+  /** True if the scenario runs without `--full`. */
+  readonly usual: boolean
+  /** True if the scenario needs the local test cluster, where node faults can be injected. */
+  readonly lab?: true
+  /** True if the scenario installs its own cluster, and so runs before the shared one is created. */
+  readonly alone?: true
+  /** Timeout in minutes. */
+  readonly minutes: number
+  run(world: ScenarioContext): Promise<void>
+  /** Cleans up after the scenario, whether it passed or failed. */
+  end?(world: ScenarioContext): Promise<void>
+}
+
+let timeoutFactor = 1
+/** Sets a multiplier for all timeouts, for use on a busy machine. */
+export const setTimeoutFactor = (times: number): void => {
+  timeoutFactor = times
+}
+export const scaledTimeout = (amount: number): number => amount * timeoutFactor
+
+/**
+ * Polls `check` until it returns undefined. Any string that it returns is the reason for waiting, and the
+ * last one appears in the timeout error.
+ */
+export async function waitFor(
+  what: string,
+  timeoutSeconds: number,
+  check: () => Promise<string | undefined>,
+): Promise<void> {
+  const seconds = scaledTimeout(timeoutSeconds)
+  const end = performance.now() + seconds * 1000
+  for (;;) {
+    const why = await check().catch((error: Error) => error.message)
+    if (why === undefined) return
+    if (performance.now() > end) throw new Error(`${what}: not within ${seconds} s: ${why}`)
+    await sleep(POLL_MS)
+  }
+}
+
+export async function clusterOf(
+  world: ScenarioContext,
+  name = CLUSTER,
+  namespace = NAMESPACE,
+): Promise<KubeObject> {
+  const found = await world.target.api.get('trackerclusters', namespace, name)
+  if (found === undefined) throw new Error(`there is no TrackerCluster ${name}`)
+  return found
+}
+
+export async function statusOf(
+  world: ScenarioContext,
+  name = CLUSTER,
+  namespace = NAMESPACE,
+): Promise<ClusterStatus> {
+  return ((await clusterOf(world, name, namespace)).status ?? {}) as ClusterStatus
+}
+
+export const condition = (
+  status: ClusterStatus,
+  type: string,
+): { status: string; reason: string; message: string } => {
+  const found = status.conditions?.find((one) => one.type === type)
+  return { status: found?.status ?? 'absent', reason: found?.reason ?? '', message: found?.message ?? '' }
+}
+
+/**
+ * Returns undefined if the cluster is healthy with this many replicas, and otherwise the reason why it is
+ * not.
+ */
+export async function unhealthyReason(
+  world: ScenarioContext,
+  replicas: number,
+  name = CLUSTER,
+  namespace = NAMESPACE,
+): Promise<string | undefined> {
+  const cluster = await clusterOf(world, name, namespace)
+  const status = (cluster.status ?? {}) as ClusterStatus
+  const ready = condition(status, 'Ready')
+  const last = `${ready.reason}: ${ready.message}; last step ${status.lastStep?.reason ?? 'none'}: ${status.lastStep?.message ?? ''}`
+  if (status.observedGeneration !== cluster.metadata.generation)
+    return 'the operator has not seen the change yet'
+  if (ready.status !== 'True') return `Ready is ${ready.status}: ${last}`
+  if (status.readyReplicas !== replicas)
+    return `${status.readyReplicas} of ${replicas} replicas are ready: ${last}`
+  if (status.leader === undefined) return 'no leader is known'
+  const voters = status.members?.filter((one) => one.role === 'Leader' || one.role === 'Voter').length
+  const desiredVoters = Math.min(5, replicas % 2 === 1 ? replicas : replicas - 1)
+  if (voters !== desiredVoters) return `${voters} of ${desiredVoters} vote: ${last}`
+  if ((status.members?.length ?? 0) !== replicas)
+    return `${status.members?.length} members of ${replicas}: ${last}`
+  const progressing = condition(status, 'Progressing')
+  if (progressing.status === 'True') return `still progressing: ${progressing.reason}: ${progressing.message}`
+  return undefined
+}
+
+export const waitUntilHealthy = (
+  world: ScenarioContext,
+  replicas: number,
+  seconds: number,
+  name = CLUSTER,
+): Promise<void> =>
+  waitFor(`${name} whole with ${replicas}`, seconds, () => unhealthyReason(world, replicas, name))
+
+export async function leaderOf(world: ScenarioContext, name = CLUSTER): Promise<string> {
+  let leader: string | undefined
+  await waitFor('a leader', 30, async () => {
+    leader = (await statusOf(world, name)).leader
+    return leader === undefined ? 'nobody leads' : undefined
+  })
+  return leader!
+}
+
+/** Returns the name of a random voting follower. */
+export async function followerOf(world: ScenarioContext): Promise<string> {
+  const { members = [] } = await statusOf(world)
+  const voters = members.filter((one) => one.role === 'Voter')
+  if (voters.length === 0) throw new Error('there is no follower')
+  return world.random.pick(voters).name
+}
+
+export async function nodeOf(world: ScenarioContext, pod: string): Promise<string> {
+  const found = await world.target.api.get('pods', NAMESPACE, pod)
+  const node = found?.spec?.nodeName
+  if (typeof node !== 'string') throw new Error(`${pod} runs nowhere`)
+  return node
+}
+
+export const setSpec = (world: ScenarioContext, spec: object, name = CLUSTER): Promise<void> =>
+  world.target.api.patch('trackerclusters', NAMESPACE, name, { spec })
+
+/**
+ * Runs `act` under client load and waits with `until` for recovery. Records the outage in the event table,
+ * then checks that every replica has all acknowledged announces.
+ */
+export async function measureEvent(
+  world: ScenarioContext,
+  name: string,
+  act: () => Promise<void>,
+  until: () => Promise<void>,
+  note: () => Promise<string> = async () => '',
+): Promise<EventRow> {
+  const { outside } = world
+  if (outside === undefined) throw new Error('no users are announcing')
+  await outside.mark()
+  const begin = performance.now()
+  await act()
+  await until()
+  const tookMs = performance.now() - begin
+  await sleep(TRAILING_MS)
+  const { silenceMs, worstMs, unanswered } = await outside.report()
+  const row = {
+    scenario: world.scenario,
+    event: name,
+    tookMs,
+    silenceMs,
+    worstMs,
+    unanswered,
+    note: await note(),
+  }
+  world.rows.push(row)
+  world.say(rowText(row))
+  await assertNothingLost(world)
+  return row
+}
+
+/** Queries every swarm at every ready replica, and throws on a consistency violation. */
+async function assertNothingLost(world: ScenarioContext): Promise<void> {
+  const report = await world.outside!.check()
+  if (report.faultCount > 0)
+    throw new Error(`${report.faultCount} answers cannot be true: ${report.faults.slice(0, 4).join('; ')}`)
+  if (report.acknowledged === 0) throw new Error('nothing was acknowledged at all')
+}
+
+const seconds = (ms: number): string => `${(ms / 1000).toFixed(1)} s`
+
+export const rowText = ({ event: name, tookMs, silenceMs, worstMs, unanswered, note }: EventRow): string =>
+  `  ${name}: over after ${seconds(tookMs)}; longest silence ${silenceMs.toFixed(0)} ms, slowest answer ${worstMs.toFixed(0)} ms, ${unanswered} unanswered${note === '' ? '' : `; ${note}`}`

@@ -1,0 +1,43 @@
+// Opens the web UI as a user would after `helm install`: in Chromium on an external host, through a node
+// port, with a token created as the chart's notes describe.
+
+import { chromium, npmPackages } from '../../services/install.ts'
+import { runProgram } from '../cluster/lab.ts'
+import { ctl } from './certificates.ts'
+import { leaderOf, nodeOf, type Scenario, type ScenarioContext, scaledTimeout } from './context.ts'
+import { HTTP_PORT } from './lifecycle.ts'
+
+const PROGRAM = new URL('../clients/browser.ts', import.meta.url).pathname
+const BROWSER_TIMEOUT_MS = 60_000
+
+/** Opens `path`, enters `secret` in the field labeled `label`, and returns the text that matches `wanted`. */
+export async function browse(
+  world: ScenarioContext,
+  path: string,
+  label: string,
+  secret: string,
+  wanted: string,
+): Promise<string> {
+  // External hosts can reach only the cluster, so install the browser and its packages from here first.
+  chromium()
+  await npmPackages()
+  const { outside, env, nodeAddress } = world.target.lab!
+  const url = `https://${nodeAddress(await nodeOf(world, await leaderOf(world)))}:${HTTP_PORT}${path}`
+  const command = [...outside, process.execPath, PROGRAM, url, label, secret, wanted]
+  const { code, out, err } = await runProgram(command, { env, timeoutMs: scaledTimeout(BROWSER_TIMEOUT_MS) })
+  if (code !== 0) throw new Error(`${url} does not show ${wanted}: ${err.trim().slice(0, 600)}`)
+  return out
+}
+
+export const page: Scenario = {
+  name: 'page',
+  what: 'the page of the cluster is opened in Chromium through a node port',
+  usual: true,
+  lab: true,
+  minutes: 3,
+  async run(world) {
+    const name = `e2e-${world.random.below(1 << 30)}`
+    const { token } = await ctl<{ token: string }>(world, 'token', 'add', name, '--role', 'reader')
+    world.say(`  it says: ${await browse(world, '/app', 'Token', token, 'leads 3 replicas')}`)
+  },
+}

@@ -1,0 +1,368 @@
+// Entry point of `npm run e2e:lan`. Runs three replicas, each with a multicast sidecar, and a client host
+// that knows none of their addresses. The clients announce to the IPv4 and IPv6 groups five times per second.
+// No request may get two responses, whichever process or link fails. Requires root for network namespaces.
+
+import { spawnSync } from 'node:child_process'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
+import { canNamespace, runInNamespaces } from '@skep/testing/harness/namespaces.ts'
+import { buildNetwork, type Host, plug, unplug } from '@skep/testing/harness/network.ts'
+import { type Program, startProgram, until } from '@skep/testing/harness/processes.ts'
+import { startTracker } from '@skep/testing/harness/tracker.ts'
+import { type GroupClientProcess, type GroupReport, startGroupClient } from './multicast-client.ts'
+
+const HELP = `npm run e2e:lan -- [--keep]
+
+  --keep   logs also when all went well
+
+Exit codes: 0 all well, or not run for want of root; 1 something failed; 64 usage.`
+
+const SKEP = fileURLToPath(new URL('../../skep.ts', import.meta.url))
+const GROUP_4 = '239.192.69.69:5556'
+const GROUP_6 = '[ff15::efc0:4545]:5556'
+/** Exit code of a run that was interrupted by a signal. */
+const STOPPED = 130
+const TIMEOUT_MS = 90_000
+/** Delay between a replica becoming leader and starting to respond. */
+const LEADER_WARMUP_MS = 200
+/** Length of a fault-free observation period. */
+const QUIET_MS = 2000
+
+type Cluster = {
+  readonly cluster: string
+  readonly leader: string
+  readonly members: readonly string[]
+  readonly announceList: readonly (readonly string[])[]
+}
+
+const print = (line: string): void => void process.stdout.write(`${line}\n`)
+const ensure = (holds: boolean, what: string): void => {
+  if (!holds) throw new Error(what)
+}
+
+class Lan {
+  readonly replicas: Replicas
+  readonly askers: readonly GroupClientProcess[]
+  /** Sidecar processes by name. Also holds the replica with the wrong key. */
+  private readonly sidecars = new Map<string, Program>()
+  private readonly folder: string
+  private readonly client: Host
+  readonly stranger: Host
+
+  constructor(folder: string, hosts: readonly Host[]) {
+    const [client, stranger, ...seats] = hosts as [Host, Host, ...Host[]]
+    this.folder = folder
+    this.client = client
+    this.stranger = stranger
+    this.replicas = new Replicas(folder, seats, false, ['--prefer-highest', 'off'])
+    this.askers = [
+      startGroupClient(client.enter, client.address4),
+      startGroupClient(client.enter, client.address6, { group: GROUP_6 }),
+    ]
+  }
+
+  begin(): void {
+    this.replicas.begin(3)
+    for (const { name, seat } of this.replicas.all) this.startSidecar(name, seat.host, this.replicas.keyFile)
+  }
+
+  /**
+   * Starts a sidecar. `control` is the address of the replica that it queries, by default the one on the same
+   * host.
+   */
+  startSidecar(name: string, host: Host, keyFile: string, control = host.address4): void {
+    const command = ['multicast', '--network-key-file', keyFile, '--control', `${control}:8169`]
+    const program = startProgram(
+      [...host.enter, process.execPath, SKEP, ...command, '--health-host', '0.0.0.0'],
+      { log: join(this.folder, `sidecar-${name}.log`) },
+    )
+    this.sidecars.set(name, program)
+  }
+
+  sidecarOf(name: string): Program {
+    return this.sidecars.get(name)!
+  }
+
+  /** Starts a replica that tries to join with the given key. */
+  startStranger(keyFile: string, join: string): void {
+    const { address4, enter } = this.stranger
+    const { program } = startTracker({
+      ...{ dataDir: this.file('stranger'), log: this.file('stranger.log'), before: enter, hosts: [address4] },
+      ...{ udpPort: 6969, httpPort: 8168 },
+      more: [
+        ...['--name', 'r9', '--network-key-file', keyFile, '--join', join, '--memory', '64MiB'],
+        ...['--replica-address', `${address4}:5560`, '--control-host', address4, '--control-port', '8169'],
+      ],
+    })
+    this.sidecars.set('r9', program)
+  }
+
+  /** Returns a path in the run's folder, and writes `text` to it if given. */
+  file(name: string, text?: string): string {
+    const path = join(this.folder, name)
+    if (text !== undefined) writeFileSync(path, text, { mode: 0o600 })
+    return path
+  }
+
+  /** Returns the body of the sidecar's /readyz, or '' if it is unreachable. */
+  async ready(host: Host): Promise<string> {
+    const response = await fetch(`http://${host.address4}:8170/readyz`).catch(() => undefined)
+    return (await response?.text())?.trim() ?? ''
+  }
+
+  discover(...more: readonly string[]): { readonly code: number | null; readonly found: readonly Cluster[] } {
+    const { status, stdout } = this.command('discover', '--json', ...more)
+    return { code: status, found: JSON.parse(stdout || '[]') as Cluster[] }
+  }
+
+  /** Runs `skep` with these arguments on the client host. */
+  command(...words: readonly string[]): { readonly status: number | null; readonly stdout: string } {
+    const [first = '', ...args] = [...this.client.enter, process.execPath, SKEP, ...words]
+    return spawnSync(first, args, { encoding: 'utf8' })
+  }
+
+  /** Observes a fault-free period. Every request must get exactly one response, from the leader's sidecar. */
+  async quiet(): Promise<void> {
+    const leader = await this.leader()
+    // Excuse the requests that were sent while there was no leader.
+    await Promise.all(this.askers.map((asker) => reportOf(asker, 'excused')))
+    await sleep(QUIET_MS)
+    for (const [i, asker] of this.askers.entries()) {
+      const report = await reportOf(asker)
+      const { host } = leader.seat
+      const by = Object.keys(report.by).join(', ')
+      ensure(report.asked >= QUIET_MS / 400, `only ${report.asked} requests were answered`)
+      ensure(report.never === 0, `requests without an answer: ${JSON.stringify(report)}`)
+      ensure(by === (i === 0 ? host.address4 : host.address6), `${leader.name} leads, and ${by} answers`)
+    }
+  }
+
+  /** Waits until the leader is connected to all members, and returns it. */
+  leader(): Promise<Replica> {
+    return until('all have a leader', TIMEOUT_MS, async () => {
+      const leader = await this.replicas.leader()
+      const members = leader && (await this.replicas.status(leader))?.raft?.members
+      const there = members?.filter(({ self, connection }) => self === true || connection === 'connected')
+      return there?.length === this.replicas.all.length ? leader : undefined
+    })
+  }
+
+  /**
+   * Injects a fault and waits until both clients get a response from an address that `accept` matches.
+   * Returns the outage times as text.
+   */
+  async disturbed(what: () => unknown, accept: (by: string) => boolean): Promise<string> {
+    await Promise.all(this.askers.map((asker) => reportOf(asker)))
+    await what()
+    const silences = await Promise.all(this.askers.map((asker) => waitForResponse(asker, accept)))
+    return `silence ${silences.map((ms) => `${(ms / 1000).toFixed(2)} s`).join(' by IPv4, ')} by IPv6`
+  }
+
+  async end(): Promise<void> {
+    for (const asker of this.askers) asker.stop()
+    await Promise.all([...this.sidecars.values()].map((program) => program.stop()))
+    await this.replicas.end()
+  }
+}
+
+/** Returns the client's report, and throws if any request got two responses. */
+async function reportOf(asker: GroupClientProcess, excused?: 'excused'): Promise<GroupReport> {
+  const report = await asker.report(excused)
+  ensure(report.twice === 0, `answered twice: ${JSON.stringify(report)}`)
+  return report
+}
+
+/**
+ * Waits for a response from an address that `accept` matches, and returns the longest gap between responses.
+ */
+async function waitForResponse(asker: GroupClientProcess, accept: (by: string) => boolean): Promise<number> {
+  let silenceMs = 0
+  await until('an answer again', TIMEOUT_MS, async () => {
+    const report = await reportOf(asker)
+    silenceMs = Math.max(silenceMs, report.silenceMs)
+    return Object.keys(report.by).some(accept) ? true : undefined
+  })
+  return silenceMs
+}
+
+/** The checks in execution order. Each may return a measurement to print. */
+const CHECKS: readonly (readonly [string, (lan: Lan) => Promise<string | undefined>])[] = [
+  ['skep discover finds the cluster, with the URLs of every replica', discovered],
+  ['a request to the group has one answer, by IPv4 and IPv6', async (lan) => void (await lan.quiet())],
+  ['skep announce is answered by the groups as by any tracker', announced],
+  ['the leader is killed: another one answers', leaderKilled],
+  ['leadership moves to a replica whose sidecar stood still', leadershipMoved],
+  ["the leader's sidecar is killed: it answers again once it is started", sidecarKilled],
+  ["the leader's interface vanishes and comes back", interfaceVanished],
+  ['leader and sidecar stand still while another one leads, and go on', frozen],
+  ['a replica and a sidecar with a wrong key stay out', wrongKeyRejected],
+]
+
+async function discovered(lan: Lan): Promise<undefined> {
+  const leader = await lan.leader()
+  // The sidecars need a moment to discover each other.
+  const urlsOf = (found: readonly Cluster[]): number => found[0]?.announceList.length ?? 0
+  const { code, found } = await until('URLs of all replicas', TIMEOUT_MS, () => {
+    const result = lan.discover()
+    return urlsOf(result.found) === 3 * lan.replicas.all.length ? result : undefined
+  })
+  const [cluster] = found
+  ensure(code === 0 && found.length === 1, `exit code ${code}, ${found.length} clusters`)
+  ensure(cluster!.leader === leader.name, `${cluster!.leader} is said to lead`)
+  ensure(cluster!.members.join() === 'r0,r1,r2', `members ${cluster!.members}`)
+  const urls = cluster!.announceList.flat()
+  for (const { seat } of lan.replicas.all)
+    for (const url of [`udp://${seat.address}:6969/announce`, `http://${seat.address}:8168/announce`])
+      ensure(urls.includes(url), `${url} is not among ${urls.join(', ')}`)
+  const elsewhere = lan.discover('--interface', 'lo', '--timeout', '500ms')
+  ensure(elsewhere.code === 69, `exit code ${elsewhere.code} where nothing is`)
+}
+
+async function announced(lan: Lan): Promise<undefined> {
+  const { status, stdout } = lan.command('announce', `udp://${GROUP_4}`, `udp://${GROUP_6}`)
+  ensure(status === 0, stdout)
+}
+
+async function leaderKilled(lan: Lan): Promise<string> {
+  const leader = await lan.leader()
+  const measurement = await lan.disturbed(() => lan.replicas.kill(leader), isNotFrom(leader))
+  await until('its sidecar says so', TIMEOUT_MS, async () =>
+    (await lan.ready(leader.seat.host)).includes('nothing answers at --replica') ? true : undefined,
+  )
+  lan.replicas.restart(leader)
+  await lan.quiet()
+  return measurement
+}
+
+async function leadershipMoved(lan: Lan): Promise<string> {
+  const leader = await lan.leader()
+  const other = lan.replicas.all.find((replica) => replica !== leader)!
+  // The paused sidecar queues requests that the old leader responds to. It must not respond to them again.
+  const move = async (): Promise<void> => {
+    lan.sidecarOf(other.name).kill('SIGSTOP')
+    await sleep(QUIET_MS)
+    await lan.replicas.control(leader, 'TransferLeadership', { member: other.name })
+    await until('it leads', TIMEOUT_MS, async () => ((await lan.leader()) === other ? true : undefined))
+    await sleep(LEADER_WARMUP_MS)
+    lan.sidecarOf(other.name).kill('SIGCONT')
+  }
+  const measurement = await lan.disturbed(move, isNotFrom(leader))
+  await lan.quiet()
+  return measurement
+}
+
+async function sidecarKilled(lan: Lan): Promise<string> {
+  const { name, seat } = await lan.leader()
+  const program = lan.sidecarOf(name)
+  const measurement = await lan.disturbed(
+    async () => {
+      program.kill('SIGKILL')
+      await program.stop()
+      await Promise.all(lan.askers.map((asker) => reportOf(asker)))
+      lan.startSidecar(name, seat.host, lan.replicas.keyFile)
+    },
+    () => true,
+  )
+  await lan.quiet()
+  return measurement
+}
+
+async function interfaceVanished(lan: Lan): Promise<string> {
+  const leader = await lan.leader()
+  const { host } = leader.seat
+  const measurement = await lan.disturbed(() => unplug(host), isNotFrom(leader))
+  plug(host)
+  await until('the sidecar is back', TIMEOUT_MS, async () =>
+    (await lan.ready(host)) === 'ok' ? true : undefined,
+  )
+  await lan.quiet()
+  return measurement
+}
+
+async function frozen(lan: Lan): Promise<string> {
+  const leader = await lan.leader()
+  const both = [leader.program, lan.sidecarOf(leader.name)]
+  const measurement = await lan.disturbed(
+    () => both.map((program) => program.kill('SIGSTOP')),
+    isNotFrom(leader),
+  )
+  // Resume the sidecar first. The new leader has already responded to the requests queued in its socket.
+  for (const program of both.reverse()) program.kill('SIGCONT')
+  await lan.quiet()
+  return measurement
+}
+
+async function wrongKeyRejected(lan: Lan): Promise<undefined> {
+  const { stranger, replicas } = lan
+  const [first] = replicas.all
+  const keyFile = lan.file('wrong.key', `${'0123456789abcdef'.repeat(4)}\n`)
+  lan.startStranger(keyFile, `${first!.seat.address}:5560`)
+  lan.startSidecar('stranger', stranger, keyFile)
+  await until('the stranger is refused', TIMEOUT_MS, async () =>
+    (await lan.ready(stranger)).includes('no member of a cluster') ? true : undefined,
+  )
+  await lan.sidecarOf('stranger').stop()
+  // A sidecar with the wrong key is also rejected when it is pointed at a cluster member.
+  lan.startSidecar('stranger', stranger, keyFile, first!.seat.address)
+  await until('the sidecar is refused', TIMEOUT_MS, async () =>
+    (await lan.ready(stranger)).includes('another network key') ? true : undefined,
+  )
+  await lan.quiet()
+  const { found } = lan.discover()
+  ensure(found.length === 1 && found[0]!.members.length === 3, `found ${JSON.stringify(found)}`)
+}
+
+const isNotFrom =
+  ({ seat }: Replica) =>
+  (by: string): boolean =>
+    by !== seat.host.address4 && by !== seat.host.address6
+
+async function run(folder: string): Promise<number> {
+  const names = ['client', 'stranger', 'host 0', 'host 1', 'host 2']
+  const lan = new Lan(folder, await buildNetwork(names))
+  let passed = 0
+  const from = performance.now()
+  try {
+    lan.begin()
+    for (const [name, check] of CHECKS) {
+      const measurement = await check(lan)
+      passed++
+      const atSeconds = ((performance.now() - from) / 1000).toFixed(0)
+      print(`ok      ${name}${measurement === undefined ? '' : `: ${measurement}`} (${atSeconds} s)`)
+    }
+  } catch (error) {
+    print(`FAILED  ${CHECKS[passed]![0]}: ${(error as Error).message}`)
+    print(`logs: ${folder}`)
+  }
+  await lan.end()
+  print(`${((performance.now() - from) / 1000).toFixed(0)} s`)
+  const failed = passed < CHECKS.length ? 1 : 0
+  print(`lan: ${passed} passed, ${failed} failed`)
+  return failed
+}
+
+async function main(): Promise<number> {
+  const [first, folder = ''] = process.argv.slice(2)
+  if (first === '--inside') return await run(folder)
+  if (first === '--help') print(HELP)
+  if (first === '--help') return 0
+  if (first !== undefined && first !== '--keep') {
+    process.stderr.write(`${HELP}\n`)
+    return 64
+  }
+  if (!canNamespace()) {
+    print('not run: it needs Linux and root, for hosts of their own')
+    return 0
+  }
+  const runDir = mkdtempSync(join(tmpdir(), 'skep-lan-'))
+  const code = await runInNamespaces(fileURLToPath(import.meta.url), ['--inside', runDir])
+  if (code === STOPPED || (code === 0 && first !== '--keep')) rmSync(runDir, { recursive: true, force: true })
+  else print(`logs: ${runDir}`)
+  return code
+}
+
+process.exit(await main())

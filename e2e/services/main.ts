@@ -1,0 +1,132 @@
+// Entry point of `npm run e2e:services`. Tests the gRPC/Connect API of real trackers, as documented in
+// docs/reference/tracker-api.md, from Node.js, Chromium, Python and command-line tools. A client that cannot
+// be installed is a failure.
+
+import { execFile } from 'node:child_process'
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { parseArgs, promisify } from 'node:util'
+import { openBrowser, testApiInBrowser, testCrossOrigin, testStartPage } from './browser.ts'
+import { testClusterApi } from './cluster.ts'
+import { testCommands } from './commands.ts'
+import { runStep, type Step } from './conformance.ts'
+import { chromium, npmPackages, python } from './install.ts'
+import { testApiInNode } from './node.ts'
+import { type RunningTracker, serve } from './trackers.ts'
+
+const HELP = `usage: npm run e2e:services -- [options]
+  --only TEXT   only parts whose name contains it: node, browser, python, commands, cluster
+  --keep        keeps the folder with data and logs
+
+Exit codes: 0 all passed, 1 something failed, 64 usage.`
+
+const PYTHON_MS = 60_000
+
+type Part = (served: RunningTracker, folder: string) => Promise<Step[]>
+const inBrowser: Part = async ({ url, token }) => {
+  const browser = await openBrowser()
+  try {
+    const connect = await testApiInBrowser(browser, url, token, 'createConnectTransport', 60)
+    const grpcWeb = await testApiInBrowser(browser, url, token, 'createGrpcWebTransport', 70)
+    const swarm = { name: 'number 60', infoHash: '3c'.repeat(20) }
+    return [
+      ...connect.map(({ name, ...rest }) => ({ name: `by Connect: ${name}`, ...rest })),
+      ...grpcWeb.map(({ name, ...rest }) => ({ name: `by gRPC-Web: ${name}`, ...rest })),
+      await runStep('the start page shows swarms for a token only', () =>
+        testStartPage(browser, url, token, swarm),
+      ),
+      await runStep('pages of other origins are not answered', () => testCrossOrigin(browser, url)),
+    ]
+  } finally {
+    await browser.close()
+  }
+}
+
+const inPython: Part = async ({ url, token }, folder) => {
+  const program = await python()
+  const stubs = join(folder, 'stubs')
+  mkdirSync(stubs)
+  const root = join(import.meta.dirname, '../../wire/proto')
+  const files = ['skep/tracker/v1/tracker.proto', 'buf/validate/validate.proto']
+  const run = async (...args: string[]): Promise<string> =>
+    (await promisify(execFile)(program, args, { timeout: PYTHON_MS })).stdout
+  await run(
+    '-m',
+    'grpc_tools.protoc',
+    `-I${root}`,
+    `--python_out=${stubs}`,
+    `--grpc_python_out=${stubs}`,
+    ...files,
+  )
+  const client = join(import.meta.dirname, 'grpc-client.py')
+  const lines = (await run(client, stubs, new URL(url).host, token)).trim().split('\n')
+  return lines.map((line) => JSON.parse(line) as Step)
+}
+
+const PARTS: readonly (readonly [string, Part])[] = [
+  ['node', testApiInNode],
+  ['browser', inBrowser],
+  ['python', inPython],
+  ['cluster', testClusterApi],
+]
+/**
+ * Installation blocks this process, so it is done before any part runs. A failed installation fails its part
+ * later.
+ */
+const PREREQUISITES: readonly (readonly [string, () => unknown])[] = [
+  ['browser', chromium],
+  ['browser', npmPackages],
+  ['python', python],
+]
+/** This part changes who may publish, so it runs after the others. */
+const LAST = ['commands', testCommands] as const
+
+async function runAll(only: string, keep: boolean): Promise<number> {
+  const startMs = performance.now()
+  const folder = mkdtempSync(join(tmpdir(), 'skep-services-'))
+  const print = (line: string): void => void process.stdout.write(`${line}\n`)
+  let [passed, failed] = [0, 0]
+  for (const [part, get] of PREREQUISITES) if (part.includes(only)) await Promise.try(get).catch(() => {})
+  const served = await serve(join(folder, 'tracker'))
+  const runPart = async ([part, run]: readonly [string, Part]): Promise<void> => {
+    if (!part.includes(only)) return
+    const steps = await run(served, folder).catch((error: Error): Step[] => [
+      { name: 'runs', failure: error.stack ?? error.message },
+    ])
+    for (const { name, failure } of steps) {
+      if (failure === null) passed++
+      else failed++
+      print(failure === null ? `ok      ${part}: ${name}` : `FAILED  ${part}: ${name}\n        ${failure}`)
+    }
+  }
+  try {
+    await Promise.all(PARTS.map(runPart))
+    await runPart(LAST)
+  } finally {
+    await served.stop()
+    if (keep) print(`kept: ${folder}`)
+    else rmSync(folder, { recursive: true, force: true })
+  }
+  print(
+    `services: ${passed} passed, ${failed} failed, ${((performance.now() - startMs) / 1000).toFixed(0)} s`,
+  )
+  return failed === 0 && passed > 0 ? 0 : 1
+}
+
+async function main(): Promise<number> {
+  try {
+    const { values } = parseArgs({
+      options: { only: { type: 'string' }, keep: { type: 'boolean' }, help: { type: 'boolean' } },
+    })
+    if (values.help !== true) return await runAll(values.only ?? '', values.keep === true)
+    process.stdout.write(`${HELP}\n`)
+    return 0
+  } catch (error) {
+    if (!String((error as NodeJS.ErrnoException).code).startsWith('ERR_PARSE_ARGS')) throw error
+    process.stderr.write(`${(error as Error).message}\n${HELP}\n`)
+    return 64
+  }
+}
+
+process.exit(await main())

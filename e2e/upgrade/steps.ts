@@ -1,0 +1,414 @@
+// The steps of the rolling upgrade test. One replica at a time, followers first, is drained, stopped and
+// restarted on the other version with the same data and flags. After each step, every swarm is checked at
+// every replica. The test stops at the first failure.
+
+import { execFile } from 'node:child_process'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import { ClusterClient, type ReplicaEndpoint } from '@skep/testing/harness/cluster/client.ts'
+import { History } from '@skep/testing/harness/cluster/history.ts'
+import {
+  assertNoneExited,
+  leaseOf,
+  type Replica,
+  Replicas,
+  type Status,
+  serving,
+} from '@skep/testing/harness/cluster/replicas.ts'
+import { BOUND_MS, Users } from '@skep/testing/harness/cluster/users.ts'
+import type { Host } from '@skep/testing/harness/network.ts'
+import { logTail, until } from '@skep/testing/harness/processes.ts'
+import { THIS_TREE, type Tree } from '@skep/testing/harness/release.ts'
+import { startTracker, trackerReady, trackerStats } from '@skep/testing/harness/tracker.ts'
+import { Random } from '@skep/testing/sim/random.ts'
+import { MAX_CLUSTER_VERSION } from '@skep/tracker/swarm/level.ts'
+import { memberReady, remove } from '../cluster/faults.ts'
+
+const TORRENTS = 200
+/** Number of announces acknowledged before each step, so that the step has new data to lose. */
+const ACKS_BETWEEN_STEPS = 150
+const BOOTSTRAP_MS = 180_000
+// Generous, because processes start slowly on a busy machine and a stuck cluster fails with any timeout.
+const HEAL_MS = 180_000
+const STOP_MS = 60_000
+const KEEPALIVE_MS = 1000
+/** How long a replica keeps serving after it reports not ready. */
+const DRAIN_MS = 500
+/** Cluster version of 0.1.0, which does not report one. */
+const FIRST_CLUSTER_VERSION = 1
+/** Delay before the replicas raise the cluster version, once all of them support the new one. */
+const RAISE_VERSION_AFTER = '5s'
+
+export type UpgradeOptions = {
+  readonly older: Tree
+  readonly from: string
+  readonly seed: number
+  readonly rate: number
+  readonly folder: string
+  readonly hosts: readonly Host[]
+  /** True if the hosts are loopback addresses instead of network namespaces. */
+  readonly alone: boolean
+  readonly sources: readonly string[]
+  /** True to write the request history even if the run passes. */
+  readonly keep: boolean
+  readonly say: (line: string) => void
+}
+
+const clusterVersionOf = (status: Status | undefined): number | undefined =>
+  status?.raft?.clusterVersion ?? status?.raft?.level
+
+export type Row = {
+  readonly what: string
+  readonly tookMs: number
+  /** Longest period without any response. */
+  readonly silenceMs: number
+  /** Highest request latency, including retries. */
+  readonly worstMs: number
+  readonly answers: number
+  readonly unanswered: number
+}
+
+export type UpgradeResult = {
+  readonly rows: readonly Row[]
+  readonly faults: readonly string[]
+  readonly notes: readonly string[]
+}
+
+/** An expected kind of test failure, reported without a stack trace. */
+class StepFailure extends Error {}
+
+export async function runUpgrade(options: UpgradeOptions): Promise<UpgradeResult> {
+  const upgrade = new Upgrade(options)
+  const faults: string[] = []
+  try {
+    await upgrade.story()
+  } catch (error) {
+    faults.push(error instanceof StepFailure ? error.message : ((error as Error).stack ?? String(error)))
+  }
+  faults.push(...(await upgrade.end(faults.length > 0 || options.keep)))
+  return { rows: upgrade.rows, faults, notes: upgrade.notes }
+}
+
+class Upgrade {
+  readonly rows: Row[] = []
+  readonly notes: string[] = []
+  private readonly options: UpgradeOptions
+  private readonly history = new History(TORRENTS, leaseOf(KEEPALIVE_MS))
+  private readonly client: ClusterClient
+  private readonly replicas: Replicas
+  private readonly users: Users
+  private readonly draining = new Set<Replica>()
+  private spare: Host | undefined
+
+  constructor(options: UpgradeOptions) {
+    this.options = options
+    this.client = new ClusterClient(this.history, options.seed)
+    // Reserve the last host for standalone trackers that restore a backup.
+    this.spare = options.hosts.at(-1)
+    const hosts = options.hosts.slice(0, -1)
+    this.replicas = new Replicas(options.folder, hosts, options.alone, ['--keepalive', `${KEEPALIVE_MS}ms`])
+    this.users = new Users(this.client, () => this.ready(), new Random(options.seed), options.rate)
+  }
+
+  /** Returns the replicas that a load balancer would route to. */
+  private ready(): ReplicaEndpoint[] {
+    return this.replicas.targets().filter(({ name, disturbed }) => {
+      const replica = this.replicas.named(name)
+      return !disturbed && !this.draining.has(replica)
+    })
+  }
+
+  async story(): Promise<void> {
+    const { older } = this.options
+    const { replicas } = this
+    await this.client.open(this.options.sources)
+    replicas.tree = older
+    replicas.begin(3)
+    await this.waitUntilServing(BOOTSTRAP_MS)
+    this.users.start()
+    await this.step('three replicas of the older version', async () => {})
+    const originalVersion = clusterVersionOf(await replicas.status(replicas.all[0]!)) ?? FIRST_CLUSTER_VERSION
+
+    // Upgrade all replicas but one. New features must stay off while an old replica remains.
+    const saved = await this.save(older, 'older.skep')
+    await this.restore(THIS_TREE, saved, 'a table saved by the older version is restored by this one')
+    const [first, second] = await this.followers()
+    await this.move(first!, THIS_TREE)
+    await this.join(THIS_TREE, 'a newcomer of this version is brought up by an older leader')
+    await this.move(second!, THIS_TREE, 'killed')
+    const last = (await this.leader())!
+    await this.transfer(second!)
+    await this.wipeAndRejoin(
+      last,
+      'an older replica that lost its disk is brought up by a leader of this version',
+    )
+    const later = await this.save(THIS_TREE, 'mixed.skep')
+    await this.restore(older, later, 'a table saved by this version beside an older one is restored by that')
+
+    // Roll back.
+    await this.transfer(last)
+    await this.move(first!, older, 'killed')
+    await this.move(second!, older)
+
+    // Upgrade all replicas. Rollback remains possible while the cluster version is unchanged.
+    for (const replica of [...(await this.followers()), (await this.leader())!])
+      await this.move(replica, THIS_TREE)
+    const returns = (await this.followers())[0]!
+    await this.step('three replicas of this version, which keep the level', () =>
+      this.waitForClusterVersion(originalVersion),
+    )
+    await this.move(returns, older)
+
+    // For good: all agree to the new level, and who does not know it stays out.
+    // The deprecated flag is used on purpose: old command lines must keep working.
+    replicas.optionsOf = (tree) => (tree === THIS_TREE ? ['--raise-level-after', RAISE_VERSION_AFTER] : [])
+    await this.move(returns, THIS_TREE)
+    for (const replica of replicas.all.filter((each) => each !== returns)) await this.move(replica, THIS_TREE)
+    await this.step('the level rises', () => this.waitForClusterVersion(MAX_CLUSTER_VERSION))
+    await this.assertDowngradeRejected((await this.followers())[0]!)
+    await this.transfer((await this.followers())[0]!)
+  }
+
+  private async waitForClusterVersion(level: number): Promise<void> {
+    await until(`level ${level} everywhere`, HEAL_MS, async () => {
+      const all = await Promise.all(this.replicas.all.map((each) => this.replicas.status(each)))
+      return all.every((status) => clusterVersionOf(status) === level) || undefined
+    })
+  }
+
+  /**
+   * Starts the older version on data of the new cluster version. It must exit with an error and lose nothing.
+   */
+  private async assertDowngradeRejected(replica: Replica): Promise<void> {
+    const { replicas, draining } = this
+    const { older, folder } = this.options
+    const what = `the older version is refused as ${replica.name}`
+    await this.step(what, async () => {
+      draining.add(replica)
+      await replicas.control(replica, 'Drain', { forMs: DRAIN_MS })
+      await this.client.settled([replica.name])
+      replica.trouble = 'killed'
+      await this.stop(replica)
+      replica.tree = older
+      replicas.restart(replica)
+      replica.trouble = 'killed'
+      const end = await until(`${what}: it ends`, HEAL_MS, () => replica.program.ended())
+      if (end === 'exit code 0') throw new Error(`${what}: it ended as if all were well`)
+      this.notes.push(`${what}, ${end}: ${logMessage(logTail(join(folder, `${replica.name}.log`), 1))}`)
+      replica.tree = THIS_TREE
+      replicas.restart(replica)
+      draining.delete(replica)
+    })
+  }
+
+  /** Stops everything and returns the history's violations. `keep` writes the request history to a file. */
+  async end(keep: boolean): Promise<string[]> {
+    const { users, client, replicas, history } = this
+    const { folder } = this.options
+    users.stop()
+    await client.settled(replicas.all.map(({ name }) => name))
+    client.close()
+    const faults = [...history.faults]
+    if (history.faultCount > faults.length) faults.push(`and ${history.faultCount - faults.length} more`)
+    if (keep || faults.length > 0) writeFileSync(join(folder, 'history.jsonl'), client.lines())
+    if (faults.length > 0)
+      faults.push(
+        ...replicas.all.map(({ name }) => `${name} last said: ${logTail(join(folder, `${name}.log`), 1)}`),
+      )
+    await replicas.end()
+    const { checked, acknowledged } = history
+    this.notes.push(`${checked} answers checked, ${acknowledged} announces acknowledged`)
+    return faults
+  }
+
+  private say(row: Row): void {
+    const silence = (row.silenceMs / 1000).toFixed(2)
+    this.options.say(
+      `  ${row.what}: ${(row.tookMs / 1000).toFixed(1)} s, nobody answered for ${silence} s at most, ${row.unanswered} unanswered`,
+    )
+  }
+
+  /**
+   * Runs `act`, waits for a healthy cluster and checks that nothing was lost. `allowUnanswered` is for steps
+   * that kill a replica.
+   */
+  private async step(what: string, act: () => Promise<void>, allowUnanswered = false): Promise<void> {
+    const { users, history, client } = this
+    await client.acknowledged(ACKS_BETWEEN_STEPS, HEAL_MS)
+    users.mark()
+    client.note({ step: what })
+    const startMs = performance.now()
+    try {
+      await act()
+      await this.waitUntilServing(HEAL_MS)
+    } catch (error) {
+      throw new StepFailure(`${what}: ${(error as Error).message}`, { cause: error })
+    }
+    const { silenceMs, worstMs, answers } = users.report()
+    const tookMs = performance.now() - startMs
+    // A retry may still be in flight, so count unanswered requests only after the full check.
+    await users.check()
+    const { unanswered } = users.report()
+    const row = { what, tookMs, silenceMs, worstMs, answers, unanswered }
+    this.say(row)
+    if (history.faultCount > 0) throw new StepFailure(`${what}: answers were wrong`)
+    if (unanswered > 0 && !allowUnanswered)
+      throw new StepFailure(`${what}: ${unanswered} requests were never answered`)
+    this.rows.push(row)
+  }
+
+  private waitUntilServing(timeoutMs: number): Promise<unknown> {
+    return until('all replicas serve one leader', timeoutMs, async () => {
+      assertNoneExited(this.replicas)
+      return (await serving(this.replicas)) || undefined
+    })
+  }
+
+  private leader(): Promise<Replica> {
+    return until('a leader', HEAL_MS, () => this.replicas.leader())
+  }
+
+  private async followers(): Promise<Replica[]> {
+    const leader = await this.leader()
+    return this.replicas.all.filter((replica) => replica !== leader)
+  }
+
+  private versionOf(tree: Tree): string {
+    return tree === THIS_TREE ? 'this version' : 'the older version'
+  }
+
+  /** Restarts one replica on the version in `tree`, with the same data and flags. */
+  private async move(replica: Replica, tree: Tree, how: 'drained' | 'killed' = 'drained'): Promise<void> {
+    const { replicas, draining } = this
+    const role = replica === (await this.leader()) ? 'leader' : 'follower'
+    const what = `${role} ${replica.name}, ${how}, goes on as ${this.versionOf(tree)}`
+    const act = async (): Promise<void> => {
+      if (how === 'killed') await replicas.kill(replica)
+      else {
+        draining.add(replica)
+        await replicas.control(replica, 'Drain', { forMs: DRAIN_MS })
+        await this.client.settled([replica.name])
+        replica.trouble = 'killed'
+        await this.stop(replica)
+      }
+      replica.tree = tree
+      replicas.restart(replica)
+      draining.delete(replica)
+    }
+    await this.step(what, act, how === 'killed')
+  }
+
+  private async stop({ name, program }: Replica): Promise<void> {
+    program.kill('SIGTERM')
+    const end = await until(`${name} stops`, STOP_MS, () => program.ended())
+    if (end !== 'exit code 0') throw new Error(`${name}, told to stop, ended: ${end}`)
+  }
+
+  private async transfer(to: Replica): Promise<void> {
+    const { replicas } = this
+    await this.step(`leadership moves to ${to.name}, ${this.versionOf(to.tree)}`, async () => {
+      let lastError = ''
+      await until(`leadership moves to ${to.name}`, HEAL_MS, async () => {
+        const now = await replicas.leader()
+        if (now === to) return true
+        if (now === undefined) return undefined
+        await replicas.control(now, 'TransferLeadership', { member: to.name }).catch((error: Error) => {
+          lastError = error.message
+        })
+        return undefined
+      }).catch((error: Error) => {
+        throw new Error(`${error.message}; ${lastError}`)
+      })
+    })
+  }
+
+  private async join(tree: Tree, what: string): Promise<void> {
+    const { replicas } = this
+    await this.step(what, async () => {
+      replicas.tree = tree
+      const joined = replicas.join(`n${++replicas.newcomers}`)
+      if (joined === undefined) throw new Error('no seat is free for a newcomer')
+      joined.trouble = 'starting'
+      await memberReady({ replicas }, joined, '')
+      await this.users.check()
+      this.draining.add(joined)
+      await this.client.settled([joined.name])
+      await remove({ replicas }, joined)
+      await replicas.forget(joined)
+      this.draining.delete(joined)
+    })
+  }
+
+  /** Wipes a replica's data and lets it rejoin on the same version. */
+  private async wipeAndRejoin(replica: Replica, what: string): Promise<void> {
+    const { replicas } = this
+    const act = async (): Promise<void> => {
+      const before = (await replicas.status(replica))?.raft?.memberId ?? ''
+      await replicas.kill(replica)
+      replicas.restartEmpty(replica)
+      await memberReady({ replicas }, replica, before)
+    }
+    await this.step(what, act, true)
+  }
+
+  private async ctl(tree: Tree, args: readonly string[]): Promise<void> {
+    const command = [join(tree.root, 'skep.ts'), 'ctl', ...args]
+    await promisify(execFile)(tree.node, command).catch(({ stdout, stderr }) => {
+      throw new StepFailure(`skep ctl ${args.join(' ')}: ${stdout}${stderr}`)
+    })
+  }
+
+  /** Saves a backup from the leader. Returns the file and the numbers of torrents and peers in it. */
+  private async save(tree: Tree, name: string): Promise<{ file: string; torrents: number; peers: number }> {
+    const file = join(this.options.folder, name)
+    const leader = await this.leader()
+    return await this.users.quietly(async () => {
+      const { address } = leader.seat
+      const connectionFlags = ['--control-host', address, '--network-key-file', this.replicas.keyFile]
+      await this.ctl(tree, ['snapshot', 'save', file, ...connectionFlags])
+      const stats = await trackerStats({ program: leader.program, udpPort: 6969, httpPort: 8168 }, address)
+      return { file, torrents: stats!.torrents, peers: stats!.peers }
+    })
+  }
+
+  /** Restores a backup into a new single-replica cluster and checks its torrent and peer counts. */
+  private async restore(
+    tree: Tree,
+    saved: { file: string; torrents: number; peers: number },
+    what: string,
+  ): Promise<void> {
+    const dataDir = `${saved.file}.data`
+    const host = this.spare!
+    await this.step(what, async () => {
+      await this.ctl(tree, ['snapshot', 'restore', saved.file, '--data-dir', dataDir, '--name', 's0'])
+      const tracker = startTracker({
+        ...{ tree, dataDir, log: `${saved.file}.log`, udpPort: 6969, httpPort: 8168, hosts: [host.address4] },
+        before: host.enter,
+        more: ['--name', 's0', '--allow-private-ips', 'on', '--udp-workers', '1', '--memory', '64MiB'],
+      })
+      try {
+        await trackerReady(tracker, host.address4)
+        const { torrents, peers } = (await trackerStats(tracker, host.address4))!
+        if (torrents !== saved.torrents || peers !== saved.peers || peers === 0)
+          throw new Error(
+            `${saved.peers} peers of ${saved.torrents} torrents were saved, ${peers} of ${torrents} are there`,
+          )
+      } finally {
+        await tracker.program.stop()
+      }
+    })
+  }
+}
+
+/** The users' staleness bound must be longer than the lease. */
+if (BOUND_MS <= leaseOf(KEEPALIVE_MS)) throw new Error('users say something new before all know the last')
+
+/** Returns the message of a JSON log line, or the line itself if it is not JSON. */
+function logMessage(line: string): string {
+  try {
+    return (JSON.parse(line) as { msg: string }).msg
+  } catch {
+    return line
+  }
+}

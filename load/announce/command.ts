@@ -1,0 +1,169 @@
+// `skep announce URL...` checks that a tracker works, for users, probes and `helm test`. It announces a peer
+// for a random info hash, then announces a second peer at each URL and expects the first in the response. Its
+// peers announce `stopped` at the end. For load tests, use `skep bench udp`.
+
+import { randomBytes, randomInt } from 'node:crypto'
+import { lookup } from 'node:dns/promises'
+import { InvalidArgumentError, newCommand, UsageError } from '@skep/cli/command.ts'
+import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
+import { counted, rounded } from '@skep/wire/words.ts'
+import { type Announce, type AnnounceResult, announceHttp, openUdp, type UdpAnnouncer } from './client.ts'
+
+/** Maximum number of URLs. */
+const MAX_URLS = 16
+const MAX_TIMEOUT_SECONDS = 600
+/** Retry delay. A replica may learn of a peer shortly after another replica has acknowledged it. */
+const RETRY_MS = 100
+/** Timeout for `stopped` announces. If one is lost, the tracker expires the peer later. */
+const STOP_TIMEOUT_MS = 1000
+const PEER_MISSING = 'answers, but not with the peer that was announced before'
+
+type UrlResult = { url: string; ms: number; intervalSeconds: number; seeders: number; leechers: number }
+type Failed = { url: string; reason: string }
+export type Outcome =
+  | { kind: 'answered'; told: readonly UrlResult[] }
+  | { kind: 'failed'; url: string; reason: string; failed: readonly Failed[]; told: readonly UrlResult[] }
+type Endpoint = {
+  readonly url: string
+  /** Address family, 4 or 6. UDP responses list only peers of the requester's family. */
+  readonly family: number
+  readonly ask: (announce: Announce, patienceMs: number) => Promise<AnnounceResult>
+}
+
+export async function announceCommand(args: string[]): Promise<number> {
+  const command = newCommand(
+    'skep announce',
+    'Announce two peers of a new torrent; each must be told of the other.',
+  )
+    .argument('<url...>', 'udp://host:port, http://host:port/announce or https://..., as clients have it')
+    .option('--patience <seconds>', 'How long each URL has to answer as it should.', parseTimeout, 15)
+    .option('--json', 'Print JSON instead of lines.')
+  command.parse(args, { from: 'user' })
+  const { patience, json } = command.opts<{ patience: number; json?: true }>()
+  const urls = command.args
+  const usageError =
+    urls.length > MAX_URLS ? `at most ${MAX_URLS} URLs` : urls.map(validateUrl).find((f) => f !== '')
+  if (usageError) throw new UsageError(usageError)
+  const print = (line: string): void => void (json || process.stdout.write(`${line}\n`))
+  const outcome = await announceTo(urls, patience * 1000, Number.POSITIVE_INFINITY, print)
+  if (json) process.stdout.write(`${JSON.stringify(outcome)}\n`)
+  return outcome.kind === 'answered' ? OK : FAILURE
+}
+
+/**
+ * Announces one peer per address family, then a second peer at each URL, and finally removes them all. A URL
+ * fails after the timeout `patienceMs`, or after `looks` responses without the first peer. `print` receives
+ * one line per URL as results arrive.
+ */
+export async function announceTo(
+  urls: readonly string[],
+  patienceMs: number,
+  looks = Number.POSITIVE_INFINITY,
+  print: (line: string) => void = () => {},
+): Promise<Outcome> {
+  const infoHash = randomBytes(20)
+  const first = peer(infoHash)
+  const told: UrlResult[] = []
+  const failed: Failed[] = []
+  const opened: UdpAnnouncer[] = []
+  const fails = (url: string, reason: string): void => {
+    failed.push({ url, reason })
+    print(`${url} fails: ${reason}`)
+  }
+  const endpoints: Endpoint[] = []
+  const firstPeerEndpoints = new Map<number, Endpoint>()
+  try {
+    for (const url of urls)
+      await open(url, opened).then(
+        (ask) => endpoints.push(ask),
+        (error: Error) => fails(url, error.message),
+      )
+    // Announce the first peer at the last URL, so that the other URLs must have learned of it by replication.
+    for (const one of endpoints.toReversed()) {
+      if (firstPeerEndpoints.has(one.family)) continue
+      const response = await one.ask({ ...first, event: 'started' }, patienceMs)
+      if (response.kind === 'told') firstPeerEndpoints.set(one.family, one)
+      else fails(one.url, response.reason)
+    }
+    for (const { url, ask } of endpoints) {
+      if (failed.some((one) => one.url === url)) continue
+      const second = peer(infoHash)
+      const seen = await untilSeen(ask, second, first.port, { patienceMs, looks })
+      if (seen.kind === 'failed') fails(url, seen.reason)
+      else {
+        told.push({ url, ...seen.told })
+        print(formatResult({ url, ...seen.told }))
+      }
+      await ask({ ...second, event: 'stopped' }, Math.min(patienceMs, STOP_TIMEOUT_MS))
+    }
+    return failed.length === 0 ? { kind: 'answered', told } : { kind: 'failed', ...failed[0]!, failed, told }
+  } finally {
+    for (const { ask } of firstPeerEndpoints.values())
+      await ask({ ...first, event: 'stopped' }, Math.min(patienceMs, STOP_TIMEOUT_MS))
+    for (const client of opened) client.close()
+  }
+}
+
+type Seen = { kind: 'seen'; told: Omit<UrlResult, 'url'> } | { kind: 'failed'; reason: string }
+
+type Bounds = { readonly patienceMs: number; readonly looks: number }
+
+async function untilSeen(
+  ask: Endpoint['ask'],
+  who: Announce,
+  port: number,
+  { patienceMs, looks }: Bounds,
+): Promise<Seen> {
+  const end = performance.now() + patienceMs
+  for (let attempt = 0; ; attempt++) {
+    const from = performance.now()
+    const response = await ask({ ...who, event: 'started' }, Math.max(1, end - from))
+    if (response.kind === 'silent' && attempt > 0) return { kind: 'failed', reason: PEER_MISSING }
+    if (response.kind !== 'told') return { kind: 'failed', reason: response.reason }
+    if (response.ports.includes(port)) {
+      const { intervalSeconds, seeders, leechers } = response
+      return { kind: 'seen', told: { ms: performance.now() - from, intervalSeconds, seeders, leechers } }
+    }
+    if (performance.now() >= end || attempt + 1 >= looks) return { kind: 'failed', reason: PEER_MISSING }
+    await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
+  }
+}
+
+async function open(url: string, opened: UdpAnnouncer[]): Promise<Endpoint> {
+  const { protocol, hostname, port, pathname, search } = new URL(url)
+  const host = hostname.replace(/^\[|\]$/g, '')
+  if (protocol !== 'udp:') {
+    // If the lookup fails, the HTTP request will report the error.
+    const { family } = await lookup(host).catch(() => ({ family: 4 }))
+    return { url, family, ask: (announce, ms) => announceHttp(url, announce, ms) }
+  }
+  const client = await openUdp(host, Number(port), pathname + search)
+  opened.push(client)
+  return { url, family: client.family, ask: client.ask }
+}
+
+const peer = (infoHash: Uint8Array): Announce => ({
+  infoHash,
+  peerId: Buffer.concat([Buffer.from('-SK0100-'), randomBytes(12)]),
+  port: randomInt(1024, 65_535),
+  key: randomInt(2 ** 32),
+  event: 'started',
+})
+
+function validateUrl(text: string): string {
+  const url = URL.parse(text)
+  if (url === null) return `${text} is no URL: udp://host:port or http://host:port/announce`
+  if (!['udp:', 'http:', 'https:'].includes(url.protocol))
+    return `${text}: only udp, http and https are known`
+  return url.protocol === 'udp:' && url.port === '' ? `${text} has no port` : ''
+}
+
+function parseTimeout(text: string): number {
+  const value = Number(text)
+  if (!(value > 0 && value <= MAX_TIMEOUT_SECONDS))
+    throw new InvalidArgumentError(`seconds, at most ${MAX_TIMEOUT_SECONDS}`)
+  return value
+}
+
+const formatResult = ({ url, ms, intervalSeconds, seeders, leechers }: UrlResult): string =>
+  `${url} answers in ${rounded(ms)} ms: ${counted(seeders, 'seeder')}, ${counted(leechers, 'leecher')}, again in ${intervalSeconds} s`

@@ -1,0 +1,187 @@
+// The BitTorrent clients in the agent benchmark, each configured for its best performance over plain TCP with
+// a tracker. A client that is unavailable is reported with the reason.
+
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { Remote } from '@skep/testing/harness/agent-client.ts'
+import {
+  anacrolixProgram,
+  libtorrentPackage,
+  rqbitProgram,
+  webTorrentPackages,
+} from '@skep/testing/tools/packages.ts'
+import { hasProgram } from '../common/processes.ts'
+
+export const OURS = 'skep'
+export const LIBTORRENT = 'libtorrent'
+
+export type ClientSetup = {
+  readonly address: string
+  readonly port: number
+  /** Directory for the client's configuration and state. */
+  readonly home: string
+  /** Directory that holds or receives the content. */
+  readonly folder: string
+  readonly seeding: boolean
+  /** Paths of .torrent files. Skep's agent also accepts magnet links. */
+  readonly torrents: readonly string[]
+}
+
+export type Contender = {
+  readonly name: string
+  readonly environment?: NodeJS.ProcessEnv
+  command(setup: ClientSetup): readonly string[]
+  /** Log text that signals completion, for clients that do not announce it to the tracker. */
+  readonly lastWord?: string
+  /** Finishes the setup that the command line cannot express. Called after the process has started. */
+  begin?(setup: ClientSetup): Promise<void>
+}
+
+const siblingPath = (name: string): string => join(import.meta.dirname, name)
+/**
+ * Returns the environment without SKEP_* variables, which could change the configuration or be rejected as
+ * unknown.
+ */
+const cleanEnvironment = (): NodeJS.ProcessEnv =>
+  Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('SKEP_')))
+/** Offset of an agent's control port from its peer port. */
+export const CONTROL_PORT_OFFSET = 10_000
+
+/**
+ * Returns the agent of the Skep checkout at `root`. It runs on the Node.js version from that checkout's lock
+ * file.
+ */
+const skepOf = (name: string, root: string): Contender => ({
+  name,
+  environment: cleanEnvironment(),
+  command: ({ address, port, home, folder }) => [
+    ...[join(root, 'node_modules/.bin/node'), join(root, 'skep.ts'), 'agent', '--name', `bench-${port}`],
+    ...['--data-dir', join(home, 'data'), '--download-dir', folder, '--listen-port', String(port)],
+    ...['--control-host', address, '--control-port', String(port + CONTROL_PORT_OFFSET)],
+    ...['--dht', 'off', '--lsd', 'off'],
+  ],
+  async begin({ address, port, home, torrents }) {
+    const remote = await Remote.open(address, port + CONTROL_PORT_OFFSET, join(home, 'data'))
+    for (const torrent of torrents) await remote.addSource(torrent)
+    remote.close()
+  },
+})
+
+async function findBeside(root: string): Promise<Contender> {
+  if (!existsSync(join(root, 'node_modules/.bin/node')))
+    throw new Error(`${root} is no tree of ours with its packages (npm ci there)`)
+  return skepOf(`${OURS}-beside`, root)
+}
+
+async function findLibtorrent(): Promise<Contender> {
+  const packages = await libtorrentPackage()
+  return {
+    name: LIBTORRENT,
+    environment: { ...process.env, PYTHONPATH: packages },
+    command: ({ folder, address, port, seeding, torrents }) => [
+      ...[
+        'python3',
+        siblingPath('libtorrent-peer.py'),
+        folder,
+        `${address}:${port}`,
+        seeding ? 'seed' : 'leech',
+      ],
+      ...torrents,
+    ],
+  }
+}
+
+async function findWebTorrent(): Promise<Contender> {
+  const packages = await webTorrentPackages()
+  return {
+    name: 'webtorrent',
+    environment: { ...process.env, WEBTORRENT: packages },
+    command: ({ folder, port, seeding, torrents }) => [
+      ...[
+        process.execPath,
+        siblingPath('webtorrent-peer.ts'),
+        folder,
+        String(port),
+        seeding ? 'seed' : 'leech',
+      ],
+      ...torrents,
+    ],
+  }
+}
+
+async function findAria2(): Promise<Contender> {
+  if (!hasProgram('aria2c')) throw new Error('aria2c is not installed (Debian: apt-get install aria2)')
+  return {
+    name: 'aria2',
+    command: ({ folder, address, port, seeding, torrents }) => [
+      ...['aria2c', '--no-conf', '--enable-dht=false', '--enable-dht6=false', '--bt-enable-lpd=false'],
+      ...['--enable-peer-exchange=false', '--disable-ipv6', '--file-allocation=none', '--seed-ratio=0.0'],
+      ...['--show-console-readout=false', '--summary-interval=0', '--console-log-level=warn'],
+      ...[`--listen-port=${port}`, `--interface=${address}`, `--dir=${folder}`],
+      ...['--max-concurrent-downloads=2000', '--max-overall-upload-limit=0'],
+      ...(seeding ? ['--bt-seed-unverified=true', '--check-integrity=false'] : []),
+      ...torrents,
+    ],
+  }
+}
+
+async function findAnacrolix(): Promise<Contender> {
+  if (!hasProgram('go')) throw new Error('there is no go to build it with')
+  const program = await anacrolixProgram()
+  return {
+    name: 'anacrolix',
+    lastWord: 'downloaded ALL the torrents',
+    // This client stores files in its working directory.
+    command: ({ folder, address, port, torrents }) => [
+      ...['env', `--chdir=${folder}`, program, 'download', `--addr=${address}:${port}`, '--seed'],
+      ...['--no-dht', '--no-pex', '--no-utp-peers', '--no-ipv6', '--no-webtorrent', '--no-port-forward'],
+      // With the default limit, an anacrolix seeder rejects most requests from anacrolix leechers, and the
+      // rate drops to about 0.2 MB/s.
+      ...['--no-progress', '--max-alloc-peer-request-data-per-conn=64MB', ...torrents],
+    ],
+  }
+}
+
+async function findRqbit(): Promise<Contender> {
+  if (!hasProgram('cargo')) throw new Error('there is no cargo to build it with')
+  const program = await rqbitProgram()
+  return {
+    name: 'rqbit',
+    lastWord: 'torrent finished downloading',
+    command: ({ folder, address, port, torrents }) => [
+      ...[program, '--disable-dht', '--disable-lsd', '--disable-upnp-port-forward', '--ipv4-only'],
+      ...['--listen-ip', address, '--listen-port', String(port), '--peer-limit', '500'],
+      ...['download', '--disable-http-api', '--overwrite', '--output-folder', folder, ...torrents],
+    ],
+  }
+}
+
+const FINDERS: readonly [string, () => Promise<Contender>][] = [
+  [OURS, async () => skepOf(OURS, join(import.meta.dirname, '../../..'))],
+  [LIBTORRENT, findLibtorrent],
+  ['aria2', findAria2],
+  ['webtorrent', findWebTorrent],
+  ['anacrolix', findAnacrolix],
+  ['rqbit', findRqbit],
+]
+
+/**
+ * Returns the available clients, and the reasons why the others are missing. `beside` is another Skep
+ * checkout to compare with.
+ */
+export async function findContenders(
+  only?: readonly string[],
+  beside?: string,
+): Promise<{ contenders: Contender[]; missing: string[] }> {
+  const contenders: Contender[] = []
+  const missing: string[] = []
+  const finders: typeof FINDERS =
+    beside === undefined ? FINDERS : [...FINDERS, [OURS, () => findBeside(beside)]]
+  for (const [name, find] of finders)
+    if (only?.includes(name) ?? true)
+      await find().then(
+        (contender) => void contenders.push(contender),
+        (error: Error) => void missing.push(`${name}: ${error.message}`),
+      )
+  return { contenders, missing }
+}

@@ -1,0 +1,107 @@
+// Performance goals for the agent, mostly relative to libtorrent in the same run. A missed goal is reported
+// but does not fail the benchmark.
+
+import { median } from '../../stats/table.ts'
+import { type Goal, goalAtLeast, goalAtMost } from '../rivals/goals.ts'
+import { LIBTORRENT, OURS } from './clients.ts'
+import type { Limit } from './limits.ts'
+import type { ContenderResult, IdleRow, ShapeRow } from './measurements.ts'
+import type { TransferResult } from './transfer.ts'
+
+export type Results = {
+  pair?: ShapeRow
+  two?: ShapeRow
+  three?: ShapeRow
+  memory?: ShapeRow
+  crowd?: { one: ShapeRow; crowd: ShapeRow }
+  idle?: IdleRow[]
+  /** The first row is the baseline without hostile peers. */
+  hostile?: ShapeRow[]
+  limits?: Limit[]
+}
+
+const MAX_LEECHER_CPU = 0.7
+const MAX_SEEDER_CPU = 0.5
+const MIN_SPEED = { pair: 1.5, two: 1.5, three: 1.1 } as const
+const MAX_MEMORY_MB = 128
+const MAX_IDLE_MB = 60
+const MAX_IDLE_CPU_PERCENT = 0.5
+const MAX_CROWD_CPU = 1.3
+const MIN_HOSTILE_SPEED = 0.9
+
+const find = (row: ShapeRow | undefined, name: string): ContenderResult | undefined =>
+  row?.standings.find((standing) => standing.name === name && standing.failed === undefined)
+
+/**
+ * Returns the median of the per-round ratios ours / theirs. Background load affects both runs of a round
+ * about equally.
+ */
+export function ratio(
+  row: ShapeRow | undefined,
+  ours: string,
+  theirs: string,
+  pick: (one: TransferResult) => number,
+): number {
+  const [a, b] = [find(row, ours), find(row, theirs)]
+  const pairs = (a?.rounds ?? []).flatMap((one, i) => {
+    const other = b?.rounds[i]
+    return one === undefined || other === undefined ? [] : [pick(one) / pick(other)]
+  })
+  return median(pairs)
+}
+
+export function agentGoals(results: Results): Goal[] {
+  const list: Goal[] = []
+  const vsLibtorrent = (row: ShapeRow | undefined, pick: (one: TransferResult) => number): number =>
+    ratio(row, OURS, LIBTORRENT, pick)
+  if (results.pair !== undefined)
+    list.push(
+      goalAtMost(
+        '1 to 1: CPU of the leecher',
+        vsLibtorrent(results.pair, (one) => one.leecherCpu),
+        MAX_LEECHER_CPU,
+        LT,
+      ),
+      goalAtMost(
+        '1 to 1: CPU of the seeder',
+        vsLibtorrent(results.pair, (one) => one.seederCpu),
+        MAX_SEEDER_CPU,
+        LT,
+      ),
+    )
+  for (const [key, name] of [
+    ['pair', '1 to 1'],
+    ['two', '2 to 1'],
+    ['three', '1 to 3'],
+  ] as const)
+    if (results[key] !== undefined) {
+      const speed = vsLibtorrent(results[key], (one) => one.megabytesPerSecond)
+      list.push(goalAtLeast(`${name}: speed`, speed, MIN_SPEED[key], LT))
+    }
+  if (results.memory !== undefined) {
+    const bytes = find(results.memory, OURS)?.medians.anonymousBytes ?? Number.NaN
+    list.push(goalAtMost('memory leeching 4 GiB', bytes / 1e6, MAX_MEMORY_MB, 'MB'))
+  }
+  const idle = results.idle?.find(({ name }) => name === OURS)
+  if (idle !== undefined)
+    list.push(
+      goalAtMost('1,000 idle torrents: memory', idle.moreBytes / 1e6, MAX_IDLE_MB, 'MB more'),
+      goalAtMost('1,000 idle torrents: CPU', idle.cores * 100, MAX_IDLE_CPU_PERCENT, '% of a core'),
+    )
+  if (results.crowd !== undefined) {
+    const cpu = (row: ShapeRow): number => find(row, OURS)?.medians.leecherCpu ?? Number.NaN
+    const { crowd, one } = results.crowd
+    list.push(goalAtMost('200 slow peers: CPU', cpu(crowd) / cpu(one), MAX_CROWD_CPU, 'x one peer'))
+  }
+  const [baseline, ...disturbed] = results.hostile ?? []
+  const speed = (row: ShapeRow | undefined): number =>
+    find(row, OURS)?.medians.megabytesPerSecond ?? Number.NaN
+  for (const row of disturbed)
+    list.push(
+      goalAtLeast(`${row.name}: speed`, speed(row) / speed(baseline), MIN_HOSTILE_SPEED, 'x undisturbed'),
+    )
+  return list
+}
+
+/** Unit label for ratios to libtorrent. */
+const LT = `x ${LIBTORRENT}`

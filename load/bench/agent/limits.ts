@@ -1,0 +1,83 @@
+// Measures this machine's upper bounds for any client, as throughput and CPU cost: SHA-1, writing a file, and
+// loopback TCP between two Node.js processes.
+
+import { spawn } from 'node:child_process'
+import { hash } from 'node:crypto'
+import { once } from 'node:events'
+import { connect } from 'node:net'
+import { processSeconds } from '../../stats/process-cost.ts'
+import { Ballast } from './page-reserve.ts'
+
+const BUFFER_BYTES = 1 << 20
+const BUFFERS = 1024
+/**
+ * Source of a process that prints its port, then writes `BUFFERS` buffers to the first connection as fast as
+ * it can.
+ */
+const SENDER = `
+const buffer = Buffer.alloc(${BUFFER_BYTES})
+let left = ${BUFFERS}
+const server = require('node:net').createServer((socket) => {
+  const more = () => { while (left-- > 0) if (!socket.write(buffer)) return; socket.end() }
+  socket.on('drain', more)
+  more()
+})
+server.listen(0, '127.0.0.1', () => console.log(server.address().port))`
+
+export type Limit = {
+  readonly name: string
+  readonly megabytesPerSecond: number
+  /** CPU seconds per 10^9 bytes. */
+  readonly cpu: number
+}
+
+/** Runs the measurements. `folder` is the download folder. */
+export async function limits(folder: string): Promise<Limit[]> {
+  const buffer = Buffer.alloc(BUFFER_BYTES)
+  const hashing = timed('SHA-1, one thread', () => {
+    for (let i = 0; i < BUFFERS; i++) hash('sha1', buffer)
+  })
+  // Write twice and time the second write. It reuses recently freed pages, as the downloads do.
+  let file = new Ballast(folder, BUFFERS * BUFFER_BYTES)
+  file.close()
+  const writing = timed('writing a new file', () => {
+    file = new Ballast(folder, BUFFERS * BUFFER_BYTES)
+  })
+  file.close()
+  return [hashing, writing, ...(await tcp())]
+}
+
+function timed(name: string, work: () => void): Limit {
+  const [from, before] = [performance.now(), process.cpuUsage()]
+  work()
+  const { user, system } = process.cpuUsage(before)
+  return row(name, performance.now() - from, (user + system) / 1e6)
+}
+
+const row = (name: string, milliseconds: number, cpuSeconds: number): Limit => {
+  const bytes = BUFFER_BYTES * BUFFERS
+  return { name, megabytesPerSecond: bytes / 1e3 / milliseconds, cpu: (cpuSeconds * 1e9) / bytes }
+}
+
+async function tcp(): Promise<Limit[]> {
+  const sender = spawn(process.execPath, ['-e', SENDER], { stdio: ['ignore', 'pipe', 'inherit'] })
+  try {
+    const [port] = (await once(sender.stdout, 'data')) as [Buffer]
+    const [from, before, senderCpuBefore] = [
+      performance.now(),
+      process.cpuUsage(),
+      processSeconds(sender.pid!),
+    ]
+    const buffer = Buffer.alloc(BUFFER_BYTES)
+    const onread = { buffer, callback: () => true }
+    await once(connect({ port: Number(port.toString()), host: '127.0.0.1', onread }), 'end')
+    const milliseconds = performance.now() - from
+    const { user, system } = process.cpuUsage(before)
+    return [
+      row('TCP, receiver', milliseconds, (user + system) / 1e6),
+      row('TCP, sender', milliseconds, processSeconds(sender.pid!) - senderCpuBefore),
+    ]
+  } finally {
+    sender.kill('SIGKILL')
+  }
+}

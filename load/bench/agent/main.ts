@@ -1,0 +1,148 @@
+// Entry point of `npm run bench:agent`. Measures file transfers between processes of Skep's agent, libtorrent
+// and other clients, in interleaved rounds inside an isolated network namespace. Prints medians, ratios to
+// libtorrent and the performance goals.
+
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
+import { complain, parseOr } from '@skep/cli/complain.ts'
+import { canNamespace, runInNamespaces } from '@skep/testing/harness/namespaces.ts'
+import { invocationOf, machine, saveResult } from '../common/results.ts'
+import { printGoals } from '../rivals/report.ts'
+import { type Contender, findContenders, LIBTORRENT, OURS } from './clients.ts'
+import { makeContent, touchMemory } from './content.ts'
+import { agentGoals, type Results } from './goals.ts'
+import { limits } from './limits.ts'
+import { crowdRows, hostileRows, idleRow, memoryRow, type Settings, shapeRow } from './measurements.ts'
+import { BENCH_ADDRESS, makeNetwork } from './network.ts'
+import { printAgents } from './report.ts'
+import { openTracker } from './tracker.ts'
+
+const ROWS = ['pair', 'two', 'three', 'memory', 'crowd', 'idle', 'hostile', 'limits'] as const
+const DEFAULT_ROWS = ROWS.filter((name) => name !== 'hostile')
+type RowName = (typeof ROWS)[number]
+/** Default location of the files. It is a tmpfs, so that disk speed is not measured. */
+const TMPFS_DIR = '/dev/shm'
+const FIRST_PORT = 7000
+/** Amount of memory to pre-fault, as a multiple of the file size: the original and up to three copies. */
+const PREFAULT_FACTOR = 4
+const PREFAULT_LARGE_BYTES = 9 * 2 ** 30
+const PIECE_BYTES = 1 << 20
+
+type Options = {
+  rows: readonly RowName[]
+  rounds: number
+  size: number
+  only?: readonly string[]
+  beside?: string
+  json?: string
+  save?: boolean
+  seed: number
+  folder: string
+  hostile?: boolean
+  inside?: boolean
+}
+
+const readRows = (text: string): RowName[] =>
+  text.split(',').map((name) => {
+    if (!ROWS.includes(name as RowName)) throw new InvalidArgumentError(`rows are ${ROWS.join(', ')}`)
+    return name as RowName
+  })
+
+const command = newCommand(
+  'npm run bench:agent --',
+  'Measures our agent beside libtorrent and other clients, over plain TCP in a network of its own.',
+)
+  .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, readRows, DEFAULT_ROWS)
+  .option('--hostile', 'only how fast downloads are with bad peers beside an honest one, and without')
+  .option('--rounds <n>', 'interleaved rounds', wholeNumber(1), 5)
+  .option('--size <MiB>', 'of the file that moves', wholeNumber(16, 16_384), 1024)
+  .option('--only <names>', 'only these clients', (text) => text.split(','))
+  .option('--beside <tree>', 'also another tree of ours with its packages: what has changed since')
+  .option('--save', 'keep tables and raw figures in load/results')
+  .option('--json <file>', 'results as JSON')
+  .option('--seed <n>', 'order of the rounds', wholeNumber(0), 1)
+  .option('--folder <path>', 'where the files lie; needs twice their size', TMPFS_DIR)
+  .option('--inside', 'internal: already in its own network')
+  .addHelpText('after', '\nNeeds Linux and root. Exit codes: 0 measured, 1 ours did not finish, 64 usage.')
+
+const say = (line: string): void => void process.stderr.write(`${line}\n`)
+
+async function measure(options: Options, contenders: readonly Contender[], folder: string): Promise<Results> {
+  const tracker = await openTracker(BENCH_ADDRESS)
+  let port = FIRST_PORT
+  const world = { folder, tracker, nextPort: () => port++ }
+  const settings: Settings = { world, rounds: options.rounds, seed: options.seed, say }
+  const results: Results = {}
+  const rows = new Set(options.hostile === true ? (['hostile'] as const) : options.rows)
+  const main = contenders.filter(({ name }) => name.startsWith(OURS) || name === LIBTORRENT)
+  mkdirSync(join(folder, 'content'))
+  const bytes = options.size * 2 ** 20
+  touchMemory(folder, rows.has('memory') ? PREFAULT_LARGE_BYTES : PREFAULT_FACTOR * bytes)
+  const content = makeContent(join(folder, 'content'), 'file.bin', bytes, PIECE_BYTES, tracker.url)
+  const shapes = { pair: ['1 to 1', 1, 1], two: ['2 to 1', 2, 1], three: ['1 to 3', 1, 3] } as const
+  for (const key of ['pair', 'two', 'three'] as const) {
+    const [name, seeders, leechers] = shapes[key]
+    if (rows.has(key))
+      results[key] = await shapeRow(name, contenders, content, { seeders, leechers }, settings)
+  }
+  if (rows.has('hostile')) results.hostile = await hostileRows(main, content, settings)
+  if (rows.has('crowd')) results.crowd = await crowdRows(main, content, settings)
+  rmSync(join(folder, 'content'), { recursive: true })
+  if (rows.has('memory')) results.memory = await memoryRow(main, tracker.url, settings)
+  if (rows.has('idle')) results.idle = await idleRow(main, tracker.url, settings)
+  if (rows.has('limits')) results.limits = await limits(folder)
+  tracker.close()
+  return results
+}
+
+async function run(options: Options): Promise<number> {
+  makeNetwork()
+  const { contenders, missing } = await findContenders(options.only, options.beside)
+  const folder = mkdtempSync(join(options.folder, 'skep-agent-'))
+  let results: Results
+  try {
+    results = await measure(options, contenders, folder)
+  } finally {
+    rmSync(folder, { recursive: true, force: true })
+  }
+  const goals = agentGoals(results)
+  const text = [printAgents(results), printGoals(goals), ...missing.map((why) => `left out: ${why}\n`)].join(
+    '',
+  )
+  process.stdout.write(`\n${machine()}\n${text}`)
+  const result = {
+    title: 'The peer agent beside others',
+    command: invocationOf('bench:agent'),
+    text,
+    raw: results,
+  }
+  if (options.save === true) say(`kept in ${saveResult('agent', result)}`)
+  if (options.json !== undefined)
+    writeFileSync(
+      options.json,
+      `${JSON.stringify({ machine: machine(), results, goals, missing }, null, 2)}\n`,
+    )
+  const { pair, two, three } = results
+  const failed = [pair, two, three].flatMap(
+    (row) => row?.standings.filter((one) => one.name === OURS && one.failed !== undefined) ?? [],
+  )
+  return failed.length === 0 ? 0 : 1
+}
+
+async function main(args: string[]): Promise<number> {
+  const exitCode = parseOr(command, args)
+  if (exitCode !== null) return exitCode
+  const options = command.opts<Options>()
+  if (options.inside === true) return run(options)
+  if (!canNamespace()) {
+    complain('this needs Linux and root, for a network of its own')
+    return 1
+  }
+  // Install missing clients before entering the isolated network namespace.
+  await findContenders(options.only)
+  return runInNamespaces(fileURLToPath(import.meta.url), [...args, '--inside'])
+}
+
+process.exit(await main(process.argv.slice(2)))

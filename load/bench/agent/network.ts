@@ -1,0 +1,24 @@
+// Sets up the network 10.99.0.0/16 on the loopback device for the benchmarked clients. It must run inside a
+// private network namespace (see testing/harness/namespaces.ts).
+
+import { spawnSync } from 'node:child_process'
+
+const CLIENTS = 9
+/** Address of the tracker and the benchmark process. */
+export const BENCH_ADDRESS = '10.99.0.1'
+
+function ip(...args: string[]): void {
+  const done = spawnSync('ip', args, { encoding: 'utf8' })
+  if (done.status !== 0) throw new Error(`ip ${args.join(' ')}: ${done.stderr.trim()}`)
+}
+
+export function makeNetwork(): void {
+  ip('link', 'set', 'lo', 'up')
+  // Assign the first addresses explicitly, for clients that enumerate their interface addresses.
+  for (let i = 1; i <= CLIENTS; i++) ip('addr', 'add', `10.99.0.${i}/16`, 'dev', 'lo')
+  // This interface carries no traffic. It makes the network count as local, for clients that refuse to dial
+  // private addresses of other networks.
+  ip('link', 'add', 'near', 'type', 'veth', 'peer', 'name', 'far')
+  for (const end of ['near', 'far']) ip('link', 'set', end, 'up')
+  ip('addr', 'add', '10.99.255.254/16', 'dev', 'near')
+}

@@ -1,0 +1,255 @@
+// Measures one transfer between seeders and leechers, each a separate process with its own address. Time runs
+// from the first payload byte on the network until every leecher reports completion. CPU time is counted
+// until all processes are idle. The downloaded files are compared with the original.
+
+import { spawnSync } from 'node:child_process'
+import { mkdirSync, readFileSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { anonymousBytes, processSeconds } from '../../stats/process-cost.ts'
+import { type Server, startServer } from '../common/processes.ts'
+import type { ClientSetup, Contender } from './clients.ts'
+import type { Content } from './content.ts'
+import { Ballast } from './page-reserve.ts'
+import type { BenchTracker } from './tracker.ts'
+
+/** Traffic threshold for the start of the payload. Handshakes and bitfields are smaller. */
+const PAYLOAD_BYTES = 128 * 1024
+const POLL_MS = 5
+const MEMORY_POLL_MS = 100
+/** The processes count as idle after this many consecutive polls below a tenth of a core each. */
+const IDLE_POLLS = 2
+const IDLE_POLL_MS = 150
+const MAX_IDLE_POLLS = 40
+const SEED_MS = 120_000
+const FINISH_MS = 120_000
+
+export type TransferContext = {
+  readonly folder: string
+  readonly tracker: BenchTracker
+  /** Returns a port that has not been used in this run. */
+  nextPort(): number
+}
+
+export type TransferResult = {
+  /** Throughput of the slowest leecher, in 10^6 bytes per second. */
+  readonly megabytesPerSecond: number
+  /**
+   * CPU seconds per 10^9 bytes transferred, summed over the leechers. `seederCpu` is the same for the
+   * seeders.
+   */
+  readonly leecherCpu: number
+  readonly seederCpu: number
+  /** Peak anonymous memory of any leecher during the download. */
+  readonly anonymousBytes: number
+  /** Bytes on the network per byte of content. */
+  readonly carried: number
+}
+
+/**
+ * A group of `count` simulated peers from testing/harness/peers/ that share one behavior (`way`) and one
+ * process.
+ */
+export type SimulatedPeers = { readonly way: string; readonly count: number; readonly rate?: number }
+export type Shape = {
+  readonly seeders: number
+  readonly leechers: number
+  readonly played?: readonly SimulatedPeers[]
+}
+type Client = {
+  readonly server: Server
+  readonly place: ClientSetup
+  /** Resolves to the time at which the client logged completion. If absent, the tracker's record is used. */
+  readonly written?: Promise<number>
+}
+
+/** Returns the total bytes that have passed through the loopback device. */
+function carriedBytes(): number {
+  const line = /lo:\s*(\d+)/.exec(readFileSync('/proc/self/net/dev', 'utf8'))
+  return Number(line?.[1] ?? 0)
+}
+
+/**
+ * Runs one transfer and returns its measurements. `inspect` is called for each leecher after completion,
+ * while it still runs.
+ */
+export async function transfer(
+  world: TransferContext,
+  contender: Contender,
+  content: Content,
+  shape: Shape,
+  inspect?: (leecher: ClientSetup) => Promise<void>,
+): Promise<TransferResult> {
+  const clients: Client[] = []
+  const start = async (number: number, seeding: boolean, port = world.nextPort()): Promise<Client> => {
+    const folder = seeding ? content.folder : undefined
+    const client = await startClient(world, contender, [content], { number, port, folder })
+    clients.push(client)
+    return client
+  }
+  const hash = Buffer.from(content.infoHash).toString('hex')
+  world.tracker.forget()
+  const ballast = new Ballast(world.folder, content.bytes * shape.leechers)
+  try {
+    const seeders: Client[] = []
+    for (let i = 0; i < shape.seeders; i++) seeders.push(await start(2 + i, true))
+    for (const seeder of seeders) await waitForCompletion(seeder, 'seed', SEED_MS, world, hash)
+    // Simulated peers dial the first leecher, so reserve its port now.
+    const first = world.nextPort()
+    const dial = `10.99.0.${2 + shape.seeders}:${first}`
+    const play = (peers: SimulatedPeers, number: number): Promise<Client> =>
+      startSimulatedPeers(world, content, { ...peers, dial, number, port: world.nextPort() })
+    const played = await Promise.all((shape.played ?? []).map(play))
+    seeders.push(...played)
+    clients.push(...played)
+    const before = carriedBytes()
+    const leechers = await Promise.all(
+      Array.from({ length: shape.leechers }, (_, i) =>
+        start(2 + shape.seeders + i, false, i === 0 ? first : undefined),
+      ),
+    )
+    while (carriedBytes() - before < PAYLOAD_BYTES && clients.every(({ server }) => server.alive()))
+      await sleep(POLL_MS)
+    const from = performance.now()
+    const cpu = new Map(clients.map((client) => [client, processSeconds(client.server.pid)]))
+    ballast.giveWay(0)
+    let memory = 0
+    const watching = setInterval(() => {
+      ballast.giveWay(carriedBytes() - before)
+      for (const { server } of leechers) memory = Math.max(memory, anonymousBytes(server.pid))
+    }, MEMORY_POLL_MS)
+    const ends = await Promise.all(
+      leechers.map((leecher) => waitForCompletion(leecher, 'finish', FINISH_MS, world, hash)),
+    ).finally(() => clearInterval(watching))
+    await waitUntilIdle(clients)
+    const spent = (some: readonly Client[]): number =>
+      some.reduce((sum, client) => sum + processSeconds(client.server.pid) - cpu.get(client)!, 0)
+    const gigabytes = (content.bytes * shape.leechers) / 1e9
+    const result = {
+      megabytesPerSecond: content.bytes / 1e3 / (Math.max(...ends) - from),
+      leecherCpu: spent(leechers) / gigabytes,
+      seederCpu: spent(seeders) / gigabytes,
+      anonymousBytes: memory,
+      carried: (carriedBytes() - before) / content.bytes / shape.leechers,
+    }
+    for (const { place } of leechers) {
+      compare(content, place.folder)
+      await inspect?.(place)
+    }
+    return result
+  } finally {
+    ballast.close()
+    await Promise.all(clients.map(({ server }) => server.stop()))
+    for (const { place } of clients) rmSync(place.home, { recursive: true, force: true })
+  }
+}
+
+export type ClientSlot = {
+  /** Last octet of the client's address in 10.99.0.0/24. */
+  readonly number: number
+  readonly port: number
+  /** Directory with the content to seed. If undefined, the client downloads into a new directory. */
+  readonly folder?: string | undefined
+}
+
+export async function startClient(
+  world: TransferContext,
+  contender: Contender,
+  contents: readonly Content[],
+  { number, port, folder }: ClientSlot,
+): Promise<Client> {
+  const home = join(world.folder, `client-${port}`)
+  const seeding = folder !== undefined
+  const own = folder ?? join(home, 'content')
+  for (const path of [home, own]) mkdirSync(path, { recursive: true })
+  const address = `10.99.0.${number}`
+  const torrents = contents.map(({ torrent, magnet }) => (seeding ? torrent : (magnet ?? torrent)))
+  const place = { address, port, home, folder: own, seeding, torrents }
+  world.tracker.place(port, address)
+  const log = join(world.folder, `${contender.name}-${port}.log`)
+  const server = startServer(contender.command(place), {
+    log,
+    cwd: home,
+    env: contender.environment ?? process.env,
+  })
+  await contender.begin?.(place)
+  const { lastWord } = contender
+  if (seeding || lastWord === undefined) return { server, place }
+  return { server, place, written: written(log, lastWord, server) }
+}
+
+async function written(log: string, word: string, server: Server): Promise<number> {
+  while (!readFileSync(log, 'utf8').includes(word)) {
+    // The caller detects the exit through `server.ended`.
+    if (!server.alive()) return new Promise(() => {})
+    await sleep(POLL_MS)
+  }
+  return performance.now()
+}
+
+type SimulatedPeersSetup = SimulatedPeers & {
+  readonly dial: string
+  readonly number: number
+  readonly port: number
+}
+
+/** Starts simulated peers and registers them with the tracker. Resolves once they listen. */
+export async function startSimulatedPeers(
+  world: TransferContext,
+  content: Content,
+  { way, count, rate, dial, number, port }: SimulatedPeersSetup,
+): Promise<Client> {
+  const address = `10.99.${number + 1}.1`
+  const peers = Array.from({ length: count }, (_, i) => ({ address: `10.99.${number + 1}.${i + 1}`, port }))
+  const home = join(world.folder, `played-${port}`)
+  mkdirSync(home)
+  const config = {
+    way,
+    torrent: content.torrent,
+    file: join(content.folder, content.name),
+    listen: peers.map((peer) => `${peer.address}:${peer.port}`),
+    ...{ rate, dial },
+  }
+  const log = join(home, 'log')
+  const program = join(import.meta.dirname, '../../../testing/harness/peers/main.ts')
+  const server = startServer([process.execPath, program, JSON.stringify(config)], { log, cwd: home })
+  while (server.alive() && !readFileSync(log, 'utf8').includes('ready')) await sleep(POLL_MS)
+  if (!server.alive()) throw new Error(`${way}: ${await server.ended}`)
+  world.tracker.tell(Buffer.from(content.infoHash).toString('hex'), peers)
+  return { server, place: { address, port, home, folder: content.folder, seeding: true, torrents: [] } }
+}
+
+/** Returns the time at which the client reported completion. Rejects if it exits first or times out. */
+async function waitForCompletion(
+  { server, place, written }: Client,
+  what: string,
+  milliseconds: number,
+  world: TransferContext,
+  hash: string,
+): Promise<number> {
+  const cancel = new AbortController()
+  const timeout = sleep(milliseconds, undefined, { signal: cancel.signal }).catch(() => {})
+  const at = await Promise.race([
+    written ?? world.tracker.complete(place.port, hash),
+    server.ended,
+    timeout.then(() => `did not ${what} in ${milliseconds / 1000} s`),
+  ])
+  cancel.abort()
+  if (typeof at === 'string') throw new Error(at)
+  return at
+}
+
+async function waitUntilIdle(clients: readonly Client[]): Promise<void> {
+  const spent = (): number => clients.reduce((sum, { server }) => sum + processSeconds(server.pid), 0)
+  for (let polls = 0, idle = 0; polls < MAX_IDLE_POLLS && idle < IDLE_POLLS; polls++) {
+    const before = spent()
+    await sleep(IDLE_POLL_MS)
+    idle = spent() - before < (clients.length * IDLE_POLL_MS) / 10_000 ? idle + 1 : 0
+  }
+}
+
+function compare(content: Content, folder: string): void {
+  const [from, to] = [join(content.folder, content.name), join(folder, content.name)]
+  const done = spawnSync('cmp', [from, to], { encoding: 'utf8' })
+  if (done.status !== 0) throw new Error(`the file differs: ${done.stdout}${done.stderr}`.trim())
+}

@@ -1,0 +1,150 @@
+// Measures the cost of watching many swarms while 1,000 of them change per second. The cost is the CPU time
+// of the listing thread, plus the increase in the other threads over a run without a watcher. The measurement
+// fails if the watcher misses changes.
+
+import { hkdfSync } from 'node:crypto'
+import { readFileSync } from 'node:fs'
+import { connect } from 'node:http2'
+import { join } from 'node:path'
+import { announceQuery } from '@skep/wire/http-tracker.ts'
+import { listingToken } from '@skep/wire/network-key.ts'
+import { cpuByThread, cpuMicroseconds } from '../../stats/process-cost.ts'
+import { drive, median, type Target } from '../http/servers.ts'
+
+/** Number of swarms that change per second. */
+export const CHANGES = 1000
+
+export type Watching = {
+  /** Number of swarms in the table. All are watched. */
+  readonly swarms: number
+  /** CPU cost of the watcher, as a fraction of a core. */
+  readonly share: number
+  /** CPU cost of the announces that change the swarms, as a fraction of a core. */
+  readonly announces: number
+}
+
+const hashOf = (n: number): Uint8Array => {
+  const bytes = Buffer.alloc(20, 7)
+  bytes.writeUInt32BE(n)
+  return bytes
+}
+
+/** Returns the HTTP request with which `peer` joins swarm `n`. */
+function joinOf(n: number, peer: number): string {
+  const fields = { uploaded: 0, downloaded: 0, left: 5, numwant: 0, event: 'started' } as const
+  const peerId = Buffer.from(`-SK0100-${String(peer).padStart(12, '0')}`)
+  const query = announceQuery({ ...fields, infoHash: hashOf(n), peerId, port: 1024 + peer })
+  return `GET /announce?${query} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n`
+}
+
+async function joins(port: number, from: number, count: number, peer: number): Promise<void> {
+  let n = from
+  const { requests } = await drive(port, () => (n < from + count ? joinOf(n++, peer) : null), null)
+  if (requests !== count) throw new Error(`${requests} of ${count} joins were answered`)
+}
+
+/** Counts the swarms (field 3) in a stream of gRPC messages, which may be split at any byte. */
+class Counter {
+  swarms = 0
+  private rest = Buffer.alloc(0)
+
+  hear(chunk: Buffer): void {
+    this.rest = Buffer.concat([this.rest, chunk])
+    for (;;) {
+      const end = this.rest.length < 5 ? Number.POSITIVE_INFINITY : 5 + this.rest.readUInt32BE(1)
+      if (this.rest.length < end) return
+      this.count(this.rest.subarray(5, end))
+      this.rest = this.rest.subarray(end)
+    }
+  }
+
+  private count(message: Buffer): void {
+    for (let at = 0; at < message.length; ) {
+      const tag = message[at++]!
+      let length = 0
+      for (let shift = 0; ; shift += 7) {
+        const byte = message[at++]!
+        length |= (byte & 127) << shift
+        if (byte < 128) break
+      }
+      if ((tag & 7) === 2) at += length
+      if (tag === 26) this.swarms++
+    }
+  }
+}
+
+/** Watches all swarms. `end` closes the session and resolves once it is closed. */
+function watch(port: number, token: string): { readonly counter: Counter; end(): Promise<void> } {
+  const counter = new Counter()
+  const session = connect(`http://127.0.0.1:${port}`)
+  const stream = session.request({
+    ...{ ':method': 'POST', ':path': '/skep.tracker.v1.Tracker/WatchSwarms' },
+    ...{ 'content-type': 'application/grpc', te: 'trailers', authorization: `Bearer ${token}` },
+  })
+  stream.on('data', (chunk: Buffer) => counter.hear(chunk))
+  stream.on('error', () => {})
+  stream.end(Buffer.alloc(5))
+  const end = () =>
+    new Promise<void>((done) => {
+      session.once('close', done)
+      session.destroy()
+    })
+  return { counter, end }
+}
+
+type Cost = { readonly listing: number; readonly others: number }
+
+/** Returns the CPU microseconds used by the listing thread and by all other threads. */
+function spent(pid: number): Cost {
+  const listing = cpuByThread([pid]).get('listing') ?? 0
+  return { listing, others: cpuMicroseconds([pid]) - listing }
+}
+
+const until = async (seen: () => boolean): Promise<void> => {
+  for (let tries = 0; !seen(); tries++) {
+    if (tries > 600) throw new Error('the watcher was not told in a minute')
+    await new Promise((done) => setTimeout(done, 100))
+  }
+}
+
+/** Runs the measurement. `folder` contains the tracker's data directory. */
+export async function watching(
+  { port, pid }: Target,
+  folder: string,
+  swarms: number,
+  rounds: number,
+  seconds: number,
+): Promise<Watching> {
+  const key = readFileSync(join(folder, 'data', 'network.key'), 'utf8').trim()
+  const token = listingToken(key, hkdfSync)
+  await joins(port, 0, swarms, 1)
+  let peer = 2
+  /** Changes swarms for `length` seconds, and returns the CPU use as fractions of a core. */
+  const load = async (length: number): Promise<Cost> => {
+    const [before, startMs] = [spent(pid), performance.now()]
+    for (let second = 1; second <= length; second++) {
+      await joins(port, ((peer * CHANGES) % swarms) | 0, CHANGES, peer++)
+      await new Promise((done) => setTimeout(done, Math.max(0, startMs + second * 1000 - performance.now())))
+    }
+    const [now, microseconds] = [spent(pid), (performance.now() - startMs) * 1000]
+    return {
+      listing: (now.listing - before.listing) / microseconds,
+      others: (now.others - before.others) / microseconds,
+    }
+  }
+  await load(1)
+  const [without, withWatcher]: [Cost[], Cost[]] = [[], []]
+  for (let round = 0; round < rounds; round++) {
+    without.push(await load(seconds))
+    const { counter, end } = watch(port, token)
+    await until(() => counter.swarms >= swarms)
+    const before = counter.swarms
+    withWatcher.push(await load(seconds))
+    await until(() => counter.swarms >= before + seconds * CHANGES)
+    await end()
+  }
+  const announces = median(without.map(({ others }) => others))
+  // Noise can make the difference slightly negative.
+  const more = Math.max(0, median(withWatcher.map(({ others }) => others)) - announces)
+  return { swarms, share: median(withWatcher.map(({ listing }) => listing)) + more, announces }
+}

@@ -1,0 +1,172 @@
+// Drives UDP load against several replicas from one thread, and measures their cost over a time window. The
+// generator shares cores with the replicas, so it sleeps briefly when idle instead of spinning.
+
+import { Generator } from '../../generator/generator.ts'
+import { responseCount } from '../../generator/measure.ts'
+import { buildModel, type Shape } from '../../generator/model.ts'
+import type { Work } from '../../generator/sender.ts'
+import { defaultSources, openSources } from '../../generator/target.ts'
+import { faultsOf, newTally } from '../../generator/verify.ts'
+import { Latency } from '../../stats/latency.ts'
+import { cpuByThread, cpuMicroseconds } from '../../stats/process-cost.ts'
+import type { Cluster, Member } from './replicas.ts'
+import { pidsOf } from './replicas.ts'
+
+const SOURCES = 8
+const RESPONSE_BYTES = 2048
+const CONNECT_MS = 20_000
+const PRELOAD_MS = 180_000
+/** Interval between timeout scans. */
+const SLICE_MS = 20
+const NAP_MS = 0.2
+
+const nap = (() => {
+  const cell = new Int32Array(new SharedArrayBuffer(4))
+  return (milliseconds: number): void => void Atomics.wait(cell, 0, 0, milliseconds)
+})()
+const yieldToEventLoop = (): Promise<void> => new Promise((done) => setImmediate(done))
+
+export const clusterWork = (joinsPermille: number, more: Partial<Work> = {}): Work => ({
+  mix: [1, 0, 0],
+  joinsPermille,
+  numwant: 30,
+  window: 256,
+  rate: 0,
+  burst: 1,
+  timeoutMs: 5000,
+  verify: false,
+  ...more,
+})
+
+/**
+ * Opens and preloads one generator per member. Each has its own torrents (`seed` + i), so that all peers are
+ * distinct.
+ */
+export async function openLoads(
+  members: readonly Member[],
+  shape: Omit<Shape, 'seed'>,
+  seed: number,
+): Promise<Generator[]> {
+  const loads: Generator[] = []
+  for (const [i, member] of members.entries()) {
+    const target = { address: '127.0.0.1', port: member.udp, family: 4 as const }
+    const sources = await defaultSources(target, SOURCES)
+    const model = buildModel({ ...shape, seed: seed + i })
+    const { io, homes, raw } = await openSources(target, sources, {
+      engine: 'auto',
+      answerBytes: RESPONSE_BYTES,
+    })
+    const load = new Generator(io, model, { homes, family: 4, raw, loaded: false, seed: seed + i })
+    loads.push(load)
+    const missing = await load.connect(CONNECT_MS)
+    if (missing > 0) throw new Error(`${member.name} did not answer connects`)
+    const left = await load.preload(clusterWork(0, { window: 64, verify: true }), () => {}, PRELOAD_MS)
+    if (left > 0) throw new Error(`${member.name}: ${left} peers were never acknowledged`)
+  }
+  return loads
+}
+
+export const closeLoads = (loads: readonly Generator[]): void => {
+  for (const load of loads) load.close()
+}
+
+/**
+ * Runs all generators for `milliseconds` and returns the elapsed time. `work.rate` is their combined rate.
+ */
+async function runLoads(loads: readonly Generator[], work: Work, milliseconds: number): Promise<number> {
+  const each = { ...work, rate: work.rate / loads.length }
+  const begin = performance.now()
+  const end = begin + milliseconds
+  let now = begin
+  for (const load of loads) load.begin(each, now)
+  while (now < end) {
+    const sliceEnd = Math.min(end, now + SLICE_MS)
+    while (now < sliceEnd) {
+      let before = 0
+      let after = 0
+      for (const load of loads) {
+        before += responseCount(load.counts)
+        load.round(each, now)
+        after += responseCount(load.counts)
+        now = performance.now()
+      }
+      if (after === before) {
+        nap(NAP_MS)
+        now = performance.now()
+      }
+    }
+    for (const load of loads) load.sweep(each.timeoutMs)
+    await yieldToEventLoop()
+  }
+  return performance.now() - begin
+}
+
+export type ClusterWindow = {
+  readonly answersPerSecond: number
+  readonly joinsPerSecond: number
+  /** CPU microseconds of all replicas per response. `cpuUsPerJoin` is the same per join. */
+  readonly cpuUs: number
+  readonly cpuUsPerJoin: number
+  readonly clusterCores: number
+  readonly generatorCores: number
+  readonly p50Ms: number
+  readonly p99Ms: number
+  readonly loss: number
+  readonly heldBack: number
+  readonly faults: number
+  readonly threads: Record<string, number>
+}
+
+export async function measureCluster(
+  cluster: Cluster,
+  loads: readonly Generator[],
+  work: Work,
+  window: { warmMs: number; ms: number },
+): Promise<ClusterWindow> {
+  const pids = pidsOf(cluster)
+  if (window.warmMs > 0) await runLoads(loads, work, window.warmMs)
+  for (const load of loads) {
+    load.reset()
+    Object.assign(load.verifier.tally, newTally())
+  }
+  const cpu = cpuMicroseconds(pids)
+  const byThread = cpuByThread(pids)
+  const own = process.cpuUsage()
+  const seconds = (await runLoads(loads, work, window.ms)) / 1000
+  const spent = cpuMicroseconds(pids) - cpu
+  const ownSpent = process.cpuUsage(own)
+  const sum = (pick: (load: Generator) => number): number => loads.reduce((all, load) => all + pick(load), 0)
+  const answers = sum((load) => responseCount(load.counts))
+  const joins = sum((load) => load.counts.joins)
+  const latency = new Latency()
+  for (const load of loads) latency.merge(load.latency)
+  const threads: Record<string, number> = {}
+  for (const [name, us] of cpuByThread(pids)) {
+    const each = (us - (byThread.get(name) ?? 0)) / Math.max(1, answers)
+    if (each >= 0.05) threads[name] = each
+  }
+  return {
+    answersPerSecond: answers / seconds,
+    joinsPerSecond: joins / seconds,
+    cpuUs: spent / Math.max(1, answers),
+    cpuUsPerJoin: spent / Math.max(1, joins),
+    clusterCores: spent / 1e6 / seconds,
+    generatorCores: (ownSpent.user + ownSpent.system) / 1e6 / seconds,
+    p50Ms: latency.quantile(0.5),
+    p99Ms: latency.quantile(0.99),
+    loss:
+      sum((load) => load.counts.lost) /
+      Math.max(
+        1,
+        sum((load) => load.counts.sent),
+      ),
+    heldBack: sum((load) => load.counts.heldBack),
+    faults: sum((load) => faultsOf(load.verifier.tally)),
+    threads,
+  }
+}
+
+/** Receives the outstanding responses, so that they do not spill into the next window. */
+export async function drain(loads: readonly Generator[], work: Work, milliseconds: number): Promise<void> {
+  await Promise.all(loads.map((load) => load.drain(work, milliseconds)))
+}

@@ -1,0 +1,301 @@
+// Measures the client-visible outage when the leader is killed, and the added latency of a planned leadership
+// transfer. A light, steady load on every replica records the time of each request and response. An outage is
+// reported as the longest gap between responses, and a transfer as the highest latency.
+
+import { createSocket, type Socket } from 'node:dgram'
+import { once } from 'node:events'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { decodeUdpResponse, EVENT_STARTED, encodeRequest } from '@skep/wire/udp-tracker.ts'
+import { median } from '../../stats/table.ts'
+import type { ClusterSettings } from './measurements.ts'
+import {
+  type Cluster,
+  control,
+  leaderOf,
+  type Member,
+  openCluster,
+  ready,
+  restart,
+  stopCluster,
+  untilLeader,
+} from './replicas.ts'
+
+const HOST = '127.0.0.1'
+/** Interval between requests to one replica. Joins and scrapes alternate. */
+const INTERVAL_MS = 2
+/**
+ * Sockets per replica. After an outage all pending responses arrive at once, and one receive buffer would
+ * drop some.
+ */
+const SOCKETS = 8
+const BUFFER_BYTES = 4 << 20
+const ID_RENEW_MS = 45_000
+/** A request without a response for this long counts as unanswered. */
+const RESPONSE_TIMEOUT_MS = 6000
+/** The cluster has recovered once every survivor has responded promptly to joins for this long. */
+const RECOVERED_MS = 500
+const MAX_OUTAGE_MS = 30_000
+const CALM_MS = 1000
+const MOVE_MS = 1500
+
+type ProbeRequest = { readonly join: boolean; readonly sentMs: number; answeredMs: number }
+type MemberProbe = {
+  readonly member: Member
+  readonly sockets: readonly Socket[]
+  readonly asked: Map<number, ProbeRequest>
+  all: ProbeRequest[]
+  id: bigint
+  idAtMs: number
+}
+
+/** Sends requests to every member continuously, and records their times. */
+class Probe {
+  readonly ways: MemberProbe[] = []
+  private readonly run = Math.floor(Math.random() * 2 ** 32)
+  private transaction = 0
+  private timer: NodeJS.Timeout | undefined
+  private dueMs = 0
+
+  async start(members: readonly Member[]): Promise<void> {
+    for (const member of members) {
+      const sockets = Array.from({ length: SOCKETS }, () => createSocket('udp4'))
+      const target: MemberProbe = { member, sockets, asked: new Map(), all: [], id: 0n, idAtMs: -Infinity }
+      for (const socket of sockets) {
+        socket.bind(0, HOST)
+        await once(socket, 'listening')
+        socket.on('error', () => {})
+        socket.on('message', (bytes) => this.onResponse(target, bytes))
+        socket.setRecvBufferSize(BUFFER_BYTES)
+      }
+      this.ways.push(target)
+    }
+    this.dueMs = performance.now()
+    this.timer = setInterval(() => this.tick(), INTERVAL_MS)
+  }
+
+  stop(): void {
+    clearInterval(this.timer)
+    for (const { sockets } of this.ways) for (const socket of sockets) socket.close()
+  }
+
+  way(member: Member): MemberProbe {
+    return this.ways.find((target) => target.member === member)!
+  }
+
+  forget(): void {
+    for (const target of this.ways) target.all = []
+  }
+
+  private tick(): void {
+    const now = performance.now()
+    this.dueMs = Math.max(this.dueMs, now - 20)
+    for (; this.dueMs <= now; this.dueMs += INTERVAL_MS) for (const target of this.ways) this.one(target, now)
+  }
+
+  private one(target: MemberProbe, now: number): void {
+    const transactionId = (this.transaction = (this.transaction + 1) & 0x7fffffff)
+    const socket = target.sockets[(transactionId >>> 2) % SOCKETS]!
+    const send = (bytes: Uint8Array): void => socket.send(bytes, target.member.udp, HOST)
+    // A connection ID is valid at every replica and these sockets share one address, so one ID serves them
+    // all.
+    if (now - target.idAtMs > ID_RENEW_MS && transactionId % 16 < this.ways.length)
+      send(encodeRequest({ kind: 'connect', transactionId }))
+    if (target.id === 0n) return
+    const join = transactionId % 2 === 0
+    const asked: ProbeRequest = { join, sentMs: now, answeredMs: Number.NaN }
+    target.asked.set(transactionId, asked)
+    target.all.push(asked)
+    const infoHash = Buffer.alloc(20, 0x5c)
+    infoHash.writeUInt32BE(this.run, 0)
+    infoHash.writeUInt32BE(transactionId >>> 5, 4)
+    const connectionId = target.id
+    if (!join) {
+      send(encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [infoHash] }))
+      return
+    }
+    const peerId = Buffer.alloc(20, 0x2d)
+    peerId.writeUInt32BE(transactionId, 12)
+    send(
+      encodeRequest({
+        ...{ kind: 'announce', connectionId, transactionId, infoHash, peerId, downloaded: 0n, left: 1n },
+        ...{ uploaded: 0n, event: EVENT_STARTED, ip: 0, key: transactionId, numWant: 10 },
+        ...{ port: 2000 + (transactionId % 60_000), urlData: new Uint8Array(0) },
+      }),
+    )
+  }
+
+  private onResponse(target: MemberProbe, bytes: Buffer): void {
+    const response = decodeUdpResponse(bytes, 4)
+    const now = performance.now()
+    if (response.kind === 'connect') {
+      for (const each of this.ways) {
+        each.id = response.connectionId
+        each.idAtMs = now
+      }
+      return
+    }
+    if (response.kind !== 'announce' && response.kind !== 'scrape') return
+    const asked = target.asked.get(response.transactionId >>> 0)
+    if (asked === undefined) return
+    asked.answeredMs = now
+    target.asked.delete(response.transactionId >>> 0)
+    for (const [number, old] of target.asked) {
+      if (now - old.sentMs < 2 * RESPONSE_TIMEOUT_MS) break
+      target.asked.delete(number)
+    }
+  }
+}
+
+/** Returns the longest gap between responses from `fromMs` to `toMs`. */
+export function longestSilence(answeredMs: readonly number[], fromMs: number, toMs: number): number {
+  const inside = answeredMs.filter((at) => at > fromMs && at < toMs).sort((a, b) => a - b)
+  let last = fromMs
+  let longest = 0
+  for (const at of [...inside, toMs]) {
+    longest = Math.max(longest, at - last)
+    last = at
+  }
+  return longest
+}
+
+export type OutageRow = {
+  readonly keepaliveMs: number
+  readonly kills: number
+  /**
+   * For each kill, the longest gap between responses at any survivor, in milliseconds. `joinsSilentMs` counts
+   * only joins.
+   */
+  readonly silentMs: readonly number[]
+  readonly joinsSilentMs: readonly number[]
+  readonly unanswered: number
+  /** Number of requests sent to the survivors during all outages. */
+  readonly asked: number
+}
+
+/** Kills the leader repeatedly. The killed replica is restarted before the next kill. */
+export async function outageRow(settings: ClusterSettings, keepaliveMs: number): Promise<OutageRow> {
+  settings.say(`== kill -9 of the leader, keepalive ${keepaliveMs} ms`)
+  const cluster = await openCluster(settings.folder, settings.replicas, [
+    ...['--keepalive', `${keepaliveMs}ms`],
+  ])
+  const probe = new Probe()
+  const [silentMs, joinsSilentMs]: [number[], number[]] = [[], []]
+  let [unanswered, asked] = [0, 0]
+  try {
+    await probe.start(cluster.members)
+    await sleep(CALM_MS)
+    for (let kill = 0; kill < settings.kills; kill++) {
+      const leader = await untilLeader(cluster)
+      probe.forget()
+      await sleep(200)
+      const survivors = cluster.members
+        .filter((member) => member !== leader)
+        .map((member) => probe.way(member))
+      const killedMs = performance.now()
+      process.kill(leader.server.pid, 'SIGKILL')
+      const recoveredMs = await waitForRecovery(survivors, killedMs)
+      const times = (target: MemberProbe, join: boolean): number[] =>
+        target.all.filter((one) => one.answeredMs > 0 && (one.join || !join)).map((one) => one.answeredMs)
+      silentMs.push(
+        Math.max(...survivors.map((target) => longestSilence(times(target, false), killedMs, recoveredMs))),
+      )
+      joinsSilentMs.push(
+        Math.max(...survivors.map((target) => longestSilence(times(target, true), killedMs, recoveredMs))),
+      )
+      const during = survivors.flatMap((target) =>
+        target.all.filter((one) => one.sentMs > killedMs && one.sentMs < recoveredMs),
+      )
+      await leader.server.ended
+      restart(cluster, leader)
+      await ready(cluster)
+      await sleep(CALM_MS)
+      const lost = during.filter((one) => Number.isNaN(one.answeredMs)).length
+      unanswered += lost
+      asked += during.length
+      settings.say(
+        `kill ${kill + 1} of ${settings.kills} (${leader.name}): ${joinsSilentMs.at(-1)!.toFixed(0)} ms without joins, ${silentMs.at(-1)!.toFixed(0)} ms without answers, ${lost} unanswered`,
+      )
+    }
+    return { keepaliveMs, kills: settings.kills, silentMs, joinsSilentMs, unanswered, asked }
+  } finally {
+    probe.stop()
+    await stopCluster(cluster)
+  }
+}
+
+/** Waits until the survivors have responded promptly to joins for `RECOVERED_MS`, and returns that time. */
+async function waitForRecovery(survivors: readonly MemberProbe[], killedMs: number): Promise<number> {
+  for (;;) {
+    await sleep(20)
+    const now = performance.now()
+    // The outage may start up to a lease after the kill, so responses from just after the kill do not show
+    // recovery.
+    const recovered = survivors.every((target) => {
+      const joins = target.all.filter(
+        (one) => one.join && one.sentMs > now - RECOVERED_MS && one.sentMs < now - 100,
+      )
+      const quick = joins.length > 20 && joins.every((one) => one.answeredMs - one.sentMs < RECOVERED_MS / 2)
+      return quick
+    })
+    if (recovered && now - killedMs > RECOVERED_MS * 2) return now
+    if (now - killedMs > MAX_OUTAGE_MS) throw new Error('the survivors did not answer again')
+  }
+}
+
+export type MoveRow = {
+  readonly moves: number
+  readonly asked: number
+  readonly unanswered: number
+  /**
+   * For each transfer, the highest latency minus the highest in an equally long period before it, in
+   * milliseconds.
+   */
+  readonly addedMs: readonly number[]
+  readonly longestMs: readonly number[]
+  /** Highest latency in the period before each transfer. */
+  readonly quietMs: readonly number[]
+}
+
+/** Measures planned leadership transfers under load. */
+export async function moveRow(settings: ClusterSettings): Promise<MoveRow> {
+  settings.say('== leadership moved on purpose')
+  const cluster: Cluster = await openCluster(settings.folder, settings.replicas)
+  const probe = new Probe()
+  const [addedMs, longestMs, quietMs]: [number[], number[], number[]] = [[], [], []]
+  let [asked, unanswered] = [0, 0]
+  try {
+    await probe.start(cluster.members)
+    await sleep(CALM_MS)
+    for (let move = 0; move < settings.moves; move++) {
+      const leader = await untilLeader(cluster)
+      const others = cluster.members.filter((member) => member !== leader)
+      const to = others[move % others.length]!
+      probe.forget()
+      await sleep(MOVE_MS)
+      const startMs = performance.now()
+      await control(cluster, leader, 'TransferLeadership', { member: to.name })
+      await sleep(MOVE_MS)
+      if ((await leaderOf(cluster)) !== to) throw new Error(`${to.name} does not lead after the move`)
+      await sleep(RESPONSE_TIMEOUT_MS / 2)
+      const all = probe.ways.flatMap((target) => target.all)
+      const waits = (fromMs: number): number[] =>
+        all
+          .filter((one) => one.sentMs >= fromMs && one.sentMs < fromMs + MOVE_MS && one.answeredMs > 0)
+          .map((one) => one.answeredMs - one.sentMs)
+      const [quiet, moving] = [Math.max(...waits(startMs - MOVE_MS)), Math.max(...waits(startMs))]
+      const during = all.filter((one) => one.sentMs >= startMs && one.sentMs < startMs + MOVE_MS)
+      asked += during.length
+      unanswered += during.filter((one) => Number.isNaN(one.answeredMs)).length
+      longestMs.push(moving)
+      quietMs.push(quiet)
+      addedMs.push(Math.max(0, moving - quiet))
+    }
+    settings.say(
+      `${settings.moves} moves: longest wait ${median(longestMs).toFixed(0)} ms in the median, ${unanswered} unanswered`,
+    )
+    return { moves: settings.moves, asked, unanswered, addedMs, longestMs, quietMs }
+  } finally {
+    probe.stop()
+    await stopCluster(cluster)
+  }
+}

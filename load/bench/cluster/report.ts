@@ -1,0 +1,260 @@
+// Result tables and performance goals of the cluster benchmark.
+
+import { fixed, median, short, table } from '../../stats/table.ts'
+import { type Goal, goalAtLeast, goalAtMost } from '../rivals/goals.ts'
+import type { EtcdRow } from './etcd.ts'
+import { type BytesRow, type LoadRow, type MixRow, paired } from './measurements.ts'
+import type { MoveRow, OutageRow } from './outage.ts'
+import type { TransferRow } from './transfer.ts'
+
+export type ClusterResults = {
+  joins?: LoadRow[]
+  etcd?: EtcdRow
+  mix?: MixRow[]
+  bytes?: BytesRow[]
+  outages: OutageRow[]
+  moves?: MoveRow
+  transfer?: TransferRow
+  /** The measurements that were skipped, each with the reason. */
+  missing: string[]
+}
+
+const MIN_JOINS_PER_SECOND = 100_000
+const MAX_JOIN_US = 11
+const MAX_JOIN_36K_US = 18
+const MAX_JOIN_36K_P99_MS = 10
+const MIN_TIMES_ETCD = 10
+const MIN_MIX_RATIO = 0.85
+const MAX_CHANGE_BYTES = 40
+const MAX_REFRESH_BYTES = 4
+const MISSED = 2
+const OUTAGE_BEYOND_MS = 100
+const MAX_MOVE_MS = 50
+const MIN_TRANSFER_RATIO = 0.5
+const MAX_PAUSE_MS = 50
+
+export function clusterGoals(results: ClusterResults): Goal[] {
+  const { joins = [], etcd, mix = [], bytes = [], outages, moves, transfer } = results
+  const goals: Goal[] = []
+  // Use the better of the two saturated rows (leader only, or all replicas), because clients can choose.
+  const saturated = joins.filter(({ name }) => name.startsWith('saturated'))
+  const paced = joins.filter(({ name }) => !name.startsWith('saturated'))
+  const best = Math.max(...saturated.map((row) => row.joinsPerSecond))
+  if (saturated.length > 0) {
+    goals.push(goalAtLeast('first joins', best, MIN_JOINS_PER_SECOND, 'a second'))
+    goals.push(
+      goalAtMost(
+        'first joins: CPU, three processes',
+        Math.min(...saturated.map((r) => r.cpuUsPerJoin)),
+        MAX_JOIN_US,
+        'us',
+      ),
+    )
+  }
+  for (const row of paced) {
+    goals.push(goalAtMost(`${row.name}: CPU`, row.cpuUsPerJoin, MAX_JOIN_36K_US, 'us'))
+    goals.push(goalAtMost(`${row.name}: p99`, row.p99Ms, MAX_JOIN_36K_P99_MS, 'ms'))
+  }
+  if (saturated.length > 0 && etcd !== undefined)
+    goals.push(goalAtLeast("first joins / etcd's puts", best / etcd.putsPerSecond, MIN_TIMES_ETCD, 'x'))
+  for (const { name, ratio } of mix)
+    goals.push(
+      goalAtLeast(`mix, ${name}: answers a CPU second / a single replica's`, ratio, MIN_MIX_RATIO, 'x'),
+    )
+  // Use the rows in which the leader receives the requests. A request to a follower crosses a link once more.
+  for (const { name, logBytes, linkBytes } of bytes.filter((row) => row.name.endsWith('the leader'))) {
+    const limit = name.startsWith('a change') ? MAX_CHANGE_BYTES : MAX_REFRESH_BYTES
+    goals.push(goalAtMost(`${name}: in the log`, logBytes, limit, 'bytes'))
+    goals.push(goalAtMost(`${name}: on a link`, linkBytes, limit, 'bytes'))
+  }
+  for (const { keepaliveMs, joinsSilentMs } of outages)
+    goals.push(
+      goalAtMost(
+        `leader killed, keepalive ${keepaliveMs} ms: worst silence beyond detection`,
+        Math.max(...joinsSilentMs) - MISSED * keepaliveMs,
+        OUTAGE_BEYOND_MS,
+        'ms',
+      ),
+    )
+  if (moves !== undefined) {
+    goals.push(goalAtMost('planned moves: unanswered', moves.unanswered, 0, 'requests'))
+    goals.push(goalAtMost('planned moves: worst added wait', Math.max(...moves.addedMs), MAX_MOVE_MS, 'ms'))
+  }
+  if (transfer !== undefined) {
+    const { millions, sentMBs, plainMBs, sendingPauseMs, takingPauseMs } = transfer
+    goals.push(
+      goalAtLeast(
+        `transfer of ${millions}M peers / a plain TCP copy`,
+        sentMBs / plainMBs,
+        MIN_TRANSFER_RATIO,
+        'x',
+      ),
+    )
+    goals.push(goalAtMost('transfer: longest pause while sending', sendingPauseMs, MAX_PAUSE_MS, 'ms'))
+    goals.push(
+      goalAtMost('transfer: longest pause while taking the snapshot', takingPauseMs, MAX_PAUSE_MS, 'ms'),
+    )
+  }
+  return goals
+}
+
+const loadCells = (row: LoadRow, name = row.name): string[] => [
+  ...[
+    name,
+    short(row.answersPerSecond),
+    short(row.joinsPerSecond),
+    fixed(row.cpuUs),
+    fixed(row.cpuUsPerJoin),
+  ],
+  ...[fixed(row.clusterCores), fixed(row.generatorCores), fixed(row.p50Ms, 1), fixed(row.p99Ms, 1)],
+  ...[`${fixed(row.loss * 100, 2)} %`, short(row.heldBack)],
+]
+const OTHER = '  the other tree'
+const LOAD_HEAD = [
+  ...['answers/s', 'joins/s', 'CPU us', 'CPU us/join', 'cores', 'generator', 'p50 ms', 'p99 ms', 'lost'],
+  'held back',
+]
+const ms = (values: readonly number[]): string[] => [fixed(median(values), 0), fixed(Math.max(...values), 0)]
+
+export function printCluster(results: ClusterResults): string {
+  const { joins, etcd, mix, bytes, outages, moves, transfer } = results
+  const parts: string[] = []
+  if (joins !== undefined) parts.push(joinsTable(joins))
+  if (etcd !== undefined)
+    parts.push(
+      table(
+        [
+          'etcd, three members, 64-byte puts',
+          'puts/s',
+          'CPU us',
+          'cores',
+          'generator',
+          'p50 ms',
+          'p99 ms',
+          'failed',
+        ],
+        [
+          [
+            ...[
+              'gRPC, 512 at once',
+              short(etcd.putsPerSecond),
+              fixed(etcd.cpuUs, 0),
+              fixed(etcd.clusterCores),
+            ],
+            ...[fixed(etcd.generatorCores), fixed(etcd.p50Ms, 1), fixed(etcd.p99Ms, 1), String(etcd.failed)],
+          ],
+        ],
+      ),
+    )
+  if (mix !== undefined) parts.push(mixTable(mix))
+  if (bytes !== undefined)
+    parts.push(
+      table(
+        ['bytes', 'in the log', 'on a link', 'counted'],
+        bytes.map(({ name, logBytes, linkBytes, count }) => [
+          name,
+          fixed(logBytes),
+          fixed(linkBytes),
+          short(count),
+        ]),
+      ),
+    )
+  if (outages.length > 0)
+    parts.push(
+      table(
+        [
+          'leader killed, ms at the others',
+          'kills',
+          'detection',
+          'joins: median',
+          'worst',
+          'any answer: median',
+          'worst',
+          'unanswered',
+        ],
+        outages.map((row) => [
+          ...[
+            `keepalive ${row.keepaliveMs} ms`,
+            String(row.kills),
+            String(MISSED * row.keepaliveMs),
+            ...ms(row.joinsSilentMs),
+            ...ms(row.silentMs),
+          ],
+          `${row.unanswered} of ${row.asked}`,
+        ]),
+      ),
+    )
+  if (moves !== undefined)
+    parts.push(
+      table(
+        [
+          'leadership moved, ms',
+          'moves',
+          'longest wait: median',
+          'worst',
+          'before: median',
+          'worst',
+          'unanswered',
+        ],
+        [
+          [
+            ...['planned', String(moves.moves), ...ms(moves.longestMs), ...ms(moves.quietMs)],
+            `${moves.unanswered} of ${moves.asked}`,
+          ],
+        ],
+      ),
+    )
+  if (transfer !== undefined) parts.push(transferTable(transfer))
+  return parts.map((part) => `\n${part}\n`).join('')
+}
+
+function joinsTable(joins: readonly LoadRow[]): string {
+  const cells = joins.flatMap((row) => [
+    loadCells(row),
+    ...(row.beside ? [loadCells(row.beside, OTHER)] : []),
+  ])
+  const lines = [table(['first joins, three replicas', ...LOAD_HEAD], cells), '']
+  for (const row of joins) {
+    const threads = Object.entries(row.threads).map(([name, us]) => `${name} ${fixed(us)}`)
+    lines.push(`  ${row.name}, us an answer by thread: ${threads.join(', ')}`)
+    if (row.beside === undefined) continue
+    const [cpu, p99] = [paired(row, row.beside, 'cpuUs'), paired(row, row.beside, 'p99Ms')]
+    lines.push(`    of the other tree's, round by round: CPU ${fixed(cpu)}, p99 ${fixed(p99)}`)
+  }
+  return lines.join('\n')
+}
+
+function mixTable(mix: readonly MixRow[]): string {
+  const cellsOf = ({ cluster, single, ratio, beside }: MixRow, name: string): string[][] => [
+    [...loadCells(cluster, `${name}, three`), fixed(ratio)],
+    [...loadCells(single, `${name}, one`), ''],
+    ...(beside === undefined ? [] : cellsOf(beside, OTHER)),
+  ]
+  const cells = mix.flatMap((row) => cellsOf(row, row.name))
+  return table(['95 refreshes, 4 joins, 1 scrape', ...LOAD_HEAD, 'ratio'], cells)
+}
+
+const transferTable = (row: TransferRow): string =>
+  table(
+    [
+      'full transfer',
+      'MB',
+      'MB/s',
+      'plain copy',
+      'share',
+      'bare TLS',
+      'bare disk',
+      'pause: sending',
+      'taking',
+      'without',
+      'restored s',
+    ],
+    [
+      [
+        ...[`${row.millions}M peers`, fixed(row.megabytes, 0), fixed(row.sentMBs, 0), fixed(row.plainMBs, 0)],
+        ...[fixed(row.sentMBs / row.plainMBs), fixed(row.bareTlsMBs, 0), fixed(row.bareDiskMBs, 0)],
+        ...[fixed(row.sendingPauseMs, 1), fixed(row.takingPauseMs, 1)],
+        ...[fixed(row.alonePauseMs, 1), fixed(row.restoredSeconds, 1)],
+      ],
+    ],
+  )

@@ -1,0 +1,32 @@
+// Pins a benchmark's load generator to the last CPU core, so that it does not compete with the server.
+// Requires Linux, taskset and at least two cores.
+
+import { spawn, spawnSync } from 'node:child_process'
+import { cpus } from 'node:os'
+import { hasProgram } from './processes.ts'
+
+/** Flag that marks the re-executed, pinned process. */
+export const PINNED = '--pinned'
+
+export const canPin = (): boolean =>
+  process.platform === 'linux' && cpus().length > 1 && hasProgram('taskset')
+
+/**
+ * Re-executes `program` on the last core and returns its exit code. `priority` also gives it a new session
+ * with a higher scheduler weight.
+ */
+export function pin(program: string, args: readonly string[], priority = false): Promise<number> {
+  // availableParallelism() would return 1 in a process that is already pinned.
+  const core = String(cpus().length - 1)
+  const own = ['taskset', '-c', core, process.execPath, program, PINNED, ...args]
+  const raise = 'echo -17 > /proc/self/autogroup 2>/dev/null; exec "$@"'
+  const command = priority ? ['setsid', '-w', 'sh', '-c', raise, 'sh', ...own] : own
+  const child = spawn(command[0]!, command.slice(1), { stdio: 'inherit' })
+  for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => child.kill(signal))
+  return new Promise((done) => child.once('exit', (code) => done(code ?? 1)))
+}
+
+/** Lets this process and its future children use all cores again. */
+export function unpin(): void {
+  if (canPin()) spawnSync('taskset', ['-a', '-c', '-p', `0-${cpus().length - 1}`, String(process.pid)])
+}

@@ -1,0 +1,71 @@
+// Tests the in-kernel generator against a minimal tracker on an ordinary socket. Its frames must pass the
+// kernel's validation, and wrong responses must be detected. The file re-executes itself at both ends of a
+// veth pair.
+
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { test } from 'node:test'
+import { ANNOUNCE, CONNECT, ERROR } from '@skep/wire/udp-tracker.ts'
+import { buildModel } from '../../generator/model.ts'
+import { hasProgram } from '../common/processes.ts'
+import { KernelLoad } from './kernel-load.ts'
+import { type Cable, cableOf, PORT, runInClientNamespace } from './veth.ts'
+
+const SELF = [process.execPath, import.meta.filename]
+/** The test tracker's responses for a swarm that has one leecher. */
+const RESPONSES = {
+  right: { action: ANNOUNCE, leechers: 1 },
+  miscounted: { action: ANNOUNCE, leechers: 2 },
+  error: { action: ERROR, leechers: 1 },
+}
+const MAX_ROUNDS = 200
+const cablesOf = (owner: string) =>
+  Object.entries(RESPONSES).map(([name, answer], i) => ({ name, answer, cable: cableOf(Number(owner), i) }))
+
+async function serve({ client, server }: Cable, { action, leechers }: typeof RESPONSES.right): Promise<void> {
+  const socket = createSocket('udp4', (request, { address, port }) => {
+    const answer = Buffer.alloc(20)
+    answer.writeInt32BE(request.readInt32BE(8) === CONNECT ? CONNECT : action)
+    request.copy(answer, 4, 12, 16)
+    answer.writeInt32BE(leechers, 12)
+    if (address === client.address) socket.send(answer, port, address)
+  })
+  await once(socket.bind(PORT, server.address), 'listening')
+}
+
+async function runClient(owner: string): Promise<void> {
+  const cables = cablesOf(owner)
+  const server = spawn('ip', ['netns', 'exec', cables[0]!.cable.server.namespace, ...SELF, 'server', owner])
+  process.on('exit', () => server.kill())
+  await once(server.stdout, 'data')
+  const model = buildModel({ torrents: 1, peers: 1, skew: 1, seeders: 0, seed: 1 })
+  for (const { name, cable } of cables) {
+    const load = await KernelLoad.open(cable, model)
+    let [verified, faults] = [0, 0]
+    for (let n = 0; n < MAX_ROUNDS && verified + faults === 0; n++)
+      ({ verified, faults } = await load.saturate(1, 20, []))
+    assert.deepEqual([verified > 0, faults > 0], [name !== 'error', name !== 'right'], name)
+  }
+  process.exit(0)
+}
+
+const [role, owner = ''] = process.argv.slice(2)
+if (role === 'client') await runClient(owner)
+else if (role === 'server') {
+  for (const { cable, answer } of cablesOf(owner)) await serve(cable, answer)
+  process.stdout.write('ready')
+} else {
+  const skip =
+    !(process.getuid?.() === 0 && hasProgram('ip') && hasProgram('ethtool')) &&
+    'it needs root, ip and ethtool'
+  test('accepts correct responses to kernel-generated frames, and flags wrong counts and errors', {
+    skip,
+  }, () => {
+    assert.equal(
+      runInClientNamespace(Object.keys(RESPONSES).length, [...SELF, 'client', String(process.pid)]),
+      0,
+    )
+  })
+}

@@ -1,0 +1,169 @@
+// Entry point of `npm run bench:engines`. Compares ordinary sockets with AF_XDP over veth pairs between
+// network namespaces: CPU cost per response, including the kernel's receive path, and throughput during a
+// flood. The results are not comparable with `npm run bench:rivals`, which uses loopback.
+
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
+import { parseOr } from '@skep/cli/complain.ts'
+import { measure } from '../../generator/measure.ts'
+import { buildModel } from '../../generator/model.ts'
+import { short } from '../../stats/table.ts'
+import { hasProgram } from '../common/processes.ts'
+import { machine, saveResult } from '../common/results.ts'
+import { baseWork } from '../rivals/setup.ts'
+import { FLOOD_TIMES, NUMWANT } from './kernel-load.ts'
+import { costTable, floodTable, type Series } from './report.ts'
+import { buildsOf, type Entrant, isTree, startEntrant } from './trackers.ts'
+import { cableOf, runInClientNamespace } from './veth.ts'
+
+const ROWS = ['card', 'clients', 'flood']
+/** JIT warm-up before the first round, warm-up before each round, and the length of a round. */
+const [COMPILE_MS, WARM_MS, ROUND_MS] = [1500, 100, 400]
+/**
+ * The kernel-side generator starts no burst while this many announces are unanswered. It is enough to keep a
+ * worker busy.
+ */
+const WINDOW = 512
+const HONEST_PER_SECOND = [20_000, 50_000]
+/** A flood round lasts much longer than any buffer can absorb. */
+const [FLOOD_MS, MAX_FLOOD_ROUNDS] = [1000, 3]
+
+function readRows(text: string): string[] {
+  const names = text.split(',')
+  if (names.every((name) => ROWS.includes(name))) return names
+  throw new InvalidArgumentError(`rows are ${ROWS.join(', ')}`)
+}
+
+function addTree(tree: string, trees: readonly string[] = []): string[] {
+  if (isTree(tree)) return [...trees, tree]
+  throw new InvalidArgumentError('it is no tree of ours with its packages (npm ci there)')
+}
+
+function readEngine(name: string): string {
+  if (name === 'xdp') return name
+  throw new InvalidArgumentError('only xdp has a benchmark of its own')
+}
+
+const command = newCommand('npm run bench:engines --', 'What an answer costs by sockets and by AF_XDP.')
+  .option('--rounds <n>', 'interleaved rounds', wholeNumber(1), 15)
+  .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, readRows, ROWS)
+  .option('--beside <tree>', 'also another tree of ours with its packages, by sockets; repeatable', addTree)
+  .option('--torrents <n>', 'in the table', wholeNumber(1), 10_000)
+  .option('--peers <n>', 'in the table', wholeNumber(1), 100_000)
+  .option('--save', 'keep tables and raw figures in load/results')
+  .option('--udp-engine <xdp>', 'changes nothing: by this option npm run bench leads here', readEngine)
+  .option('--inside <pid>', "internal: at the clients' end of the cables of this process", wholeNumber(1))
+  .addHelpText(
+    'after',
+    '\nNeeds Linux 6.6, root, ip and ethtool.\nExit codes: 0 measured, 1 a wrong answer, 64 usage, 77 not to be had here.',
+  )
+
+type Options = {
+  rounds: number
+  rows: readonly string[]
+  beside?: readonly string[]
+  torrents: number
+  peers: number
+  save?: boolean
+  inside?: number
+}
+type Row = { readonly title: string; readonly table: string; readonly series: Series }
+
+const log = (line: string): void => void process.stderr.write(`${line}\n`)
+
+async function compare(options: Options, commandLine: string): Promise<number> {
+  const { torrents, peers } = options
+  const model = buildModel({ torrents, peers, skew: 1, seeders: 0.5, seed: 1 })
+  const folder = mkdtempSync(join(tmpdir(), 'skep-engines-'))
+  const all: Entrant[] = []
+  try {
+    for (const [i, build] of buildsOf(options.beside ?? []).entries()) {
+      all.push(await startEntrant(build, cableOf(options.inside!, i), model, folder))
+      log(`${build.name}: ready`)
+    }
+    process.stdout.write(`\n${machine()}\n`)
+    const rows: Row[] = []
+    for await (const row of measureRows(all, options)) {
+      process.stdout.write(`\n${row.title}\n${row.table}\n`)
+      rows.push(row)
+    }
+    const text = rows.map(({ title, table }) => `${title}\n${table}`).join('\n\n')
+    const raw = rows.map(({ title, series }) => ({ title, series }))
+    if (options.save === true)
+      log(
+        `kept in ${saveResult('engines', { title: 'Sockets and AF_XDP', command: commandLine, text, raw })}`,
+      )
+    const rounds = rows.flatMap(({ series }) => series.flatMap((entrant) => entrant.rounds))
+    return rounds.some(({ faults }) => faults > 0) ? 1 : 0
+  } finally {
+    await Promise.all(all.map(({ server }) => server.stop()))
+    rmSync(folder, { recursive: true, force: true })
+  }
+}
+
+async function* measureRows(all: readonly Entrant[], { rows, rounds }: Options): AsyncGenerator<Row> {
+  for (const { kernel } of all) await kernel.saturate(WINDOW, COMPILE_MS, [])
+  if (rows.includes('card')) {
+    const series = await interleave(all, rounds, async ({ kernel, pids }) => {
+      await kernel.saturate(WINDOW, WARM_MS, [])
+      return await kernel.saturate(WINDOW, ROUND_MS, pids)
+    })
+    yield { title: `Frames as from a network card, ${rounds} rounds`, table: costTable(series), series }
+  }
+  if (rows.includes('clients')) {
+    const work = baseWork(NUMWANT)
+    // Warm up again, because scrapes and connects trigger recompilation.
+    for (const { generator } of all) {
+      await generator.connect(work.timeoutMs)
+      await generator.run(work, COMPILE_MS)
+      await generator.drain(work, 200)
+    }
+    const series = await interleave(all, rounds, async ({ generator, pids }) => {
+      await generator.connect(work.timeoutMs)
+      const round = await measure(generator, work, { warmMs: WARM_MS, ms: ROUND_MS, pids })
+      await generator.drain(work, 200)
+      return { ...round, verified: round.answers }
+    })
+    yield { title: `Clients with ordinary sockets, ${rounds} rounds`, table: costTable(series), series }
+  }
+  for (const honest of rows.includes('flood') ? HONEST_PER_SECOND : []) {
+    const count = Math.min(rounds, MAX_FLOOD_ROUNDS)
+    const series = await interleave(all, count, ({ kernel, pids }) => kernel.flood(honest, FLOOD_MS, pids))
+    const title = `${short(honest)} honest announces a second among ${short(honest * FLOOD_TIMES)} forged ones`
+    yield { title: `${title}, ${count} rounds`, table: floodTable(series), series }
+  }
+}
+
+/**
+ * Runs `count` rounds, reversing the order each time so that drift in the machine's speed favors no build.
+ */
+async function interleave<R>(
+  all: readonly Entrant[],
+  count: number,
+  round: (entrant: Entrant) => Promise<R>,
+): Promise<Series<R>> {
+  const series = all.map(({ name }) => ({ name, rounds: [] as R[] }))
+  const order = [...all.keys()]
+  for (let n = 0; n < count; n++, order.reverse())
+    for (const i of order) series[i]!.rounds.push(await round(all[i]!))
+  return series
+}
+
+async function main(args: string[]): Promise<number> {
+  const exitCode = parseOr(command, args)
+  if (exitCode !== null) return exitCode
+  const options = command.opts<Options>()
+  if (options.inside !== undefined)
+    return await compare(options, ['npm run bench:engines --', ...args.slice(2)].join(' '))
+  if (process.getuid?.() !== 0 || !hasProgram('ip') || !hasProgram('ethtool')) {
+    log('it needs Linux, root, ip (iproute2) and ethtool')
+    return 77
+  }
+  const again = [process.execPath, fileURLToPath(import.meta.url), '--inside', String(process.pid), ...args]
+  return runInClientNamespace(buildsOf(options.beside ?? []).length, again)
+}
+
+process.exit(await main(process.argv.slice(2)))

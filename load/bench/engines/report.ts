@@ -1,0 +1,53 @@
+// Formats the result tables of `npm run bench:engines`. Ratios are computed between interleaved rounds.
+
+import { fixed, median, medianInterval, short, table } from '../../stats/table.ts'
+import type { KernelRound } from './kernel-load.ts'
+
+type Round = Pick<KernelRound, 'answersPerSecond' | 'loss' | 'cpuUs' | 'threads' | 'verified' | 'faults'>
+/** The rounds of each build under one load. AF_XDP is first. */
+export type Series<R = Round> = readonly { readonly name: string; readonly rounds: readonly R[] }[]
+
+export function costTable(series: Series): string {
+  const xdp = series[0]!.rounds
+  const rows = series.map(({ name, rounds }) => {
+    const cpuUs = median(rounds.map((round) => round.cpuUs))
+    const ratios = rounds.map((round, i) => round.cpuUs / xdp[i]!.cpuUs)
+    const [low, high] = medianInterval(ratios)
+    return [
+      name,
+      ...[cpuUs, threadUs(rounds, 'napi/'), threadUs(rounds, 'skep-udp')].map((us) => fixed(us)),
+      ...[1e6 / cpuUs, median(rounds.map((round) => round.answersPerSecond))].map(short),
+      fixed(median(rounds.map(({ loss }) => 100 * loss)), 1),
+      wrongOf(rounds),
+      rounds === xdp ? '' : `${fixed(median(ratios))} (${fixed(low)} to ${fixed(high)})`,
+    ]
+  })
+  const costs = ['CPU us an answer', 'receiving', 'worker', 'answers a core']
+  return table(['engine', ...costs, 'seen/s', '% lost', 'wrong', 'AF_XDP / this (95 %)'], rows)
+}
+
+export function floodTable(series: Series<KernelRound>): string {
+  const rows = series.map(({ name, rounds }) => {
+    const shares = rounds.map(({ loss }) => 100 * (1 - loss))
+    return [
+      name,
+      short(median(rounds.map((round) => round.askedPerSecond))),
+      ...[median(shares), Math.min(...shares), Math.max(...shares)].map((share) => fixed(share, 1)),
+      fixed(median(rounds.map((round) => (round.cpuUs * round.answersPerSecond) / 1e6))),
+      wrongOf(rounds),
+    ]
+  })
+  return table(['engine', 'honest/s sent', '% answered', 'least', 'most', 'cores', 'wrong'], rows)
+}
+
+const sum = (values: readonly number[]): number => values.reduce((all, value) => all + value, 0)
+
+const threadUs = (rounds: readonly Round[], prefix: string): number =>
+  median(
+    rounds.map(({ threads }) =>
+      sum(Object.entries(threads).map(([name, us]) => (name.startsWith(prefix) ? us : 0))),
+    ),
+  )
+
+const wrongOf = (rounds: readonly Round[]): string =>
+  `${sum(rounds.map(({ faults }) => faults))} of ${short(sum(rounds.map(({ verified }) => verified)))}`

@@ -1,0 +1,97 @@
+// Starts the trackers of `npm run bench:engines`: this checkout with each UDP engine, and other checkouts
+// with sockets. Each has its own veth pair and the same peers. It is an error if AF_XDP falls back to
+// sockets.
+
+import { existsSync, readFileSync } from 'node:fs'
+import { basename, join, resolve } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { Generator } from '../../generator/generator.ts'
+import type { Model } from '../../generator/model.ts'
+import { defaultSources, openSources } from '../../generator/target.ts'
+import { readConfigurationReference } from '../common/checkout.ts'
+import { type Server, startServer } from '../common/processes.ts'
+import { baseWork } from '../rivals/setup.ts'
+import { KernelLoad, NUMWANT } from './kernel-load.ts'
+import { type Cable, CLIENT_CORE, PORT, pinReceiver, SERVER_CORE } from './veth.ts'
+
+const ROOT = fileURLToPath(new URL('../../..', import.meta.url))
+const SOURCES = 8
+const READY_MS = 60_000
+const PRELOAD_MS = 120_000
+/** Each flag is passed only if the checkout's configuration reference lists it. */
+const FLAGS = {
+  '--udp-port': String(PORT),
+  '--http-port': '0',
+  '--control-port': '0',
+  '--replica-port': '0',
+  '--health-port': '0',
+  '--proxied-udp-port': '0',
+  '--udp-workers': '1',
+  '--peer-details': 'off',
+  '--allow-private-ips': 'on',
+  '--flood-threshold': '0',
+}
+
+type Build = { readonly name: string; readonly root: string; readonly node: string; readonly xdp: boolean }
+
+export type Entrant = {
+  readonly name: string
+  readonly server: Server
+  readonly generator: Generator
+  readonly kernel: KernelLoad
+  /** PIDs of the tracker and of its NAPI thread. */
+  readonly pids: readonly number[]
+}
+
+const nodeOf = (tree: string): string => resolve(tree, 'node_modules/.bin/node')
+export const isTree = (tree: string): boolean => existsSync(nodeOf(tree)) && existsSync(join(tree, 'skep.ts'))
+
+/**
+ * Returns the builds to compare, AF_XDP first. Other checkouts are named after their folders and use their
+ * own Node.js.
+ */
+export const buildsOf = (trees: readonly string[]): Build[] => [
+  { name: 'AF_XDP', root: ROOT, node: process.execPath, xdp: true },
+  { name: 'sockets', root: ROOT, node: process.execPath, xdp: false },
+  ...trees.map((root) => ({
+    name: `sockets of ${basename(resolve(root))}`,
+    root,
+    node: nodeOf(root),
+    xdp: false,
+  })),
+]
+
+export async function startEntrant(
+  build: Build,
+  cable: Cable,
+  model: Model,
+  folder: string,
+): Promise<Entrant> {
+  const { name } = build
+  const log = join(folder, `${cable.server.device}.log`)
+  const server = startServer(commandOf(build, cable, folder), { cores: SERVER_CORE, log })
+  const target = { address: cable.server.address, port: PORT, family: 4 as const }
+  const sources = await defaultSources(target, SOURCES)
+  const { io, homes, raw } = await openSources(target, sources, { engine: 'auto', answerBytes: 2048 })
+  const generator = new Generator(io, model, { homes, family: 4, raw, loaded: false, seed: 1 })
+  const missing = await Promise.race([generator.connect(READY_MS), server.ended])
+  if (missing !== 0)
+    throw new Error(`${name}: ${typeof missing === 'string' ? missing : 'no answer to connects'}`)
+  pinReceiver(cable.client, CLIENT_CORE)
+  const pids = [server.pid, pinReceiver(cable.server, SERVER_CORE)]
+  const left = await generator.preload({ ...baseWork(NUMWANT), window: 32 }, () => {}, PRELOAD_MS)
+  if (left > 0) throw new Error(`${name}: ${left} peers were never acknowledged`)
+  const logText = readFileSync(log, 'utf8')
+  if (logText.includes('not in force')) throw new Error(logText.trim())
+  return { name, server, generator, kernel: await KernelLoad.open(cable, model), pids }
+}
+
+function commandOf({ root, node, xdp }: Build, { server }: Cable, folder: string): string[] {
+  const reference = readConfigurationReference(root)
+  return [
+    ...['ip', 'netns', 'exec', server.namespace, node, join(root, 'skep.ts'), 'tracker'],
+    ...['--host', server.address, '--data-dir', join(folder, server.device)],
+    ...Object.entries(FLAGS).flatMap((flag) => (reference.includes(flag[0]) ? flag : [])),
+    ...(xdp ? ['--udp-engine', 'xdp', '--udp-interface', server.device] : []),
+  ]
+}

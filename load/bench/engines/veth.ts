@@ -1,0 +1,109 @@
+// Builds two isolated network namespaces, joined by one veth pair ("cable") per tracker. Both ends use
+// threaded NAPI, so that the kernel's receive work can be attributed to the client or the server.
+
+import { spawnSync } from 'node:child_process'
+import { readdirSync, readFileSync } from 'node:fs'
+import { cpus } from 'node:os'
+
+export const SERVER_CORE = '0'
+export const CLIENT_CORE = String(cpus().length - 1)
+export const PORT = 6969
+/**
+ * NAPI polling at the client end while responses arrive: the interval, and the number of empty polls before
+ * it stops.
+ */
+const [POLL_NANOSECONDS, EMPTY_POLLS] = [100_000, 50]
+
+type End = {
+  readonly namespace: string
+  readonly device: string
+  readonly address: string
+  readonly mac: string
+}
+/** A veth pair between the client and server namespaces. Its addresses are in a /16 of their own. */
+export type Cable = {
+  readonly client: End
+  readonly server: End
+  /**
+   * Device names of a second veth pair inside the client namespace, where packet-generator.ts generates its
+   * frames.
+   */
+  readonly feeder: readonly [string, string]
+}
+
+/**
+ * Returns the names and addresses of pair `i` for process `owner`. Device names are unique per run, because
+ * the kernel names NAPI threads after them.
+ */
+export function cableOf(owner: number, i: number): Cable {
+  const end = (side: string, host: number): End => ({
+    namespace: `skep-bench-${owner}-${side}`,
+    device: `${side}${owner.toString(36)}_${i}`,
+    address: `10.${100 + i}.0.${host}`,
+    mac: `02:00:00:00:00:0${host}`,
+  })
+  return { client: end('c', 1), server: end('s', 2), feeder: [`feed${i}`, `fed${i}`] }
+}
+
+/**
+ * Creates `count` veth pairs, runs `command` in the client namespace on the client core, and returns its exit
+ * code.
+ */
+export function runInClientNamespace(count: number, command: readonly string[]): number {
+  const { client, server } = cableOf(process.pid, 0)
+  try {
+    for (const { namespace } of [client, server]) {
+      run(`ip netns add ${namespace}`)
+      run(`ip -n ${namespace} link set lo up`)
+    }
+    for (let i = 0; i < count; i++) createCable(cableOf(process.pid, i))
+    const all = ['netns', 'exec', client.namespace, 'taskset', '-c', CLIENT_CORE, ...command]
+    return spawnSync('ip', all, { stdio: 'inherit' }).status ?? 1
+  } finally {
+    for (const { namespace } of [client, server]) spawnSync('ip', ['netns', 'del', namespace])
+  }
+}
+
+function createCable({ client, server, feeder }: Cable): void {
+  run(`ip -n ${client.namespace} link add ${feeder[0]} type veth peer name ${feeder[1]}`)
+  for (const device of feeder) run(`ip -n ${client.namespace} link set ${device} up`)
+  const peer = `peer name ${server.device} netns ${server.namespace}`
+  run(`ip -n ${client.namespace} link add ${client.device} type veth ${peer}`)
+  for (const end of [client, server]) {
+    const { namespace, device, address, mac } = end
+    run(`ip -n ${namespace} addr add ${address}/16 dev ${device}`)
+    run(`ip -n ${namespace} link set ${device} address ${mac} up`)
+    // A veth device uses NAPI, like a real NIC, only if GRO is on and its peer has segmentation offload off.
+    run(`ip netns exec ${namespace} ethtool -K ${device} gro on tso off gso off tx off`)
+    set(end, 'threaded', 1)
+  }
+  // Poll at the client end. Otherwise the server would pay for waking the client's core, which a real NIC
+  // does not require.
+  set(client, 'gro_flush_timeout', POLL_NANOSECONDS)
+  set(client, 'napi_defer_hard_irqs', EMPTY_POLLS)
+}
+
+const set = ({ namespace, device }: End, name: string, value: number): void =>
+  run(`ip netns exec ${namespace} tee /sys/class/net/${device}/${name}`, String(value))
+
+/** Pins the NAPI thread of this end to a core, and returns its PID. */
+export function pinReceiver({ device }: End, core: string): number {
+  for (const pid of readdirSync('/proc').filter((name) => /^\d+$/.test(name))) {
+    let name = ''
+    try {
+      name = readFileSync(`/proc/${pid}/comm`, 'utf8')
+    } catch {}
+    if (!name.startsWith(`napi/${device}-`)) continue
+    run(`taskset -c -p ${core} ${pid}`)
+    // Give it real-time priority, so that it preempts processes as a NIC interrupt does.
+    run(`chrt -f -p 1 ${pid}`)
+    return Number(pid)
+  }
+  throw new Error(`the kernel has no thread for ${device}`)
+}
+
+function run(line: string, input = ''): void {
+  const [program, ...args] = line.split(' ') as [string, ...string[]]
+  const { status, stderr, error } = spawnSync(program, args, { encoding: 'utf8', input })
+  if (status !== 0) throw new Error(`${line}: ${error?.message ?? stderr.trim()}`)
+}

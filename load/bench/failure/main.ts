@@ -1,0 +1,107 @@
+// Entry point of `npm run bench:failure`. Measures what clients experience during cluster faults, such as a
+// killed or partitioned leader, a paused follower or a rolling restart. An open-loop load at a fixed rate
+// goes to the ready replicas, and every response is checked against the acknowledged history.
+
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
+import { parseOr } from '@skep/cli/complain.ts'
+import { canNamespace, runInNamespaces } from '@skep/testing/harness/namespaces.ts'
+import { buildNetwork, hubAddresses } from '@skep/testing/harness/network.ts'
+import { machine, saveResult } from '../common/results.ts'
+import { plotTimeline, printFailures } from './report.ts'
+import { type BenchmarkResult, runBenchmark } from './run.ts'
+import { SCENES } from './scenarios.ts'
+
+const CLIENTS = 24
+
+type Options = {
+  replicas: readonly number[]
+  rate: number
+  scenes: readonly string[]
+  times: number
+  keepalive: number
+  save?: boolean
+  inside?: string
+}
+
+const readSizes = (text: string): number[] =>
+  text.split(',').map((one) => {
+    if (!['3', '5'].includes(one)) throw new InvalidArgumentError('clusters have 3 or 5 replicas')
+    return Number(one)
+  })
+const readScenes = (text: string): string[] =>
+  text.split(',').map((name) => {
+    if (!(name in SCENES)) throw new InvalidArgumentError(`there are ${Object.keys(SCENES).join(', ')}`)
+    return name
+  })
+
+const command = newCommand(
+  'npm run bench:failure --',
+  'What clients see while a cluster is being hurt; see docs/performance/benchmarks.md.',
+)
+  .option('--replicas <sizes>', 'clusters of so many', readSizes, [3, 5])
+  .option('--rate <n>', 'requests a second, over all clients', wholeNumber(50, 5000), 1000)
+  .option('--scenes <names>', 'only these', readScenes, Object.keys(SCENES))
+  .option('--times <n>', 'each scene so often', wholeNumber(1, 100), 3)
+  .option('--keepalive <ms>', 'between keepalives; an election begins after two', wholeNumber(50, 5000), 200)
+  .option('--save', 'keep table, plots and raw figures in load/results')
+  .option('--inside <folder>', 'internal: in a network of its own')
+  .addHelpText(
+    'after',
+    '\nEach replica has a host of its own: this needs root.\nExit codes: 0 measured, 1 a wrong answer or a cluster that did not heal, 64 usage, 77 no root.',
+  )
+
+const log = (line: string): void => void process.stderr.write(`${line}\n`)
+
+async function run(options: Options, commandLine: string): Promise<number> {
+  const maxReplicas = Math.max(...options.replicas)
+  const hosts = await buildNetwork(Array.from({ length: maxReplicas }, (_, i) => `host ${i}`))
+  const sources = hubAddresses(CLIENTS)
+  const results: BenchmarkResult[] = []
+  for (const count of options.replicas) {
+    log(`== ${count} replicas, ${options.rate} requests a second`)
+    const folder = join(options.inside!, `of-${count}`)
+    mkdirSync(folder)
+    const { scenes, times, rate, keepalive: keepaliveMs } = options
+    results.push(
+      await runBenchmark({
+        ...{ folder, scenes, times, rate, keepaliveMs, sources, say: log },
+        hosts: hosts.slice(0, count),
+      }),
+    )
+  }
+  const text = printFailures(results)
+  process.stdout.write(`\n${machine()}\n${text}`)
+  if (options.save === true) {
+    const pictures = Object.fromEntries(
+      results.map((one) => [`failure-${one.replicas}.svg`, plotTimeline(one)]),
+    )
+    const title = 'What clients see while a cluster is being hurt'
+    log(`kept in ${saveResult('failure', { title, command: commandLine, text, raw: results, pictures })}`)
+  }
+  return results.some(({ wrong }) => wrong.length > 0) ? 1 : 0
+}
+
+async function main(args: string[]): Promise<number> {
+  const bad = parseOr(command, args)
+  if (bad !== null) return bad
+  const options = command.opts<Options>()
+  const commandLine = ['npm run bench:failure --', ...args.filter((_, i) => args[i - 1] !== '--inside')]
+  if (options.inside !== undefined)
+    return run(options, commandLine.filter((arg) => arg !== '--inside').join(' '))
+  if (!canNamespace()) {
+    log('each replica gets a host of its own, which needs root and ip(8)')
+    return 77
+  }
+  const folder = mkdtempSync(join(tmpdir(), 'skep-failure-'))
+  try {
+    return await runInNamespaces(fileURLToPath(import.meta.url), [...args, '--inside', folder])
+  } finally {
+    rmSync(folder, { recursive: true, force: true })
+  }
+}
+
+process.exit(await main(process.argv.slice(2)))

@@ -1,0 +1,34 @@
+// Tests the client-side statistics against hand-computed values.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Outcome } from '@skep/testing/harness/cluster/client.ts'
+import { clientStats } from './record.ts'
+
+/** Returns one request per client every 100 ms. The `silent` clients get no responses between 1 s and 2 s. */
+const asked = (silent: readonly string[]): Outcome[] =>
+  ['a', 'b', 'c'].flatMap((source) =>
+    Array.from({ length: 30 }, (_, i) => {
+      const sentMs = 10_000 + i * 100
+      const answered = !silent.includes(source) || i < 10 || i >= 20
+      return { source, replica: 'r0', change: true, sentMs, answeredMs: answered ? sentMs + 5 : undefined }
+    }),
+  )
+
+test('counts unanswered requests in the second in which they were sent', () => {
+  const { asked: all, unanswered, seconds, mostMs } = clientStats(asked(['a', 'b']), 10_000, 13_000)
+  assert.deepEqual([all, unanswered, mostMs], [90, 20, 5])
+  assert.deepEqual(
+    seconds.map(({ answered, unanswered }) => [answered, unanswered]),
+    [
+      [30, 0],
+      [10, 20],
+      [30, 0],
+    ],
+  )
+})
+
+test('measures response gaps per client, not over all clients', () => {
+  assert.deepEqual(clientStats(asked(['a']), 10_000, 13_000).silentMs, [100, 1100])
+  assert.deepEqual(clientStats(asked(['a', 'b']), 10_000, 13_000).silentMs, [1100, 1100])
+})

@@ -1,0 +1,58 @@
+// Computes latency and availability statistics, overall and per second, from recorded requests. All times are
+// milliseconds on the recorder's clock.
+
+import type { Outcome } from '@skep/testing/harness/cluster/client.ts'
+import { quantile } from '../../stats/table.ts'
+import { longestSilence } from '../cluster/outage.ts'
+
+/** Statistics of the requests sent during one second. `mostMs` is the maximum latency. */
+export type Second = {
+  readonly second: number
+  readonly answered: number
+  readonly unanswered: number
+  readonly p50Ms: number
+  readonly p99Ms: number
+  readonly mostMs: number
+}
+
+export type ClientStats = {
+  readonly asked: number
+  readonly unanswered: number
+  readonly p50Ms: number
+  readonly p99Ms: number
+  readonly mostMs: number
+  /** The median and the maximum, over all clients, of each client's longest gap between responses. */
+  readonly silentMs: readonly [median: number, worst: number]
+  readonly seconds: readonly Second[]
+}
+
+const latencies = (of: readonly Outcome[]): number[] =>
+  of.flatMap(({ sentMs, answeredMs }) => (answeredMs === undefined ? [] : [answeredMs - sentMs]))
+
+/** Returns statistics for the requests sent from `fromMs` up to `toMs`. */
+export function clientStats(all: readonly Outcome[], fromMs: number, toMs: number): ClientStats {
+  const sent = all.filter(({ sentMs }) => sentMs >= fromMs && sentMs < toMs)
+  const took = latencies(sent)
+  const clients = [...Map.groupBy(all, ({ source }) => source).values()].map((theirs) =>
+    longestSilence(
+      theirs.flatMap(({ answeredMs }) => answeredMs ?? []),
+      fromMs,
+      toMs,
+    ),
+  )
+  const bySecond = Map.groupBy(sent, ({ sentMs }) => Math.floor((sentMs - fromMs) / 1000))
+  const seconds = Array.from({ length: Math.ceil((toMs - fromMs) / 1000) }, (_, second): Second => {
+    const mine = bySecond.get(second) ?? []
+    const ms = latencies(mine)
+    return {
+      ...{ second, answered: ms.length, unanswered: mine.length - ms.length },
+      ...{ p50Ms: quantile(ms, 0.5), p99Ms: quantile(ms, 0.99), mostMs: quantile(ms, 1) },
+    }
+  })
+  return {
+    ...{ asked: sent.length, unanswered: sent.length - took.length },
+    ...{ p50Ms: quantile(took, 0.5), p99Ms: quantile(took, 0.99), mostMs: quantile(took, 1) },
+    silentMs: [quantile(clients, 0.5), quantile(clients, 1)],
+    seconds,
+  }
+}

@@ -1,0 +1,184 @@
+// Runs one cluster through the selected fault scenarios under open-loop load. Like a Kubernetes Service, it
+// routes clients to the replicas that passed their last readiness probe. The run fails if the cluster does
+// not recover.
+
+import { spawnSync } from 'node:child_process'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { ClusterClient, type Outcome, type ReplicaEndpoint } from '@skep/testing/harness/cluster/client.ts'
+import { History } from '@skep/testing/harness/cluster/history.ts'
+import { Load } from '@skep/testing/harness/cluster/load.ts'
+import {
+  assertNoneExited,
+  leaseOf,
+  type Replica,
+  Replicas,
+  serving,
+} from '@skep/testing/harness/cluster/replicas.ts'
+import type { Host } from '@skep/testing/harness/network.ts'
+import { until } from '@skep/testing/harness/processes.ts'
+import { Random } from '@skep/testing/sim/random.ts'
+import { type ClientStats, clientStats } from './record.ts'
+import { SCENES } from './scenarios.ts'
+
+const TORRENTS = 400
+/** Fault-free time before each scenario, which gives the plot a baseline. */
+const BASELINE_MS = 3000
+/** Time to keep measuring after recovery. */
+const AFTER_MS = 2000
+const HEAL_MS = 120_000
+/**
+ * Readiness probe interval. As with a load balancer, a replica that fails or times out gets no more requests.
+ */
+const PROBE_MS = 200
+const PROBE_WAIT_MS = 300
+const ENTRY = join(import.meta.dirname, '../../../skep.ts')
+
+export type BenchmarkOptions = {
+  readonly folder: string
+  readonly hosts: readonly Host[]
+  readonly sources: readonly string[]
+  readonly scenes: readonly string[]
+  readonly times: number
+  /** Total requests per second over all replicas. */
+  readonly rate: number
+  readonly keepaliveMs: number
+  readonly say: (line: string) => void
+}
+
+export type Mark = { readonly atMs: number; readonly text: string }
+export type ScenarioRun = {
+  readonly scene: string
+  readonly noticed: ClientStats
+  /**
+   * Time from the loss of the leader until a follower detected it. `onTopMs` is the further time until a
+   * write was acknowledged.
+   */
+  readonly missedMs: number
+  readonly onTopMs: number
+  /** Events, with times relative to the start of this scenario run. */
+  readonly marks: readonly Mark[]
+}
+export type BenchmarkResult = {
+  readonly replicas: number
+  readonly clients: number
+  readonly rate: number
+  readonly keepaliveMs: number
+  readonly acts: readonly ScenarioRun[]
+  readonly checked: number
+  /** Consistency violations found by the history checker. */
+  readonly wrong: readonly string[]
+}
+
+export async function runBenchmark(options: BenchmarkOptions): Promise<BenchmarkResult> {
+  const { hosts, rate, keepaliveMs, say } = options
+  const leaseMs = leaseOf(keepaliveMs)
+  const history = new History(TORRENTS, leaseMs)
+  const client = new ClusterClient(history, 1)
+  const replicas = new Replicas(options.folder, hosts, false, ['--keepalive', `${keepaliveMs}ms`])
+  const outcomes: Outcome[] = []
+  client.outcome = (one) => void outcomes.push(one)
+  const ready = new Set<string>()
+  const targets = (): ReplicaEndpoint[] => {
+    const all = replicas.targets().map((endpoint) => ({ ...endpoint, disturbed: false }))
+    const answering = all.filter(({ name }) => ready.has(name))
+    // If no replica is ready, clients try all of them.
+    return answering.length > 0 ? answering : all
+  }
+  const probing = setInterval(() => probe(replicas, ready), PROBE_MS)
+  const load = new Load(client, new Random(1), {
+    ...{ boundMs: leaseMs + 100, perSecond: () => rate, targets },
+  })
+  const acts: ScenarioRun[] = []
+  try {
+    replicas.begin(hosts.length)
+    await client.open(options.sources)
+    const healed = async (): Promise<void> => {
+      await until('all replicas answer', HEAL_MS, async () => {
+        assertNoneExited(replicas)
+        return ((await serving(replicas)) && ready.size === hosts.length) || undefined
+      })
+    }
+    await healed()
+    load.start()
+    await sleep(BASELINE_MS)
+    for (const name of options.scenes)
+      for (let time = 0; time < options.times; time++) {
+        outcomes.length = 0
+        const act = await one(name, { replicas, client, healed, outcomes })
+        acts.push(act)
+        say(`${SCENES[name]!.text}: ${act.noticed.unanswered} of ${act.noticed.asked} unanswered`)
+      }
+  } finally {
+    load.stop()
+    clearInterval(probing)
+    client.close()
+    await replicas.end()
+  }
+  const { checked, faults } = history
+  return {
+    ...{ replicas: hosts.length, clients: options.sources.length, rate, keepaliveMs },
+    ...{ acts, checked, wrong: faults },
+  }
+}
+
+type RunContext = {
+  readonly replicas: Replicas
+  readonly client: ClusterClient
+  readonly outcomes: readonly Outcome[]
+  healed(): Promise<void>
+}
+
+async function one(name: string, context: RunContext): Promise<ScenarioRun> {
+  const { replicas, client, healed, outcomes } = context
+  const scene = SCENES[name]!
+  const fromMs = performance.now()
+  await sleep(BASELINE_MS)
+  const leader = await until('a leader', HEAL_MS, () => replicas.leader())
+  const marks: Mark[] = []
+  const mark = (text: string): void => void marks.push({ atMs: performance.now() - fromMs, text })
+  const followers = replicas.all.filter((each) => each !== leader)
+  const lostMs = performance.now()
+  await scene.play({ replicas, leader, followers, mark, healed })
+  await healed()
+  await sleep(AFTER_MS)
+  const toMs = performance.now()
+  await client.settled(replicas.all.map((each) => each.name))
+  const detectedAtMs = scene.losesLeader ? leaderLossDetectedAt(replicas, followers, lostMs) : Number.NaN
+  const writeAckTimes = outcomes
+    .filter(({ change, sentMs, answeredMs }) => change && sentMs > lostMs && answeredMs! > detectedAtMs)
+    .map(({ answeredMs }) => answeredMs!)
+  return {
+    ...{ scene: name, marks, noticed: clientStats(outcomes, fromMs, toMs) },
+    ...{ missedMs: detectedAtMs - lostMs, onTopMs: Math.min(...writeAckTimes) - detectedAtMs },
+  }
+}
+
+/** Returns the earliest time after `afterMs` at which a follower logged the `leader lost` event. */
+function leaderLossDetectedAt(replicas: Replicas, followers: readonly Replica[], afterMs: number): number {
+  const seen = followers.flatMap((each) => {
+    const result = spawnSync(
+      process.execPath,
+      [
+        ...[ENTRY, 'ctl', 'events', '--json', '--control-host', each.seat.address],
+        ...['--network-key-file', replicas.keyFile],
+      ],
+      { encoding: 'utf8' },
+    )
+    return result.stdout
+      .split('\n')
+      .filter((line) => line.startsWith('{'))
+      .map((line) => JSON.parse(line) as { kind: string; at: string })
+      .filter(({ kind }) => kind === 'leader lost')
+      .map(({ at }) => Date.parse(at) - performance.timeOrigin)
+  })
+  return Math.min(...seen.filter((ms) => ms > afterMs))
+}
+
+function probe(replicas: Replicas, ready: Set<string>): void {
+  for (const { name, address, httpPort } of replicas.targets())
+    void fetch(`http://${address}:${httpPort}/readyz`, { signal: AbortSignal.timeout(PROBE_WAIT_MS) }).then(
+      ({ ok }) => (ok ? ready.add(name) : ready.delete(name)),
+      () => ready.delete(name),
+    )
+}

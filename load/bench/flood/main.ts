@@ -1,0 +1,292 @@
+// Entry point of `npm run bench:flood`. Measures how legitimate clients are affected by a flood of ten times
+// their rate from 1,000 addresses. It compares Skep, opentracker and aquatic_udp, each on one core, with an
+// echo server as the baseline for the machine and the generator. The total load is 60 % of each tracker's
+// measured capacity, so none is simply overloaded.
+
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { performance } from 'node:perf_hooks'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
+import { parseOr } from '@skep/cli/complain.ts'
+import { buildModel, type Model } from '../../generator/model.ts'
+import { cpuMicroseconds, stolenMs } from '../../stats/process-cost.ts'
+import { fixed, short, table } from '../../stats/table.ts'
+import { canPin, PINNED, pin } from '../common/pin.ts'
+import { invocationOf, machine, saveResult } from '../common/results.ts'
+import { type Contender, ECHO, findContenders, OURS, type Running } from '../rivals/servers.ts'
+import { Attack, attackByHttp, KINDS, type Kind } from './attack.ts'
+import { LegitimateClients, RESPONSE_TIMEOUT_MS } from './clients.ts'
+import { WANTED } from './requests.ts'
+
+/** Total load, legitimate plus flood, as a fraction of the measured capacity. */
+const SHARE = 0.6
+/** Flood rate as a multiple of the legitimate rate. */
+const TIMES = 10
+/** Maximum flood datagrams between two receive calls. Time spent sending inflates the measured latency. */
+const FLOOD_BATCH = 32
+const QUIET_MS = 3000
+const CAPACITY_MS = 6000
+const WARM_MS = 5000
+const CONNECT_MS = 20_000
+/**
+ * Goal for the unanswered fraction. `P99_TIMES` is the goal for p99 relative to its value without a flood.
+ */
+const MAX_UNANSWERED = 0.001
+const P99_TIMES = 3
+/**
+ * Above this fraction of steal time, p99 reflects the hypervisor, so the row is measured up to `TRIES` times.
+ */
+const MAX_STOLEN = 0.02
+const TRIES = 2
+
+type Options = {
+  seconds: number
+  announces: number
+  kinds: readonly Kind[]
+  only?: readonly string[]
+  seed: number
+  save?: boolean
+  priority?: boolean
+  pinned?: boolean
+}
+
+const readKinds = (text: string): Kind[] =>
+  text.split(',').map((name) => {
+    if (!(name in KINDS)) throw new InvalidArgumentError(`kinds are ${Object.keys(KINDS).join(', ')}`)
+    return name as Kind
+  })
+
+const command = newCommand(
+  'npm run bench:flood --',
+  'What honest clients notice of a flood, beside other trackers; see docs/performance/benchmarks.md.',
+)
+  .option('--seconds <n>', 'of each flood', wholeNumber(1, 600), 5)
+  .option('--announces <n>', 'honest ones in each flood, at least: it lasts longer then', wholeNumber(0), 0)
+  .option('--kinds <names>', 'only these floods', readKinds, Object.keys(KINDS) as Kind[])
+  .option('--only <names>', 'only these trackers', (text) => text.split(','))
+  .option('--seed <n>', 'who asks what follows from it', wholeNumber(0), 1)
+  .option('--save', 'keep the table and raw figures in load/results')
+  .option('--priority', 'as root: raise the weight of this session on a busy machine')
+  .option(PINNED, 'internal: already on its core')
+  .addHelpText('after', '\nExit codes: 0 measured, 1 ours missed a goal, 64 usage.')
+
+type Row = {
+  readonly name: string
+  readonly kind: Kind
+  readonly honest: number
+  readonly unanswered: number
+  /**
+   * p99 in milliseconds without and with the flood, for all legitimate announces. `known` and `joins` split
+   * it into refreshes and joins.
+   */
+  readonly all: readonly [number, number]
+  readonly known: readonly [number, number]
+  readonly joins: readonly [number, number]
+  readonly cores: number
+  readonly floodRate: number
+  /** Fraction of steal time, the larger of the runs without and with the flood. */
+  readonly stolen: number
+  /** True if the steal time was too high. The next row repeats this measurement. */
+  readonly again: boolean
+}
+
+/**
+ * Sends legitimate and flood traffic at their rates for `milliseconds`, then waits for the last responses.
+ */
+async function runTraffic(
+  honest: LegitimateClients,
+  rate: number,
+  milliseconds: number,
+  flood: (count: number) => void,
+  floodRate: number,
+): Promise<{ elapsedMs: number; flooded: number }> {
+  const begin = performance.now()
+  const end = begin + milliseconds
+  let [sent, flooded] = [0, 0]
+  let yielded = begin
+  for (let now = begin; now < end; now = performance.now()) {
+    const due = Math.floor(((now - begin) / 1000) * rate)
+    if (due > sent) honest.ask(due - sent, now)
+    sent = Math.max(sent, due)
+    const dueFlood = Math.floor(((now - begin) / 1000) * floodRate)
+    const some = Math.min(dueFlood - flooded, FLOOD_BATCH)
+    if (some > 0) flood(some)
+    flooded += Math.max(0, some)
+    honest.take()
+    if (now - yielded < 50) continue
+    yielded = now
+    await new Promise((done) => setImmediate(done))
+  }
+  const elapsedMs = performance.now() - begin
+  const deadline = performance.now() + RESPONSE_TIMEOUT_MS
+  while (honest.answered < honest.sent && performance.now() < deadline) honest.take()
+  return { elapsedMs, flooded }
+}
+
+/** Runs the legitimate clients during one kind of flood. */
+async function flood(
+  { name, port, httpPort }: Running,
+  honest: LegitimateClients,
+  attack: Attack,
+  kind: Kind,
+  rate: number,
+  milliseconds: number,
+): Promise<{ elapsedMs: number; flooded: number }> {
+  if (kind !== 'http') return runTraffic(honest, rate, milliseconds, (n) => attack.ask(kind, n), rate * TIMES)
+  // One HTTP flood request is as large as ten announces, so it is sent at a tenth of the UDP flood rate.
+  const http = attackByHttp(name === OURS ? httpPort : port, rate)
+  const { elapsedMs } = await runTraffic(honest, rate, milliseconds, () => {}, 0)
+  return { elapsedMs, flooded: await http.stop() }
+}
+
+/** Measures the legitimate clients alone, and then during the flood. */
+async function rowOf(
+  running: Running,
+  honest: LegitimateClients,
+  attack: Attack,
+  kind: Kind,
+  rate: number,
+  milliseconds: number,
+): Promise<Omit<Row, 'again'>> {
+  await honest.connect(CONNECT_MS)
+  attack.connect(5000)
+  honest.reset()
+  const stolenBefore = stolenMs()
+  await runTraffic(honest, rate, QUIET_MS, () => {}, 0)
+  const quiet = honest.p99()
+  honest.reset()
+  const [cpu, stolenBetween] = [cpuMicroseconds([running.server.pid]), stolenMs()]
+  const { elapsedMs, flooded } = await flood(running, honest, attack, kind, rate, milliseconds)
+  const underFlood = honest.p99()
+  return {
+    name: running.name,
+    kind,
+    honest: honest.sent,
+    unanswered: 1 - honest.answered / honest.sent,
+    all: [quiet.all, underFlood.all],
+    known: [quiet.known, underFlood.known],
+    joins: [quiet.joins, underFlood.joins],
+    cores: (cpuMicroseconds([running.server.pid]) - cpu) / 1000 / elapsedMs,
+    floodRate: (flooded / elapsedMs) * 1000,
+    stolen: Math.max((stolenBetween - stolenBefore) / QUIET_MS, (stolenMs() - stolenBetween) / elapsedMs),
+  }
+}
+
+async function measureTracker(running: Running, model: Model, options: Options, log: (line: string) => void) {
+  const honest = new LegitimateClients(running.port, model, options.seed)
+  const attack = new Attack(running.port, model, options.seed + 1)
+  const rows: Row[] = []
+  const gone = running.server.ended.then((why) => {
+    throw new Error(`${running.name} ${why}`)
+  })
+  gone.catch(() => {})
+  const speaksHttp = running.name !== 'aquatic' && running.name !== ECHO
+  const work = async (): Promise<Row[]> => {
+    const silent = (await honest.connect(CONNECT_MS)) + (await honest.join(CONNECT_MS))
+    if (silent > 0) log(`${running.name}: ${silent} connects and joins were never answered`)
+    // Warm up first. JIT compilation and leftover work from the joins distort the first seconds.
+    await honest.most(WARM_MS)
+    const capacity = await honest.most(CAPACITY_MS)
+    const rate = Math.round((capacity * SHARE) / (TIMES + 1))
+    log(
+      `${running.name}: ${short(capacity)} answers/s at most; honest ${short(rate)}/s, flood ${short(rate * TIMES)}/s`,
+    )
+    for (const kind of options.kinds) {
+      if (kind === 'http' && !speaksHttp) continue
+      const ms = 1000 * Math.max(options.seconds, options.announces / rate) + 10
+      for (let tries = 1; ; tries++) {
+        const row = await rowOf(running, honest, attack, kind, rate, ms)
+        rows.push({ ...row, again: row.stolen > MAX_STOLEN && tries < TRIES })
+        log(cells(rows.at(-1)!).join('  '))
+        await sleep(1000)
+        if (!rows.at(-1)!.again) break
+      }
+    }
+    return rows
+  }
+  try {
+    return await Promise.race([work(), gone])
+  } finally {
+    honest.close()
+    attack.close()
+  }
+}
+
+/** Returns the factor by which the flood increases p99. */
+const times = ({ all }: Row): number => all[1] / all[0]
+
+const reached = (row: Row): boolean => row.unanswered <= MAX_UNANSWERED && times(row) < P99_TIMES
+
+const cells = (row: Row): string[] => [
+  row.name,
+  KINDS[row.kind],
+  short(row.floodRate),
+  String(row.honest),
+  `${fixed(row.unanswered * 100, 3)} %`,
+  ...[row.known, row.joins, row.all].map(([quiet, flooded]) => `${fixed(quiet, 1)} -> ${fixed(flooded, 1)}`),
+  fixed(times(row), 1),
+  fixed(row.cores, 2),
+  `${fixed(row.stolen * 100, 1)} %`,
+  row.again ? 'again' : reached(row) ? 'yes' : 'no',
+]
+
+const HEAD = [
+  'tracker',
+  'flood of',
+  'flood/s',
+  'honest',
+  'unanswered',
+  'known p99 ms',
+  'joins p99 ms',
+  'all p99 ms',
+  'times',
+  'cores',
+  'stolen',
+  'goal',
+]
+
+async function run(options: Options): Promise<number> {
+  const log = (line: string): void => void process.stderr.write(`${line}\n`)
+  const only = options.only ?? [ECHO, OURS, 'opentracker', 'aquatic']
+  const { contenders, missing } = await findContenders({ build: false, only })
+  for (const why of missing) log(`left out: ${why}`)
+  const model = buildModel({ torrents: 10_000, peers: 10_000, skew: 3, seeders: 0.75, seed: options.seed })
+  const folder = mkdtempSync(join(tmpdir(), 'skep-flood-'))
+  const rows: Row[] = []
+  const start = async (contender: Contender): Promise<void> => {
+    const cores = options.pinned === true ? '0' : undefined
+    const running = await contender.start(folder, {
+      ...{ model, cores, echoPeers: WANTED, workers: 1, peerDetails: false, memory: '1GiB', defended: true },
+    })
+    try {
+      rows.push(...(await measureTracker(running, model, options, log)))
+    } finally {
+      await running.server.stop()
+    }
+  }
+  try {
+    for (const contender of contenders) await start(contender)
+  } finally {
+    rmSync(folder, { recursive: true, force: true })
+  }
+  const lines = [table(HEAD, rows.map(cells), ['left', 'left']), ...missing.map((why) => `left out: ${why}`)]
+  const text = lines.join('\n')
+  process.stdout.write(`${machine()}\n${text}\n`)
+  const result = { title: 'Honest clients in a flood', command: invocationOf('bench:flood'), text, raw: rows }
+  if (options.save === true) log(`kept in ${saveResult('flood', result)}`)
+  return rows.every((row) => row.name !== OURS || row.again || reached(row)) ? 0 : 1
+}
+
+async function main(args: string[]): Promise<number> {
+  const exitCode = parseOr(command, args)
+  if (exitCode !== null) return exitCode
+  const options = command.opts<Options>()
+  if (options.pinned !== true && canPin())
+    return pin(fileURLToPath(import.meta.url), args, options.priority === true)
+  return run(options)
+}
+
+process.exit(await main(process.argv.slice(2)))

@@ -1,0 +1,201 @@
+// Entry point of `npm run bench:growth`. Measures how the tracker scales with peers, torrents, one large
+// swarm and replicas. It fits a line to the memory use and reports the largest deviation.
+// docs/performance/sizing.md extrapolates from these results.
+
+import { mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs'
+import { tmpdir, totalmem } from 'node:os'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { newCommand, wholeNumber } from '@skep/cli/command.ts'
+import { parseOr } from '@skep/cli/complain.ts'
+import { fixed, short, table } from '../../stats/table.ts'
+import { joinRows } from '../cluster/measurements.ts'
+import { canPin, PINNED, pin, unpin } from '../common/pin.ts'
+import { linePlot } from '../common/plot.ts'
+import { invocationOf, machine, saveResult } from '../common/results.ts'
+import { shapeOf } from '../rivals/measurements.ts'
+import { runRounds } from '../rivals/rounds.ts'
+import { type Contender, findContenders, OURS } from '../rivals/servers.ts'
+import { baseWork, openServerSet } from '../rivals/setup.ts'
+import { fit } from './linear-fit.ts'
+
+const NUMWANT = 30
+const WINDOW_MS = 500
+/** Estimated resident bytes per peer, including a margin for the rest of the replica. */
+const BYTES_PER_PEER = 60
+/** Populations to measure, as [torrents, peers]. */
+const PEERS: readonly (readonly [number, number])[] = [
+  [1_000, 10_000],
+  [10_000, 100_000],
+  [100_000, 1_000_000],
+  [1_000_000, 10_000_000],
+  [5_000_000, 50_000_000],
+]
+const TORRENTS: readonly (readonly [number, number])[] = [
+  [1, 5_000_000],
+  [1_000, 1_000_000],
+  [1_000_000, 1_000_000],
+]
+const REPLICAS = [1, 3, 5, 7]
+
+type Options = { most: number; rounds: number; save?: boolean; folder?: string; pinned?: boolean }
+
+const command = newCommand(
+  'npm run bench:growth --',
+  'Answers, memory and disk from 10,000 peers on, and joins of 1 to 7 replicas; see docs/performance/sizing.md.',
+)
+  .option('--most <peers>', 'no larger populations', wholeNumber(10_000), 50_000_000)
+  .option('--rounds <n>', 'of each', wholeNumber(1), 3)
+  .option('--folder <path>', 'where servers keep their data')
+  .option('--save', 'keep tables, plots and raw figures in load/results')
+  .option(PINNED, 'internal: already on its core')
+
+const say = (line: string): void => void process.stderr.write(`${line}\n`)
+
+type Size = {
+  readonly torrents: number
+  readonly peers: number
+  readonly answersPerSecond: number
+  readonly cpuUs: number
+  readonly bytesPerPeer: number
+  readonly joinUs: number
+  readonly logBytes: number
+  readonly snapshotBytes: number
+  readonly failed: string | undefined
+}
+
+const bytesIn = (folder: string): number =>
+  readdirSync(folder, { recursive: true, withFileTypes: true }).reduce(
+    (sum, entry) => sum + (entry.isFile() ? statSync(join(entry.parentPath, entry.name)).size : 0),
+    0,
+  )
+
+async function sizeOf(
+  ours: Contender,
+  [torrents, peers]: readonly [number, number],
+  folder: string,
+  { rounds, pinned }: Options,
+): Promise<Size> {
+  say(`== ${short(peers)} peers in ${short(torrents)} torrents`)
+  const servers = await openServerSet([ours], shapeOf(torrents, peers), NUMWANT, {
+    ...{ folder, cores: pinned === true ? '0' : undefined, workers: 1, peerDetails: false, say },
+    weighed: true,
+    memory: `${Math.max(1, Math.ceil((peers * 2 * BYTES_PER_PEER) / 2 ** 30))}GiB`,
+  })
+  try {
+    const { running, failed, bytesPerPeer, insertUs: joinUs } = servers.entrants[0]!
+    const [result] = await runRounds(servers, baseWork(NUMWANT), {
+      ...{ rounds, warmMs: 100, ms: WINDOW_MS, seed: 1, say: () => {} },
+    })
+    const { answersPerSecond = Number.NaN, cpuUs = Number.NaN } = result ?? {}
+    await running.server.stop()
+    const replicaDir = join(running.dataDir, 'data/replica')
+    const disk = {
+      logBytes: bytesIn(join(replicaDir, 'store')),
+      snapshotBytes: bytesIn(join(replicaDir, 'snapshots')),
+    }
+    const size = {
+      torrents,
+      peers,
+      answersPerSecond,
+      cpuUs,
+      joinUs,
+      bytesPerPeer,
+      ...disk,
+      failed: failed ?? result?.failed,
+    }
+    say(rowOf(size).join('  '))
+    return size
+  } finally {
+    await servers.stop()
+  }
+}
+
+function rowOf(size: Size): string[] {
+  const shape = [short(size.peers), short(size.torrents)]
+  if (size.failed !== undefined) return [...shape, size.failed]
+  const costs = [fixed(size.cpuUs), fixed(size.joinUs, 1), fixed(size.bytesPerPeer, 1)]
+  const disk = [size.logBytes, size.snapshotBytes].map((bytes) => fixed(bytes / 2 ** 20, 0))
+  return [...shape, short(size.answersPerSecond), ...costs, ...disk]
+}
+
+/**
+ * Returns one row per cluster size: replicas, joins per second, CPU microseconds per join and p99 in
+ * milliseconds.
+ */
+async function byReplicas(folder: string): Promise<[number, number, number, number][]> {
+  const joins: [number, number, number, number][] = []
+  const settings = { folder, say, seed: 1, rounds: 3, windowMs: 700, kills: 0, moves: 0, full: false }
+  // The replicas share all cores.
+  unpin()
+  for (const replicas of REPLICAS) {
+    const [saturated] = await joinRows({ ...settings, replicas }, 1)
+    joins.push([replicas, saturated!.joinsPerSecond, saturated!.cpuUsPerJoin, saturated!.p99Ms])
+  }
+  return joins
+}
+
+async function run(options: Options): Promise<number> {
+  const folder = mkdtempSync(join(options.folder ?? tmpdir(), 'skep-growth-'))
+  const { contenders } = await findContenders({ build: false, only: [OURS] })
+  const ours = contenders[0]!
+  const fits = ([, peers]: readonly [number, number]): boolean =>
+    peers <= options.most && peers * 3 * BYTES_PER_PEER < totalmem()
+  try {
+    const sizes: Size[] = []
+    for (const size of PEERS.filter(fits)) sizes.push(await sizeOf(ours, size, folder, options))
+    const shapes: Size[] = []
+    for (const size of TORRENTS.filter(fits)) shapes.push(await sizeOf(ours, size, folder, options))
+    const joins = await byReplicas(folder)
+    const line = fit(sizes.map(({ peers, bytesPerPeer }) => ({ peers, bytes: peers * bytesPerPeer })))
+    const head = [
+      'peers',
+      'torrents',
+      'answers/s',
+      'CPU us',
+      'a join us',
+      'bytes/peer',
+      'log MiB',
+      'snapshot MiB',
+    ]
+    const text = [
+      table(head, [...sizes, ...shapes].map(rowOf)),
+      `memory: ${(line.fixed / 2 ** 20).toFixed(1)} MiB + ${line.each.toFixed(1)} bytes a peer; farthest from it: ${short(line.bend.peers)} peers, ${(line.bend.share * 100).toFixed(0)} %\n`,
+      table(
+        ['replicas', 'first joins/s', 'CPU us, all', 'p99 ms'],
+        joins.map(([n, rate, us, ms]) => [String(n), short(rate), fixed(us, 1), fixed(ms, 1)]),
+      ),
+      '',
+    ].join('\n')
+    process.stdout.write(`\n${machine()}\n\n${text}`)
+    if (options.save === true) {
+      const points = sizes.map(({ peers, cpuUs }) => [Math.log10(peers), cpuUs] as const)
+      const picture = linePlot({
+        ...{
+          title: 'What an answer costs as the table grows',
+          unit: 'CPU us',
+          across: 'peers, powers of ten',
+        },
+        series: [{ name: 'an answer', points }],
+      })
+      const raw = { sizes, shapes, joins, line }
+      const pictures = { 'growth.svg': picture }
+      say(
+        `kept in ${saveResult('growth', { title: 'How a tracker grows', command: invocationOf('bench:growth'), text, raw, pictures })}`,
+      )
+    }
+    return [...sizes, ...shapes].some(({ failed }) => failed !== undefined) ? 1 : 0
+  } finally {
+    rmSync(folder, { recursive: true, force: true })
+  }
+}
+
+async function main(args: string[]): Promise<number> {
+  const exitCode = parseOr(command, args)
+  if (exitCode !== null) return exitCode
+  const options = command.opts<Options>()
+  if (options.pinned !== true && canPin()) return pin(fileURLToPath(import.meta.url), args)
+  return run(options)
+}
+
+process.exit(await main(process.argv.slice(2)))

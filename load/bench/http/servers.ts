@@ -1,0 +1,190 @@
+// Shared parts of the HTTP benchmarks: starting Skep and a constant-response node:http baseline on loopback,
+// and a load driver with one request in flight per connection.
+
+import { connect, type Socket } from 'node:net'
+import { join } from 'node:path'
+import { connect as connectTls } from 'node:tls'
+import { fileURLToPath } from 'node:url'
+import type { KeyPair } from '@skep/cli/authority.ts'
+import { freePort, type Server, startServer } from '../common/processes.ts'
+
+export const CONNECTIONS = 32
+
+export type Target = {
+  readonly name: string
+  readonly port: number
+  readonly pid: number
+  readonly server: Server | null
+  /** Connection mode. The default is keep-alive without TLS. */
+  readonly by?: ConnectionMode
+}
+/** `tls, fresh` opens a new connection for each request. */
+export type ConnectionMode = 'tls' | 'tls, fresh'
+
+/** Returns a small seeded random generator (mulberry32), so that every run sends the same requests. */
+export function randomOf(seed: number): () => number {
+  let state = seed
+  return () => {
+    state = (state + 0x6d2b79f5) | 0
+    let t = Math.imul(state ^ (state >>> 15), 1 | state)
+    t = (t + Math.imul(t ^ (t >>> 7), 61 | t)) ^ t
+    return ((t ^ (t >>> 14)) >>> 0) / 4294967296
+  }
+}
+
+export type Tally = { requests: number; peers: number; bytes: number; wrong: string[] }
+export type Check = (head: string, body: Uint8Array, tally: Tally) => void
+
+/** Opens a connection. The certificate is not verified, because only the server's cost is measured. */
+const open = (port: number, by: ConnectionMode | undefined, opened: () => void): Socket =>
+  by === undefined
+    ? connect(port, '127.0.0.1', opened)
+    : connectTls({ port, host: '127.0.0.1', rejectUnauthorized: false }, opened)
+
+/**
+ * Sends requests over `CONNECTIONS` connections until `next` returns null. `check`, if given, is called for
+ * each response.
+ */
+export function drive(
+  port: number,
+  next: () => string | null,
+  check: Check | null,
+  by?: ConnectionMode,
+): Promise<Tally> {
+  const tally: Tally = { requests: 0, peers: 0, bytes: 0, wrong: [] }
+  const fresh = by === 'tls, fresh'
+  const client = () =>
+    new Promise<boolean>((done) => {
+      const socket = open(port, by, send)
+      let more = false
+      let got = Buffer.alloc(0)
+      function send(): void {
+        const request = next()
+        if (request === null) socket.end()
+        else socket.write(request, 'latin1')
+      }
+      socket.setNoDelay(true)
+      socket.on('error', (error) => tally.wrong.push(error.message))
+      socket.on('close', () => done(more))
+      socket.on('data', (chunk: Buffer<ArrayBuffer>) => {
+        got = got.length === 0 ? chunk : Buffer.concat([got, chunk])
+        const end = got.indexOf('\r\n\r\n')
+        if (end < 0) return
+        const head = got.toString('latin1', 0, end)
+        const length = Number(/content-length: *(\d+)/i.exec(head)?.[1])
+        if (got.length < end + 4 + length) return
+        tally.requests++
+        tally.bytes += length
+        if (check !== null) check(head, got.subarray(end + 4, end + 4 + length), tally)
+        got = got.subarray(end + 4 + length)
+        more = fresh
+        if (fresh) socket.destroy()
+        else send()
+      })
+    })
+  const one = async (): Promise<void> => {
+    while (await client());
+  }
+  return Promise.all(Array.from({ length: CONNECTIONS }, one)).then(() => tally)
+}
+
+/** Returns an iterator that yields the requests in a scattered order for `seconds`, and then null. */
+export function scattered<T>(requests: readonly T[], seconds: number): () => T | null {
+  const until = performance.now() + seconds * 1000
+  let n = 0
+  return () => (performance.now() > until ? null : requests[(n++ * 7919) % requests.length]!)
+}
+
+export const median = (numbers: readonly number[]): number =>
+  [...numbers].sort((a, b) => a - b)[numbers.length >> 1]!
+
+/**
+ * Returns the source of the baseline: a node:http or node:https server that sends a fixed body of `bytes`.
+ */
+export const constantServer = (bytes: number, pem?: KeyPair): string => `
+const body = Buffer.alloc(${bytes}, 97)
+require('node:http${pem === undefined ? '' : 's'}').createServer(${JSON.stringify(pem ?? {})}, (request, response) => {
+  response.writeHead(200, { 'Content-Length': ${bytes} })
+  response.end(body)
+}).listen(Number(process.argv[1]), '127.0.0.1')`
+
+export async function reachable(port: number, server: Server, by?: ConnectionMode): Promise<void> {
+  const isReady = () =>
+    new Promise<boolean>((done) => {
+      const probe = 'GET /readyz HTTP/1.1\r\nHost: t\r\nConnection: close\r\n\r\n'
+      const socket = open(port, by, () => socket.write(probe))
+      let got = ''
+      socket.on('data', (chunk: Buffer<ArrayBuffer>) => {
+        got += chunk.toString('latin1')
+      })
+      socket.on('error', () => {})
+      socket.on('close', () => done(got.startsWith('HTTP/1.1 200 ')))
+    })
+  let ended = ''
+  server.ended.then((reason) => {
+    ended = reason
+  })
+  for (let tries = 0; tries < 300; tries++) {
+    if (ended !== '') throw new Error(ended)
+    if (await isReady()) return
+    await new Promise((done) => setTimeout(done, 100))
+  }
+  throw new Error('not ready after 30 s')
+}
+
+export async function start(
+  name: string,
+  folder: string,
+  core: string | undefined,
+  command: (port: number) => string[],
+  ready: (port: number, server: Server) => Promise<void> = reachable,
+): Promise<Target> {
+  const port = await freePort()
+  const environment = Object.fromEntries(
+    Object.entries(process.env).filter(([key]) => !key.startsWith('SKEP_')),
+  )
+  const server = startServer(command(port), {
+    cores: core,
+    log: join(folder, `${name}.log`),
+    cwd: folder,
+    env: environment,
+  })
+  await ready(port, server)
+  return { name, port, pid: server.pid, server }
+}
+
+const skep = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
+
+export async function startSkep(
+  folder: string,
+  core: string | undefined,
+  url: string | undefined,
+  pid: string | undefined,
+  more: readonly string[] = [],
+): Promise<Target> {
+  if (url !== undefined) {
+    const { hostname, port } = new URL(url)
+    if (hostname !== '127.0.0.1' && hostname !== 'localhost')
+      throw new Error('only local trackers are measured')
+    return { name: 'tracker', port: Number(port || 80), pid: Number(pid ?? 0), server: null }
+  }
+  const udpPort = await freePort()
+  return start('skep', folder, core, (port) => [
+    process.execPath,
+    ...[skep, 'tracker', '--host', '127.0.0.1', '--http-port', String(port), '--udp-port', String(udpPort)],
+    ...[
+      '--control-port',
+      '0',
+      '--replica-port',
+      '0',
+      '--data-dir',
+      join(folder, 'data'),
+      '--log-level',
+      'warn',
+      // Load from a few addresses would be treated as a flood.
+      '--flood-threshold',
+      '0',
+    ],
+    ...more,
+  ])
+}

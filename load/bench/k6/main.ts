@@ -1,0 +1,247 @@
+// Entry point of `npm run bench:k6`. Measures the CPU cost of an announce in k6 and the bridge together, for
+// each scripting style. It reports CPU time instead of throughput, which would depend on other load on the
+// machine. A missed goal does not fail the run.
+
+import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { loadavg, tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { newCommand, wholeNumber } from '@skep/cli/command.ts'
+import { complain, parseOr } from '@skep/cli/complain.ts'
+import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
+import { findK6, HOW_TO_GET_K6 } from '@skep/testing/tools/k6.ts'
+import { EVENT_STARTED } from '@skep/wire/udp-tracker.ts'
+import type { Report } from '../../bridge/statistics.ts'
+import { buildModel } from '../../generator/model.ts'
+import { MANY_ANNOUNCES } from '../../k6/records.ts'
+import { processSeconds, residentBytes } from '../../stats/process-cost.ts'
+import { fixed, short, table } from '../../stats/table.ts'
+import { saveResult } from '../common/results.ts'
+import { findContenders, OURS } from '../rivals/servers.ts'
+
+type Variant = {
+  readonly name: string
+  readonly script: 'cost' | 'cost-websocket'
+  readonly vus: number
+  readonly env: Record<string, string>
+  /** Minimum announces per CPU second of k6 and the bridge together. */
+  readonly goal?: number
+  /** Maximum resident memory of k6, in megabytes. */
+  readonly memoryMost?: number
+}
+
+/** GOGC settings for k6: infrequent collection for speed, and frequent collection for thousands of VUs. */
+const [GC_RARELY, GC_OFTEN] = [{ GOGC: '400' }, { GOGC: '25' }]
+const VARIANTS: readonly Variant[] = [
+  { name: 'one an iteration', script: 'cost', vus: 10, env: { WAY: 'iteration', ...GC_RARELY }, goal: 3000 },
+  { name: '60 in a turn', script: 'cost', vus: 4, env: { WAY: 'coalesced', ...GC_RARELY }, goal: 25_000 },
+  { name: 'batches, quantiles', script: 'cost', vus: 4, env: { WAY: 'quantiles' }, goal: 150_000 },
+  { name: 'batches, each a sample', script: 'cost', vus: 4, env: { WAY: 'samples' }, goal: 60_000 },
+  {
+    name: 'conversation, one',
+    script: 'cost-websocket',
+    vus: 10,
+    env: { TOGETHER: '1', ...GC_RARELY },
+    goal: 6000,
+  },
+  {
+    name: 'conversation, 60',
+    script: 'cost-websocket',
+    vus: 4,
+    env: { TOGETHER: '60', ...GC_RARELY },
+    goal: 25_000,
+  },
+  { name: '1,000 VUs', script: 'cost', vus: 1000, env: { WAY: 'iteration', ...GC_OFTEN }, memoryMost: 160 },
+  {
+    ...{ name: '1,000 VUs with a socket', script: 'cost-websocket', vus: 1000 },
+    ...{ env: { TOGETHER: '1', ...GC_OFTEN }, memoryMost: 260 },
+  },
+]
+const MEGABYTE = 1e6
+const MAX_BRIDGE_MEGABYTES = 100
+const START_TIMEOUT_MS = 60_000
+/** Must match the number of peers in load/k6/cost.ts. */
+const COST_PEERS = 10_000
+
+type Row = {
+  readonly way: string
+  /** Announces per CPU second of k6 and the bridge together. */
+  readonly perCpuSecond: number
+  readonly goal: number | null
+  /** CPU microseconds per announce. */
+  readonly k6Us: number
+  readonly bridgeUs: number
+  readonly perSecond: number
+  readonly k6Megabytes: number
+  readonly bridgeMegabytes: number
+}
+
+async function measure(
+  variant: Variant,
+  k6: string,
+  target: string,
+  folder: string,
+  seconds: number,
+): Promise<Row> {
+  const file = join(folder, 'bridge')
+  rmSync(file, { force: true })
+  const root = join(import.meta.dirname, '../../..')
+  const bridge = spawn(join(root, 'bin/skep'), ['bench', 'bridge', '--seed', '1', '--file', file], {
+    stdio: 'ignore',
+  })
+  let script: ChildProcess | undefined
+  try {
+    const [address, token] = (await waitForFile(file)).trim().split('#')
+    const headers = { authorization: `Bearer ${token}` }
+    const to = `?to=${encodeURIComponent(target)}`
+    const report = async (): Promise<Report> =>
+      (await (await fetch(`${address}/report${to}`, { headers })).json()) as Report
+    // Register the peers first, because a peer's first announce waits for a disk write.
+    const body = Uint32Array.of(MANY_ANNOUNCES | (EVENT_STARTED << 8), 0, 0, 0, 1, COST_PEERS + 1000, 0, 0)
+    await fetch(`${address}/batch${to}`, { method: 'POST', headers, body })
+    const filled = (await report()).waits.announce.count
+    script = spawn(
+      k6,
+      ['run', '--quiet', '--address', '', join(import.meta.dirname, `../../k6/${variant.script}.ts`)],
+      {
+        env: { ...process.env, BRIDGE: file, TARGET: target, VUS: String(variant.vus), ...variant.env },
+        stdio: 'ignore',
+      },
+    )
+    const until = performance.now() + START_TIMEOUT_MS
+    while ((await report()).waits.announce.count < filled + 10 * variant.vus) {
+      if (script.exitCode !== null || performance.now() > until)
+        throw new Error(`${variant.name}: k6 does not begin; see k6 run load/k6/${variant.script}.ts`)
+      await sleep(100)
+    }
+    await sleep(1000)
+    const read = async () => ({
+      count: (await report()).waits.announce.count,
+      ...{ k6: processSeconds(script!.pid!), bridge: processSeconds(bridge.pid!), at: performance.now() },
+    })
+    const before = await read()
+    await sleep(seconds * 1000)
+    const after = await read()
+    const count = after.count - before.count
+    const [ofK6, ofBridge] = [after.k6 - before.k6, after.bridge - before.bridge]
+    return {
+      way: variant.name,
+      perCpuSecond: count / (ofK6 + ofBridge),
+      goal: variant.goal ?? null,
+      k6Us: (ofK6 * 1e6) / count,
+      bridgeUs: (ofBridge * 1e6) / count,
+      perSecond: (count * 1000) / (after.at - before.at),
+      k6Megabytes: residentBytes([script.pid!]) / MEGABYTE,
+      bridgeMegabytes: residentBytes([bridge.pid!]) / MEGABYTE,
+    }
+  } finally {
+    script?.kill('SIGKILL')
+    // Use SIGTERM, so that the bridge saves its compile cache for the next run.
+    bridge.kill()
+    if (bridge.exitCode === null && bridge.signalCode === null) await once(bridge, 'exit')
+  }
+}
+
+async function waitForFile(file: string): Promise<string> {
+  for (const until = performance.now() + START_TIMEOUT_MS; performance.now() < until; await sleep(50))
+    try {
+      const text = readFileSync(file, 'utf8')
+      if (text.endsWith('\n')) return text
+    } catch {}
+  throw new Error('the bridge does not begin')
+}
+
+async function waitForTracker(url: string): Promise<void> {
+  for (const until = performance.now() + START_TIMEOUT_MS; performance.now() < until; await sleep(100))
+    if ((await fetch(url).catch(() => undefined))?.ok === true) return
+  throw new Error('the tracker does not begin')
+}
+
+const verdict = (row: Row, variant: Variant): string => {
+  const met =
+    row.perCpuSecond >= (variant.goal ?? 0) &&
+    row.k6Megabytes <= (variant.memoryMost ?? Number.POSITIVE_INFINITY) &&
+    row.bridgeMegabytes <= MAX_BRIDGE_MEGABYTES
+  return met ? 'yes' : 'NO'
+}
+
+function describe(rows: readonly Row[]): string {
+  const lines = rows.map((row) => {
+    const variant = VARIANTS.find(({ name }) => name === row.way)!
+    return [
+      ...[row.way, short(row.perCpuSecond), variant.goal === undefined ? '' : short(variant.goal)],
+      ...[fixed(row.k6Us, 1), fixed(row.bridgeUs, 1), short(row.perSecond)],
+      ...[
+        `${fixed(row.k6Megabytes, 0)}${variant.memoryMost === undefined ? '' : ` of ${variant.memoryMost}`}`,
+      ],
+      ...[fixed(row.bridgeMegabytes, 0), verdict(row, variant)],
+    ]
+  })
+  const head = [
+    'announces',
+    'a CPU second',
+    'goal',
+    'k6 us',
+    'bridge us',
+    'a second',
+    'k6 MB',
+    'bridge MB',
+    'met',
+  ]
+  return table(head, lines)
+}
+
+async function main(args: string[]): Promise<number> {
+  const program = newCommand('npm run bench:k6 --', 'What announces cost k6 and the bridge, a CPU second.')
+    .option('--seconds <s>', 'measured for each way', wholeNumber(1, 30), 5)
+    .option('--only <text>', 'ways whose name has this in it', '')
+  const exitCode = parseOr(program, args)
+  if (exitCode !== null) return exitCode
+  const { seconds, only } = program.opts<{ seconds: number; only: string }>()
+  const k6 = findK6()
+  if (k6 === undefined) {
+    complain(HOW_TO_GET_K6)
+    return UNAVAILABLE
+  }
+  const folder = mkdtempSync(join(tmpdir(), 'skep-bench-k6-'))
+  const { contenders } = await findContenders({ build: false, only: [OURS] })
+  const { port, httpPort, server } = await contenders[0]!.start(folder, {
+    ...{ model: buildModel({ torrents: 1, peers: 1, skew: 1, seeders: 0, seed: 1 }), echoPeers: 0 },
+    ...{ cores: undefined, workers: 1, peerDetails: false, memory: '64MiB' },
+  })
+  const rows: Row[] = []
+  try {
+    await waitForTracker(`http://127.0.0.1:${httpPort}/stats`)
+    for (const variant of VARIANTS.filter(({ name }) => name.includes(only))) {
+      try {
+        rows.push(await measure(variant, k6, `udp://127.0.0.1:${port}/announce`, folder, seconds))
+      } catch (error) {
+        complain((error as Error).message)
+      }
+      process.stderr.write(`${variant.name}: done\n`)
+    }
+  } finally {
+    await server.stop()
+    rmSync(folder, { recursive: true, force: true })
+  }
+  const text = describe(rows)
+  process.stdout.write(`${text}\n`)
+  if (only === '') {
+    const page = saveResult('k6', {
+      title: 'What an announce costs k6 and the bridge',
+      ...{
+        command: `npm run bench:k6 -- --seconds ${seconds}`,
+        text: `${versionOf(k6)}; load of the machine: ${fixed(loadavg()[0]!, 1)}\n\n${text}`,
+        raw: rows,
+      },
+    })
+    process.stdout.write(`kept in ${page}\n`)
+  }
+  return OK
+}
+
+const versionOf = (k6: string): string => spawnSync(k6, ['version'], { encoding: 'utf8' }).stdout.trim()
+
+process.exit(await main(process.argv.slice(2)))

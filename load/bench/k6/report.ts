@@ -1,0 +1,141 @@
+// Renders the results of a k6 run as a self-contained HTML page and as text. Pass or fail is decided by the
+// script's thresholds.
+
+import type { Report } from '../../bridge/statistics.ts'
+import { fixed, short, table } from '../../stats/table.ts'
+import { escaped, linePlot } from '../common/plot.ts'
+
+/** A metric from `k6 run --summary-export`: its values by name, and which thresholds failed. */
+type Metric = Readonly<Record<string, number | Record<string, boolean>>>
+export type Summary = {
+  readonly scenario: string
+  readonly target: string
+  /** k6's exit code: 0 for success, or 99 if a threshold failed. */
+  readonly exitCode: number
+  readonly at: string
+  readonly metrics: Record<string, Metric>
+  /** The bridge's exact statistics. Absent if the scenario did not use the bridge. */
+  readonly udp?: Report
+}
+
+const HEADINGS = ['threshold', 'found', ''] as const
+const LATENCY_HEADINGS = ['over UDP, ms', 'p50', 'p90', 'p99', 'p99.9', 'longest'] as const
+/** k6's exit code for a test that aborts itself, as these scripts do when the tracker does not respond. */
+const ABORTED = 108
+
+export function describe(summary: Summary): string {
+  const { scenario, target, exitCode, udp } = summary
+  const lines = [`${scenario} against ${target}: ${verdict(summary)}`]
+  // Thresholds are meaningless for a test that never started.
+  if (exitCode !== ABORTED) lines.push('', table(HEADINGS, thresholdRows(summary), ['left', 'right', 'left']))
+  if (udp !== undefined && waits(udp).length > 0)
+    lines.push('', table(LATENCY_HEADINGS, waits(udp), ['left']))
+  return `${lines.join('\n')}\n`
+}
+
+const VERDICTS: Record<number, string> = {
+  0: 'all thresholds hold',
+  99: 'thresholds failed',
+  [ABORTED]: 'stopped at once, there is no answer',
+}
+const verdict = ({ exitCode }: Summary): string => VERDICTS[exitCode] ?? `k6 ended with ${exitCode}`
+
+/** Returns one row per threshold, failed ones first. In k6's export, `true` means failed. */
+function thresholdRows({ metrics }: Summary): string[][] {
+  const rows: string[][] = []
+  for (const [name, metric] of Object.entries(metrics))
+    for (const [threshold, failed] of Object.entries((metric.thresholds as Record<string, boolean>) ?? {}))
+      rows.push([`${name} ${threshold}`, found(metric, threshold), failed ? 'FAILED' : 'holds'])
+  const order = ([name, , how]: string[]): string => `${how === 'FAILED' ? 0 : 1} ${name}`
+  return rows.sort((a, b) => (order(a) < order(b) ? -1 : 1))
+}
+
+/** Returns the metric value that a threshold such as `p(99)<100` or `count==0` refers to. */
+function found(metric: Metric, threshold: string): string {
+  const value = metric[/^[^<>=!]+/.exec(threshold)?.[0].trim() ?? ''] ?? metric.value
+  return typeof value === 'number' ? exact(value) : ''
+}
+
+const exact = (value: number): string => (Number.isInteger(value) ? String(value) : fixed(value, 3))
+
+const waits = ({ waits: all }: Report): string[][] =>
+  Object.entries(all)
+    .filter(([, { count }]) => count > 0)
+    .map(([action, w]) => [
+      `${short(w.count)} ${action}s`,
+      ...[w.p50, w.p90, w.p99, w.p999, w.longest].map((ms) => fixed(ms, 2)),
+    ])
+
+export function renderPage(summary: Summary): string {
+  const { scenario, target, at, udp, metrics } = summary
+  const plots = udp === undefined || udp.lines.length < 2 ? [] : udpPlots(udp)
+  const all = Object.entries(metrics).map(([name, metric]) => [
+    name,
+    Object.entries(metric)
+      .flatMap(([what, value]) => (typeof value === 'number' ? [`${what} ${exact(value)}`] : []))
+      .join(', '),
+  ])
+  return `<!doctype html>
+<html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">
+<title>${escaped(scenario)}: ${escaped(verdict(summary))}</title>
+<style>
+:root { color-scheme: light dark }
+body { font: 16px/1.5 system-ui, sans-serif; max-width: 60rem; margin: 2rem auto; padding: 0 1rem }
+table { border-collapse: collapse; margin: 1rem 0; width: 100% }
+td, th { text-align: left; padding: .25rem .75rem .25rem 0; border-bottom: 1px solid #8884; vertical-align: top }
+section { overflow-x: auto }
+@media (max-width: 30rem) { table { font-size: .85rem } h1 { font-size: 1.5rem } }
+.plots { display: grid; grid-template-columns: repeat(auto-fit, minmax(min(100%, 24rem), 1fr)); gap: 1rem }
+svg { width: 100%; height: auto }
+.FAILED { color: #d55e00; font-weight: bold }
+</style>
+<h1>${escaped(scenario)}: ${escaped(verdict(summary))}</h1>
+<p>${escaped(target)}, ${at.slice(0, 16).replace('T', ' ')} UTC</p>
+${rows(HEADINGS, thresholdRows(summary))}
+<div class="plots">${plots.join('\n')}</div>
+${udp === undefined ? '' : rows(LATENCY_HEADINGS, waits(udp))}
+<details><summary>All metrics</summary>${rows(['metric', 'values'], all)}</details>
+</html>
+`
+}
+
+const rows = (heads: readonly string[], lines: readonly (readonly string[])[]): string =>
+  `<section><table><tr>${heads.map((head) => `<th>${escaped(head)}</th>`).join('')}</tr>${lines
+    .map(
+      (line) =>
+        `<tr class="${line.at(-1) === 'FAILED' ? 'FAILED' : ''}">${line.map((cell) => `<td>${escaped(cell)}</td>`).join('')}</tr>`,
+    )
+    .join('')}</table></section>`
+
+/** Plot width at which two plots fit side by side. */
+const PLOT_WIDTH = 460
+
+function udpPlots({ lines, lineSeconds }: Report): string[] {
+  const over = (read: (line: Report['lines'][number]) => number): [number, number][] =>
+    lines.map((line) => [line.at, read(line)])
+  return [
+    linePlot({
+      title: 'Requests a second',
+      unit: '1/s',
+      width: PLOT_WIDTH,
+      across: 'seconds',
+      series: [
+        { name: 'sent', points: over(({ sent }) => sent / lineSeconds) },
+        { name: 'answered', points: over(({ answered }) => answered / lineSeconds) },
+        { name: 'lost', points: over(({ lost }) => lost / lineSeconds) },
+      ],
+    }),
+    linePlot({
+      title: 'Announces wait for their answers',
+      unit: 'ms',
+      width: PLOT_WIDTH,
+      across: 'seconds',
+      log: true,
+      series: [
+        { name: 'half', points: over(({ p50 }) => p50) },
+        { name: '99 %', points: over(({ p99 }) => p99) },
+        { name: 'longest', points: over(({ longest }) => longest) },
+      ],
+    }),
+  ]
+}

@@ -1,0 +1,141 @@
+// Benchmark: `npm run bench:passkeys`, or `node load/bench/passkeys.ts [count]`. Sends forged passkeys
+// through the real packet code, and times the verification of valid and invalid ones. Fails if a forged
+// passkey is accepted, a peer is stored, or the timing reveals how much of a passkey is correct.
+
+import { randomBytes, randomFillSync } from 'node:crypto'
+import { Gate } from '@skep/tracker/credentials/gate.ts'
+import { encodePasskey } from '@skep/tracker/credentials/passkey.ts'
+import { LocalReplica } from '@skep/tracker/http/local.case.ts'
+import { addEntry } from '@skep/tracker/swarm/credential-entry.ts'
+import { credentialKeys, credentialNamed } from '@skep/tracker/swarm/credentials.ts'
+import { settingsEntry } from '@skep/tracker/swarm/entry.ts'
+import { packetBench } from '@skep/tracker/udp/fuzz.ts'
+import { UdpPasskeys } from '@skep/tracker/udp/passkeys.ts'
+import { Inbox } from '@skep/tracker/udp/slots.ts'
+import { encodeRequest } from '@skep/wire/udp-tracker.ts'
+
+const PASSKEY_COUNT = 1000
+/** Verifications per timed block, and the number of blocks per case. */
+const BLOCK = 1000
+const ROUNDS = 2000
+/**
+ * Maximum relative timing difference between valid and invalid passkeys, in addition to the noise between two
+ * valid ones.
+ */
+const MAX_TIMING_DIFFERENCE = 0.1
+
+const forged = Number(process.argv[2] ?? 10_000_000)
+
+/** Buffer of random numbers, refilled in bulk. */
+const drawn = new Uint32Array(1 << 16)
+let next = drawn.length
+function below(limit: number): number {
+  if (next === drawn.length) {
+    randomFillSync(drawn)
+    next = 0
+  }
+  return drawn[next++]! % limit
+}
+
+const replica = new LocalReplica()
+const { store } = replica
+const passkeys = Array.from({ length: PASSKEY_COUNT }, (_, i) => {
+  const name = `client ${i}`
+  replica.propose(addEntry({ kind: 'passkey', name, madeSeconds: 1, mark: i, spare: randomBytes(64) }))
+  const { generation, passkeyKey } = credentialKeys(store)
+  const { number } = credentialNamed(store, 'passkey', name)!
+  return encodePasskey({ key: passkeyKey!, generation, number, expirySeconds: 0, infoHash: null })
+})
+replica.propose(settingsEntry({ passkeys: 'required' }))
+
+const bench = packetBench(replica.buffers, { producer: replica.producer })
+const ADDRESS = Uint8Array.of(8, 8, 8, 8)
+bench.ids.make(new Int32Array(ADDRESS.buffer)[0]!, 0, 0, 0)
+const connectionId = new DataView(Int32Array.of(bench.ids.lo, bench.ids.hi).buffer).getBigUint64(0)
+
+const datagram = (passkey: string): Uint8Array =>
+  encodeRequest({
+    ...{
+      kind: 'announce',
+      connectionId,
+      transactionId: 1,
+      infoHash: randomBytes(20),
+      peerId: randomBytes(20),
+    },
+    ...{ downloaded: 0n, left: 1n, uploaded: 0n, event: 2, ip: 0, key: 1, numWant: -1, port: 6881 },
+    urlData: Buffer.from(`/announce?t=${passkey}`),
+  })
+
+/**
+ * Returns a forged passkey: fully random, a valid number with a random MAC, or a valid passkey with one bit
+ * flipped.
+ */
+function forge(): Buffer {
+  const passkey = Buffer.from(passkeys[below(PASSKEY_COUNT)]!, 'base64url')
+  const sort = below(3)
+  if (sort === 2) passkey[below(20)]! ^= 1 << below(8)
+  else for (let i = sort * 4; i < 20; i++) passkey[i] = below(256)
+  return passkey
+}
+
+/** Returns how many forged passkeys did not get an error response. */
+function tryForged(): number {
+  const request = datagram(passkeys[0]!)
+  const at = request.length - 1 - passkeys[0]!.length
+  let accepted = 0
+  for (let i = 0; i < forged; i++) {
+    request.set(Buffer.from(forge().toString('base64url')), at)
+    const response = bench.handle(request, ADDRESS, 6881)
+    if (response === null || response[3] !== 3) accepted++
+  }
+  return accepted
+}
+
+/** Returns the median verification time in nanoseconds for each case. */
+function times(): Map<string, number> {
+  const wrong = (offset: number): string => {
+    const passkey = Buffer.from(passkeys[7]!, 'base64url')
+    passkey[offset]! ^= 1
+    return passkey.toString('base64url')
+  }
+  const judge = new UdpPasskeys(store, new Gate(store))
+  const cases = Object.entries({
+    right: passkeys[7]!,
+    'right, another one': passkeys[8]!,
+    'first byte of the code wrong': wrong(4),
+    'last byte of the code wrong': wrong(19),
+    'no such number': wrong(2),
+  }).map(([name, passkey]) => {
+    const inbox = new Inbox(4, 1)
+    const made = datagram(passkey)
+    inbox.bytes.set(made)
+    inbox.lengths[14] = made.length
+    return { name, inbox, seen: [] as number[] }
+  })
+  for (let round = 0; round < ROUNDS; round++)
+    for (const { inbox, seen } of cases.toSorted(() => below(3) - 1)) {
+      const began = process.hrtime.bigint()
+      for (let i = 0; i < BLOCK; i++) judge.judge(inbox, 0)
+      if (round > ROUNDS / 10) seen.push(Number(process.hrtime.bigint() - began) / BLOCK)
+    }
+  return new Map(cases.map(({ name, seen }) => [name, seen.sort((a, b) => a - b)[seen.length >> 1]!]))
+}
+
+const print = (line: string): void => void process.stdout.write(`${line}\n`)
+const began = performance.now()
+const accepted = tryForged()
+const seconds = (performance.now() - began) / 1000
+const stored = store.peerCount + bench.parked
+print(`${forged} forged passkeys in ${seconds.toFixed(1)} s: ${accepted} let in, ${stored} peers stored`)
+const found = times()
+const right = found.get('right')!
+for (const [name, ns] of found)
+  print(`${name}: ${ns.toFixed(0)} ns, ${(ns / right).toFixed(3)} of a right one`)
+const noise = Math.abs(found.get('right, another one')! / right - 1)
+const apart = Math.max(...[...found.values()].map((ns) => Math.abs(ns / right - 1)))
+const equal = apart <= MAX_TIMING_DIFFERENCE + noise
+print(
+  `right and wrong differ by ${(apart * 100).toFixed(1)} %, two right ones by ${(noise * 100).toFixed(1)} %`,
+)
+await replica.stop()
+process.exit(accepted === 0 && stored === 0 && equal ? 0 : 1)

@@ -1,0 +1,100 @@
+// `npm run bench:answers -- PEERS ANSWERS`: what is ours of a join and of an answer, without socket, log or
+// thread: datagrams in memory, the packet code, `apply`. It does the same each time, so that callgrind can
+// count its instructions and cache misses (docs/performance/benchmarks.md). Refuses: to stand for a whole
+// tracker.
+
+import { Announcer } from '@skep/tracker/swarm/announce.ts'
+import { bootstrappedTable } from '@skep/tracker/swarm/born.case.ts'
+import { ConnectionIds } from '@skep/tracker/swarm/connection-id.ts'
+import { BatchWriter, batchEntry } from '@skep/tracker/swarm/entry.ts'
+import { mixInto } from '@skep/tracker/swarm/hashing.ts'
+import { limitsFor } from '@skep/tracker/swarm/layout.ts'
+import { digest } from '@skep/tracker/swarm/snapshot.ts'
+import { ChangeRing, changeRingBuffer, ringBuffer, WordRing } from '@skep/tracker/threads/ring.ts'
+import { counterBuffer, countsOf } from '@skep/tracker/udp/counters.ts'
+import { Packets } from '@skep/tracker/udp/packet.ts'
+import { Pending } from '@skep/tracker/udp/pending.ts'
+import { ADDRESS_WORDS, Inbox, Outbox } from '@skep/tracker/udp/slots.ts'
+import { ANNOUNCE, EVENT_STARTED, swap } from '@skep/tracker/udp/words.ts'
+import { ANNOUNCE_BYTES } from '@skep/wire/udp-tracker.ts'
+
+const BATCH = 100
+const NUM_WANT = 30
+const [peers = 100_000, responses = 1_000_000] = process.argv.slice(2).map(Number)
+
+const { store, apply } = bootstrappedTable(limitsFor(2 ** 30, false))
+const ids = new ConnectionIds(store)
+const ring = new ChangeRing(changeRingBuffer(1024))
+const pending = new Pending(ring.slots, 0)
+const packets = new Packets({
+  ...{ store, ids, ring, pending, announcer: new Announcer(store, 1), counts: countsOf(counterBuffer()) },
+  ...{ touches: new WordRing(ringBuffer(1024)), seed: 1, answerBytes: 1200, parkForMs: 1000, budget: null },
+})
+const [inbox, outbox] = [new Inbox(4, BATCH), new Outbox(4, BATCH, 1200)]
+const writer = new BatchWriter(1 << 16)
+
+/**
+ * Writes an announce request to inbox slot `i`. The workload matches `bench:rivals`: ten peers per torrent on
+ * average, a few large swarms, and 75% seeders.
+ */
+function writeRequest(i: number, peer: number, event: number): void {
+  const { words } = inbox
+  const w = i * inbox.strideWords
+  const unit = (mixInto(1, peer) >>> 0) / 2 ** 32
+  const torrent = ((peers / 10) * unit * unit * unit) | 0
+  const address = (peer << 8) | 11
+  ids.make(address, 0, 0, 0)
+  words[w] = ids.lo
+  words[w + 1] = ids.hi
+  words[w + 2] = ANNOUNCE
+  words[w + 4] = mixInto(2, torrent)
+  words[w + 17] = (peer & 3) === 0 ? 1 : 0
+  words[w + 20] = event
+  words[w + 22] = peer + 1
+  words[w + 23] = swap(NUM_WANT)
+  words[w + 24] = 6881
+  inbox.from[i * ADDRESS_WORDS + 1] = address
+  inbox.lengths[i * 16 + 14] = ANNOUNCE_BYTES
+}
+
+function handleBatch(): void {
+  outbox.count = 0
+  packets.ahead.ofDatagrams(inbox, 0, BATCH)
+  for (let i = 0; i < BATCH; i++) {
+    const length = packets.handle(inbox, i, outbox, 0)
+    if (length > 0) outbox.reply(inbox, i, length)
+  }
+}
+
+/**
+ * Returns the median time per operation across batches, in microseconds. The median is robust against noise
+ * from other processes.
+ */
+function timed(count: number, prepare: (first: number) => () => void): string {
+  const times = Float64Array.from({ length: count / BATCH }, (_, batch) => {
+    const work = prepare(batch * BATCH)
+    const from = performance.now()
+    work()
+    return ((performance.now() - from) * 1000) / BATCH
+  })
+  return times.sort()[times.length >> 1]!.toFixed(2)
+}
+
+packets.begin(0, 1800, 0, false)
+const join = timed(peers, (first) => {
+  for (let i = 0; i < BATCH; i++) writeRequest(i, first + i, EVENT_STARTED)
+  handleBatch()
+  writer.begin(1, 1, first / BATCH + 1)
+  ring.take(writer.addChanges(0, ring, first, BATCH))
+  for (let i = 0; i < BATCH; i++) pending.free(pending.slot(first + i))
+  const entry = batchEntry(0, [writer.bytes()])
+  return () => apply.apply(entry)
+})
+const response = timed(responses, (first) => {
+  for (let i = 0; i < BATCH; i++) writeRequest(i, (mixInto(3, first + i) >>> 1) % store.peerCount, 0)
+  return handleBatch
+})
+if (pending.count > 0 || outbox.count < BATCH) throw new Error('peers that had joined were not known')
+process.stdout.write(
+  `${store.peerCount} peers (digest ${digest(store)}): a join applied in ${join} us, an answer made in ${response} us\n`,
+)

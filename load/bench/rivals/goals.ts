@@ -1,0 +1,133 @@
+// Performance goals for the tracker, compared with the measured results. A missed goal is reported but does
+// not fail the benchmark.
+
+import type { SyncedWrites } from './disk.ts'
+import type { JoinRow, LatencyRow, MemoryRow, RateRow, ScalingRow, ShapeRow } from './measurements.ts'
+import type { ServerResult } from './rounds.ts'
+import { ECHO, OURS } from './servers.ts'
+
+export type Results = {
+  shapes: Partial<Record<'hot' | 'cold' | 'large', ShapeRow>>
+  rates: RateRow[]
+  latency: LatencyRow[]
+  joins?: { rows: JoinRow[]; beside: JoinRow[]; disk: SyncedWrites }
+  memory: MemoryRow[]
+  scaling?: ScalingRow[] | string
+}
+
+export type Goal = {
+  readonly what: string
+  readonly measured: number
+  readonly unit: string
+  readonly least?: number
+  readonly most?: number
+  /** Undefined if the value could not be measured in this run. */
+  readonly met: boolean | undefined
+}
+
+const MAX_OVER_ECHO_US = { hot: 0.6, cold: 0.9 } as const
+const MIN_SPEED_OF_ECHO = { hot: 0.85, cold: 0.8, large: 0.82 } as const
+const MIN_SPEED_OF_RIVALS = { cold: 1.1, large: 1.15 } as const
+const MIN_FIXED_RATE_SPEED = 0.8
+const MAX_FIXED_RATE_P99_MS = 1
+const MAX_PEER_BYTES = 32
+const MAX_PEER_BYTES_10M = 24
+const MAX_PEER_BYTES_WITH_DETAILS = 96
+const MAX_JOIN_SATURATED_US = 6.5
+const MAX_JOIN_30K_US = 12
+const MAX_JOIN_P99_WRITES = 10
+const MIN_SCALING = 0.9
+
+export const goalAtMost = (what: string, measured: number, limit: number, unit: string): Goal => ({
+  what,
+  measured,
+  unit,
+  most: limit,
+  met: Number.isFinite(measured) ? measured <= limit : undefined,
+})
+export const goalAtLeast = (what: string, measured: number, limit: number, unit: string): Goal => ({
+  what,
+  measured,
+  unit,
+  least: limit,
+  met: Number.isFinite(measured) ? measured >= limit : undefined,
+})
+
+const find = (standings: readonly ServerResult[] | undefined, name: string): ServerResult | undefined =>
+  standings?.find((standing) => standing.name === name && standing.failed === undefined)
+
+export function goals(results: Results): Goal[] {
+  const list: Goal[] = []
+  for (const key of ['hot', 'cold', 'large'] as const) {
+    const row = results.shapes[key]
+    if (row === undefined) continue
+    const ours = find(row.standings, OURS)
+    if (key !== 'large')
+      list.push(
+        goalAtMost(`${row.name}: over the echo`, ours?.overEchoUs ?? Number.NaN, MAX_OVER_ECHO_US[key], 'us'),
+      )
+    list.push(
+      goalAtLeast(
+        `${row.name}: speed of the echo`,
+        ours?.speedOfEcho ?? Number.NaN,
+        MIN_SPEED_OF_ECHO[key],
+        'x',
+      ),
+    )
+    if (key !== 'hot')
+      for (const rival of row.standings.filter(({ name }) => name !== OURS && name !== ECHO))
+        list.push(
+          goalAtLeast(
+            `${row.name}: times ${rival.name}`,
+            rival.failed === undefined && ours !== undefined ? rival.timesOurs : Number.NaN,
+            MIN_SPEED_OF_RIVALS[key],
+            'x',
+          ),
+        )
+  }
+  for (const row of results.rates) {
+    const ours = find(row.standings, OURS)
+    list.push(
+      goalAtLeast(
+        `${row.name}: speed of the echo`,
+        ours?.speedOfEcho ?? Number.NaN,
+        MIN_FIXED_RATE_SPEED,
+        'x',
+      ),
+    )
+    const busy =
+      ours === undefined ? Number.NaN : ours.rounds.map((m) => m.serverCores).sort((a, b) => a - b)[0]!
+    if (busy <= 0.5) list.push(goalAtMost(`${row.name}: p99`, ours!.p99Ms, MAX_FIXED_RATE_P99_MS, 'ms'))
+  }
+  for (const row of results.memory) {
+    if (!row.name.startsWith(OURS)) continue
+    const off = row.peers >= 5_000_000 ? MAX_PEER_BYTES_10M : MAX_PEER_BYTES
+    list.push(
+      goalAtMost(
+        `${row.name}: memory`,
+        row.bytesPerPeer,
+        row.name.endsWith('on') ? MAX_PEER_BYTES_WITH_DETAILS : off,
+        'bytes a peer',
+      ),
+    )
+  }
+  if (results.joins !== undefined) list.push(...joinGoals(results.joins))
+  if (Array.isArray(results.scaling))
+    for (const { workers, timesOne } of results.scaling)
+      list.push(goalAtLeast(`${workers} workers: speed a core`, timesOne / workers, MIN_SCALING, 'x'))
+  return list
+}
+
+function joinGoals({ rows, disk }: NonNullable<Results['joins']>): Goal[] {
+  const [saturated, fixed, half] = rows
+  return [
+    goalAtMost('first joins, saturated: CPU', saturated?.cpuUs ?? Number.NaN, MAX_JOIN_SATURATED_US, 'us'),
+    goalAtMost('first joins at 30,000/s: CPU', fixed?.cpuUs ?? Number.NaN, MAX_JOIN_30K_US, 'us'),
+    goalAtMost(
+      'first joins at half load: p99 / median synced write',
+      (half?.p99Ms ?? Number.NaN) / disk.medianMs,
+      MAX_JOIN_P99_WRITES,
+      'x',
+    ),
+  ]
+}

@@ -1,0 +1,190 @@
+// Entry point of `npm run bench:rivals`. Compares Skep with a UDP echo server and with other trackers, such
+// as opentracker and aquatic_udp, in one run. Results are medians of interleaved rounds, printed as ratios
+// with the performance goals. A tracker that gives wrong responses gets no result.
+
+import { spawnSync } from 'node:child_process'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
+import { parseOr } from '@skep/cli/complain.ts'
+import { canPin, PINNED, pin } from '../common/pin.ts'
+import { invocationOf, machine, saveResult } from '../common/results.ts'
+import { goals, type Results } from './goals.ts'
+import {
+  type BenchSettings,
+  joinRows,
+  latencyRows,
+  memoryRow,
+  rateRow,
+  scalingRows,
+  shapeRow,
+} from './measurements.ts'
+import { printGoals, printResults } from './report.ts'
+import { type Contender, ECHO, findContenders, OURS } from './servers.ts'
+
+const ROWS = ['hot', 'cold', 'large', 'rates', 'latency', 'joins', 'memory', 'scaling', 'http'] as const
+type RowName = (typeof ROWS)[number]
+
+type Options = {
+  quick?: boolean
+  full?: boolean
+  rounds: number
+  rows: readonly RowName[]
+  only?: readonly string[]
+  beside?: readonly string[]
+  json?: string
+  save?: boolean
+  seed: number
+  folder?: string
+  priority?: boolean
+  pinned?: boolean
+}
+
+const readRows = (text: string): RowName[] =>
+  text.split(',').map((name) => {
+    if (!ROWS.includes(name as RowName)) throw new InvalidArgumentError(`rows are ${ROWS.join(', ')}`)
+    return name as RowName
+  })
+
+const command = newCommand(
+  'npm run bench:rivals --',
+  'Measures ours beside the physical limit and other trackers; see docs/performance/benchmarks.md.',
+)
+  .option('--quick', 'two minutes: the hot shape, fixed rates, joins and memory, few rounds')
+  .option('--full', 'also ten million peers')
+  .option('--rounds <n>', 'interleaved rounds', wholeNumber(1), 7)
+  .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, readRows, [...ROWS])
+  .option('--only <names>', 'only these contenders', (text) => text.split(','))
+  .option(
+    '--beside <tree>',
+    'also another version of ours with its packages; repeatable',
+    (tree, trees: string[] = []) => [...trees, tree],
+  )
+  .option('--udp-engine <xdp>', 'run npm run bench:engines instead, with the other options')
+  .option('--json <file>', 'results as JSON')
+  .option('--save', 'keep tables and raw figures in load/results')
+  .option('--seed <n>', 'order of the rounds', wholeNumber(0), 1)
+  .option('--folder <path>', 'where servers keep their data (the disk that joins are synced to)')
+  .option('--priority', 'as root: raise the weight of this session on a busy machine')
+  .option(PINNED, 'internal: already on its core')
+  .addHelpText('after', '\nExit codes: 0 measured, 1 ours failed its checks or did not run, 64 usage.')
+
+async function run(options: Options): Promise<number> {
+  const say = (line: string): void => void process.stderr.write(`${line}\n`)
+  const rows = new Set<RowName>(
+    options.quick === true
+      ? options.rows.filter((row) => !['cold', 'large', 'scaling', 'http'].includes(row))
+      : options.rows,
+  )
+  const { contenders, missing } = await findContenders({
+    build: options.quick !== true,
+    ...(options.only === undefined ? {} : { only: options.only }),
+    ...(options.beside === undefined ? {} : { beside: options.beside }),
+  })
+  const folder = mkdtempSync(join(options.folder ?? tmpdir(), 'skep-bench-'))
+  const settings: BenchSettings = {
+    folder,
+    rounds: options.quick === true ? Math.min(options.rounds, 5) : options.rounds,
+    windowMs: 500,
+    cores: options.pinned === true ? '0' : undefined,
+    seed: options.seed,
+    say,
+  }
+  const results: Results = { shapes: {}, rates: [], latency: [], memory: [] }
+  try {
+    for (const why of missing) say(`left out: ${why}`)
+    await measureAll(rows, contenders, settings, results, options.full === true)
+  } finally {
+    rmSync(folder, { recursive: true, force: true })
+  }
+  const reached = goals(results)
+  const text = [
+    printResults(results),
+    printGoals(reached),
+    rows.has('http') ? http() : '',
+    ...missing.map((why) => `left out: ${why}\n`),
+  ].join('')
+  process.stdout.write(`\n${machine()}\n${text}`)
+  const raw = { results, goals: reached, missing }
+  if (options.save === true)
+    say(
+      `kept in ${saveResult('rivals', { title: 'Ours beside other trackers', command: invocationOf('bench:rivals'), text, raw })}`,
+    )
+  if (options.json !== undefined)
+    writeFileSync(
+      options.json,
+      `${JSON.stringify({ machine: machine(), date: new Date().toISOString(), ...raw }, null, 2)}\n`,
+    )
+  const failed = Object.values(results.shapes).flatMap(({ standings }) =>
+    standings.filter(({ name, failed }) => name === OURS && failed !== undefined),
+  )
+  for (const { failed: why } of failed) say(`${OURS} got no number: ${why}`)
+  return failed.length === 0 ? 0 : 1
+}
+
+async function measureAll(
+  rows: ReadonlySet<RowName>,
+  contenders: readonly Contender[],
+  settings: BenchSettings,
+  results: Results,
+  full: boolean,
+): Promise<void> {
+  const quick = contenders.filter(({ slow }) => slow !== true)
+  const ours = contenders.find(({ name }) => name === OURS)
+  if (rows.has('hot') || rows.has('rates') || rows.has('latency'))
+    results.shapes.hot = await shapeRow('hot', contenders, settings, async (field, row) => {
+      if (rows.has('rates'))
+        for (const rate of [20_000, 40_000]) results.rates.push(await rateRow(field, rate, settings))
+      if (rows.has('latency')) results.latency = await latencyRows(field, row, settings)
+    })
+  for (const which of ['cold', 'large'] as const)
+    if (rows.has(which)) results.shapes[which] = await shapeRow(which, quick, settings)
+  if (ours === undefined) return
+  const trees = contenders.filter(({ name }) => name.startsWith(OURS))
+  if (rows.has('joins')) results.joins = await joinRows(trees, settings)
+  if (rows.has('memory')) {
+    for (const details of [false, true])
+      results.memory.push(await memoryRow(ours, 100_000, 1_000_000, details, settings))
+    if (full) results.memory.push(await memoryRow(ours, 1_000_000, 10_000_000, false, settings))
+    const others = contenders.filter(({ name }) => name !== OURS && name !== ECHO)
+    for (const standing of results.shapes.cold?.standings ?? [])
+      if (others.some(({ name }) => name === standing.name))
+        results.memory.push({
+          name: `${standing.name}, 1M peers in 100k torrents`,
+          peers: 1_000_000,
+          bytesPerPeer: standing.bytesPerPeer,
+        })
+  }
+  if (rows.has('scaling')) results.scaling = await scalingRows(ours, settings)
+}
+
+/** Runs the HTTP benchmark, which is a separate program, and returns its output. */
+function http(): string {
+  const program = fileURLToPath(new URL('../http/main.ts', import.meta.url))
+  const { stdout } = spawnSync(process.execPath, [program], {
+    stdio: ['ignore', 'pipe', 'inherit'],
+    timeout: 300_000,
+  })
+  return `\nHTTP\n${stdout}`
+}
+
+async function main(args: string[]): Promise<number> {
+  if (args.some((arg) => arg.startsWith('--udp-engine'))) {
+    const engines = fileURLToPath(new URL('../engines/main.ts', import.meta.url))
+    return spawnSync(process.execPath, [engines, ...args], { stdio: 'inherit' }).status ?? 1
+  }
+  const exitCode = parseOr(command, args)
+  if (exitCode !== null) return exitCode
+  const options = command.opts<Options>()
+  if (options.pinned !== true && canPin())
+    return pin(fileURLToPath(import.meta.url), args, options.priority === true)
+  if (options.pinned !== true)
+    process.stderr.write(
+      'one core, or no taskset: server and generator disturb each other, trust the ratios only\n',
+    )
+  return run(options)
+}
+
+process.exit(await main(process.argv.slice(2)))

@@ -1,0 +1,137 @@
+// Formats the result tables of the UDP benchmark. A server without a result is listed with the reason.
+
+import { fixed, median, short, table } from '../../stats/table.ts'
+import type { Goal, Results } from './goals.ts'
+import type { ShapeRow } from './measurements.ts'
+import type { ServerResult } from './rounds.ts'
+import { ECHO, OURS } from './servers.ts'
+
+const HEAD = [
+  'contender',
+  'answers/s',
+  'CPU us',
+  'over echo us',
+  '[quartiles]',
+  'speed/echo',
+  'CPU/ours',
+  'peers',
+  'p99 ms',
+  'insert us',
+]
+
+function standingCells(standing: ServerResult): string[] {
+  const { name } = standing
+  if (standing.failed !== undefined) return [name, 'none:', standing.failed]
+  const [low, high] = standing.overEchoQuartiles
+  return [
+    name,
+    short(standing.answersPerSecond),
+    fixed(standing.cpuUs),
+    name === ECHO ? '-' : fixed(standing.overEchoUs),
+    name === ECHO ? '-' : `${fixed(low)}..${fixed(high)}`,
+    fixed(standing.speedOfEcho),
+    name === OURS ? '-' : fixed(standing.timesOurs),
+    fixed(standing.peersPerAnnounce, 1),
+    fixed(standing.p99Ms, 2),
+    fixed(standing.insertUs, 2),
+  ]
+}
+
+function shapeTable(title: string, standings: readonly ServerResult[]): string {
+  const lines = [`\n${title}`, table(HEAD, standings.map(standingCells))]
+  for (const { name, failed, rounds, timesOurs, timesOursInterval } of standings)
+    if (failed === undefined && name.startsWith(`${OURS}-`)) {
+      const [low, high] = timesOursInterval.map((ratio) => fixed(ratio, 3))
+      const of = `${rounds.length} paired rounds, 95 % interval of the median ${low}..${high}`
+      lines.push(`  CPU/ours of ${name}: ${fixed(timesOurs, 3)} (${of})`)
+    }
+  const energy = standings.flatMap(({ name, rounds }) => {
+    const joules = median(rounds.map(({ joulesPerMillion }) => joulesPerMillion).filter((j) => j > 0))
+    return Number.isNaN(joules) ? [] : [`${name} ${fixed(joules, 1)}`]
+  })
+  lines.push(
+    energy.length > 0
+      ? `  joules of the whole machine for a million answers: ${energy.join(', ')}`
+      : '  energy: this machine has no counter of it that can be read',
+  )
+  for (const { name, doubt } of standings)
+    if (doubt !== undefined) lines.push(`  doubt about ${name}: ${doubt}`)
+  return `${lines.join('\n')}\n`
+}
+
+export function printResults(results: Results): string {
+  let text = ''
+  for (const row of Object.values(results.shapes) as ShapeRow[]) text += shapeTable(row.name, row.standings)
+  for (const row of results.rates) text += shapeTable(row.name, row.standings)
+  if (results.latency.length > 0)
+    text += `\nlatency at half of its own load, one request at a time\n${table(
+      ['contender', 'requests/s', 'p50 ms', 'p99 ms', 'p99.9 ms', 'cores busy'],
+      results.latency.map((row) => [
+        row.name,
+        short(row.rate),
+        fixed(row.p50Ms, 3),
+        fixed(row.p99Ms, 3),
+        fixed(row.p999Ms, 3),
+        fixed(row.serverCores),
+      ]),
+    )}\n`
+  if (results.joins !== undefined) text += joinTable(results.joins)
+  if (results.memory.length > 0)
+    text += `\nmemory: resident bytes over the empty server, a peer\n${table(
+      ['', 'bytes/peer'],
+      results.memory.map((row) => [row.name, fixed(row.bytesPerPeer, 1)]),
+    )}\n`
+  if (typeof results.scaling === 'string') text += `\nscaling: ${results.scaling}\n`
+  else if (results.scaling !== undefined)
+    text += `\nscaling\n${table(
+      ['workers', 'answers/s', 'CPU us', 'times one worker'],
+      results.scaling.map((row) => [
+        String(row.workers),
+        short(row.answersPerSecond),
+        fixed(row.cpuUs),
+        fixed(row.timesOne),
+      ]),
+    )}\n`
+  return text
+}
+
+function joinTable({ rows, beside, disk }: NonNullable<Results['joins']>): string {
+  const cells = [...rows, ...beside].map((row) => [
+    row.name,
+    short(row.joinsPerSecond),
+    fixed(row.cpuUs),
+    fixed(row.timesOurs),
+    fixed(row.p50Ms),
+    fixed(row.p99Ms),
+    fixed(row.p99Ms / disk.medianMs, 1),
+    `${fixed(row.loss * 100, 2)} %`,
+  ])
+  const head = [
+    'first joins, Raft of one',
+    'joins/s',
+    'CPU us/join',
+    'CPU/ours',
+    'p50 ms',
+    'p99 ms',
+    'p99/write',
+    'lost',
+  ]
+  const threads = rows.map(
+    (row) =>
+      `  ${row.name}, us an answer by thread: ${Object.entries(row.threads)
+        .map(([name, us]) => `${name} ${fixed(us)}`)
+        .join(', ')}`,
+  )
+  const write = `  a synced write of 16 KiB on this disk: median ${fixed(disk.medianMs)} ms, p99 ${fixed(disk.p99Ms)} ms`
+  return `\n${table(head, cells)}\n${threads.join('\n')}\n${write}\n`
+}
+
+export function printGoals(list: readonly Goal[]): string {
+  const rows = list.map((goal) => [
+    goal.what,
+    `${fixed(goal.measured)} ${goal.unit}`,
+    goal.most === undefined ? `at least ${goal.least}` : `at most ${goal.most}`,
+    goal.met === undefined ? 'not measured' : goal.met ? 'reached' : 'NOT REACHED',
+  ])
+  return `\n${table(['goal', 'measured', 'wanted', ''], rows, ['left', 'right', 'left', 'left'])}\n`
+}

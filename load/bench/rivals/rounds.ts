@@ -1,0 +1,121 @@
+// Compares servers by measuring each for a short window, in a new random order every round. Ratios are
+// computed within a round, where the background load is similar. A server that gives wrong responses is
+// marked as failed.
+
+import { type Measured, measure } from '../../generator/measure.ts'
+import { seeded } from '../../generator/random.ts'
+import type { Work } from '../../generator/sender.ts'
+import { median, medianInterval, quantile } from '../../stats/table.ts'
+import { ECHO, OURS } from './servers.ts'
+import { type Entrant, READY_MS, type ServerSet } from './setup.ts'
+
+/** A server that used less than this fraction of its core was not the bottleneck. */
+const SATURATED_CORES = 0.8
+const MAX_ROUND_LOSS = 0.001
+
+export type ServerResult = {
+  readonly name: string
+  readonly failed: string | undefined
+  readonly rounds: Measured[]
+  readonly answersPerSecond: number
+  readonly cpuUs: number
+  /**
+   * CPU microseconds per response above those of the echo server in the same round. `speedOfEcho` is the echo
+   * server's CPU time divided by this server's.
+   */
+  readonly overEchoUs: number
+  readonly overEchoQuartiles: readonly [number, number]
+  readonly speedOfEcho: number
+  /** This server's CPU time divided by Skep's, paired by round. Above 1, Skep is cheaper. */
+  readonly timesOurs: number
+  /** The 95 % confidence interval of that median. */
+  readonly timesOursInterval: readonly [number, number]
+  readonly peersPerAnnounce: number
+  readonly bytesPerPeer: number
+  readonly insertUs: number
+  readonly p50Ms: number
+  readonly p99Ms: number
+  /** A warning about the validity of the measurement, if there is one. */
+  readonly doubt: string | undefined
+}
+
+/** Measures every server that passed verification, `rounds` times. */
+export async function runRounds(
+  servers: ServerSet,
+  work: Work,
+  options: { rounds: number; warmMs: number; ms: number; seed: number; say: (line: string) => void },
+): Promise<ServerResult[]> {
+  const verified = servers.entrants.filter((entrant) => entrant.failed === undefined)
+  const results = new Map<string, Measured[]>(verified.map(({ running }) => [running.name, []]))
+  const random = seeded(options.seed)
+  for (let round = 0; round < options.rounds; round++) {
+    const order = [...verified]
+    for (let i = order.length - 1; i > 0; i--) {
+      const j = random.below(i + 1)
+      ;[order[i], order[j]] = [order[j]!, order[i]!]
+    }
+    for (const { running, generator } of order) {
+      if (!running.server.alive()) continue
+      await generator.connect(READY_MS)
+      const serverWork = { ...work, verify: work.verify && running.name !== ECHO }
+      const measured = await measure(generator, serverWork, {
+        warmMs: options.warmMs,
+        ms: options.ms,
+        pids: [running.server.pid],
+      })
+      await generator.drain(serverWork, work.timeoutMs / 5)
+      results.get(running.name)!.push(measured)
+    }
+    options.say(`round ${round + 1} of ${options.rounds}`)
+  }
+  return servers.entrants.map((entrant) => summarize(entrant, results, options.rounds, work))
+}
+
+function summarize(
+  entrant: Entrant,
+  results: ReadonlyMap<string, Measured[]>,
+  wanted: number,
+  work: Work,
+): ServerResult {
+  const { name } = entrant.running
+  const rounds = results.get(name) ?? []
+  const echo = results.get(ECHO) ?? []
+  const ours = results.get(OURS) ?? []
+  const of = (pick: (measured: Measured) => number): number => median(rounds.map(pick))
+  const paired = (other: readonly Measured[], ratio: (a: Measured, b: Measured) => number): number[] =>
+    rounds.flatMap((measured, i) => (other[i] === undefined ? [] : [ratio(measured, other[i])]))
+  const ofOurs = paired(ours, (a, b) => a.cpuUs / b.cpuUs)
+  const over = paired(echo, (a, b) => a.cpuUs - b.cpuUs)
+  const faults = rounds.reduce((sum, measured) => sum + measured.faults, 0)
+  let failed = entrant.failed
+  if (failed === undefined && rounds.length < wanted) failed = 'ended in the middle'
+  if (failed === undefined && faults > 0 && name !== ECHO) failed = `${faults} wrong answers while measured`
+  return {
+    name,
+    failed,
+    rounds,
+    answersPerSecond: of((m) => m.answersPerSecond),
+    cpuUs: of((m) => m.cpuUs),
+    overEchoUs: median(over),
+    overEchoQuartiles: [quantile(over, 0.25), quantile(over, 0.75)],
+    speedOfEcho: median(paired(echo, (a, b) => b.cpuUs / a.cpuUs)),
+    timesOurs: median(ofOurs),
+    timesOursInterval: medianInterval(ofOurs),
+    peersPerAnnounce: of((m) => m.peersPerAnnounce),
+    bytesPerPeer: entrant.bytesPerPeer,
+    insertUs: entrant.insertUs,
+    p50Ms: of((m) => m.p50Ms),
+    p99Ms: of((m) => m.p99Ms),
+    doubt: validityWarning(rounds, work),
+  }
+}
+
+function validityWarning(rounds: readonly Measured[], work: Work): string | undefined {
+  const inMostRounds = (test: (measured: Measured) => boolean): boolean =>
+    rounds.filter(test).length > rounds.length / 2
+  if (work.rate === 0 && inMostRounds((m) => m.serverCores < SATURATED_CORES))
+    return `the server had only ${(median(rounds.map((m) => m.serverCores)) * 100).toFixed(0)} % of its core`
+  if (inMostRounds((m) => m.loss > MAX_ROUND_LOSS))
+    return 'more than 0.1 % of the answers lost in most rounds'
+  return undefined
+}

@@ -1,0 +1,236 @@
+// The servers in the UDP benchmark, each configured for its best performance: a UDP echo server (the upper
+// bound), Skep, opentracker from Debian, aquatic_udp from crates.io with and without io_uring, and
+// bittorrent-tracker from npm. A server that is unavailable is reported with the reason.
+
+import { spawnSync } from 'node:child_process'
+import { chmodSync, existsSync, mkdirSync, mkdtempSync, statSync, writeFileSync } from 'node:fs'
+import { homedir } from 'node:os'
+import { basename, join, resolve } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
+import type { Model } from '../../generator/model.ts'
+import { readConfigurationReference } from '../common/checkout.ts'
+import { freePort, hasProgram, type Server, startServer } from '../common/processes.ts'
+
+export const ECHO = 'echo'
+export const OURS = 'skep'
+
+const AQUATIC_URING = 'aquatic-uring'
+const NPM_TRACKER = 'bittorrent-tracker'
+const AQUATIC_VERSION = '0.9.0'
+/** Timeout for a cargo build. */
+const BUILD_MS = 15 * 60_000
+
+export type Running = {
+  readonly name: string
+  readonly port: number
+  readonly httpPort: number
+  readonly server: Server
+  readonly dataDir: string
+}
+
+export type StartOptions = {
+  readonly model: Model
+  /** Number of peers in the echo server's responses. It is the average that a tracker would return. */
+  readonly echoPeers: number
+  readonly cores: string | undefined
+  readonly workers: number
+  readonly peerDetails: boolean
+  readonly memory: string
+  /**
+   * True to keep Skep's flood protection on. It is off otherwise, because load from a few addresses looks
+   * like a flood.
+   */
+  readonly defended?: boolean
+}
+
+export type Contender = {
+  readonly name: string
+  /** True if loading a million peers would take minutes. */
+  readonly slow?: boolean
+  start(folder: string, options: StartOptions): Promise<Running>
+}
+
+/** Returns the directory for compiled programs, outside the repository. */
+const cacheFolder = (): string => join(process.env.XDG_CACHE_HOME ?? join(homedir(), '.cache'), 'skep-bench')
+
+const startContender = async (
+  name: string,
+  folder: string,
+  options: StartOptions,
+  command: (port: number, httpPort: number, dataDir: string) => readonly string[],
+): Promise<Running> => {
+  const [port, httpPort] = [await freePort(), await freePort()]
+  const dataDir = mkdtempSync(join(folder, `${name}-`))
+  chmodSync(dataDir, 0o755)
+  const server = startServer(command(port, httpPort, dataDir), {
+    cores: options.cores,
+    log: join(folder, `${name}-${port}.log`),
+    cwd: dataDir,
+    env: cleanEnvironment(),
+  })
+  return { name, port, httpPort, server, dataDir }
+}
+
+/**
+ * Returns the environment without SKEP_* variables, which could change the configuration or be rejected as
+ * unknown.
+ */
+const cleanEnvironment = (): NodeJS.ProcessEnv =>
+  Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('SKEP_')))
+
+/** Returns the tracker of the Skep checkout at `root`, run with the given Node.js binary. */
+const skepOf = (name: string, root: string, node: string): Contender => ({
+  name,
+  start: (folder, options) =>
+    startContender(name, folder, options, (port, httpPort, dataDir) => [
+      node,
+      ...[join(root, 'skep.ts'), 'tracker', '--host', '127.0.0.1', '--udp-port', String(port)],
+      ...['--http-port', String(httpPort), '--control-port', '0', '--replica-port', '0'],
+      ...['--data-dir', join(dataDir, 'data'), '--udp-workers', String(options.workers)],
+      ...['--peer-details', options.peerDetails ? 'on' : 'off', '--memory', options.memory],
+      ...['--log-level', 'warn', '--allow-private-ips', 'auto'],
+      ...(options.defended === true || !hasFloodProtection(root) ? [] : ['--flood-threshold', '0']),
+    ]),
+})
+
+/** Returns true if the checkout has `--flood-threshold`. Versions up to 0.3.0 do not. */
+const hasFloodProtection = (root: string): boolean =>
+  readConfigurationReference(root).includes('flood-threshold')
+
+const ours = skepOf(OURS, fileURLToPath(new URL('../../..', import.meta.url)), process.execPath)
+
+/**
+ * Returns another Skep checkout, or the reason why it is unusable. It is named after its folder, because
+ * versions are not unique.
+ */
+function findBeside(root: string): Contender | string {
+  const node = join(root, 'node_modules/.bin/node')
+  if (!existsSync(node)) return `${root} is no tree of ours with its packages (npm ci there)`
+  return skepOf(`${OURS}-${basename(root).replace(`${OURS}-`, '')}`, root, node)
+}
+
+function findEcho(): Contender | string {
+  if (!hasProgram('cc'))
+    return 'no C compiler (cc): without the echo there are no ratios to the physical limit'
+  const source = fileURLToPath(new URL('./echo.c', import.meta.url))
+  const program = join(cacheFolder(), 'echo')
+  mkdirSync(cacheFolder(), { recursive: true })
+  if (!existsSync(program) || statSync(program).mtimeMs < statSync(source).mtimeMs) {
+    const built = spawnSync('cc', ['-O3', '-march=native', '-o', program, source], { encoding: 'utf8' })
+    if (built.status !== 0) return `the echo does not compile: ${built.stderr.split('\n')[0]}`
+  }
+  return {
+    name: ECHO,
+    start: (folder, options) =>
+      startContender(ECHO, folder, options, (port) => [program, String(port), String(options.echoPeers)]),
+  }
+}
+
+function findOpentracker(): Contender | string {
+  if (!hasProgram('opentracker')) return 'opentracker is not installed (Debian: apt-get install opentracker)'
+  return {
+    name: 'opentracker',
+    start: (folder, options) =>
+      startContender('opentracker', folder, options, (port, _http, dataDir) => {
+        const hashes: string[] = []
+        for (let at = 0; at < options.model.hashes.length; at += 20)
+          hashes.push(Buffer.from(options.model.hashes.subarray(at, at + 20)).toString('hex'))
+        // Debian's build returns no peers unless the torrent is on its whitelist.
+        writeFileSync(join(dataDir, 'white.txt'), `${hashes.join('\n')}\n`)
+        const lines = [
+          `listen.udp 127.0.0.1:${port}`,
+          `listen.tcp 127.0.0.1:${port}`,
+          'access.whitelist white.txt',
+          ...(process.getuid?.() === 0 ? [`tracker.rootdir ${dataDir}`, 'tracker.user nobody'] : []),
+        ]
+        writeFileSync(join(dataDir, 'opentracker.conf'), `${lines.join('\n')}\n`)
+        return ['opentracker', '-f', join(dataDir, 'opentracker.conf')]
+      }),
+  }
+}
+
+/** `uring` selects io_uring instead of one system call per datagram. One build supports both. */
+function findAquatic(mayBuild: boolean, uring = false): Contender | string {
+  const name = uring ? AQUATIC_URING : 'aquatic'
+  const root = join(cacheFolder(), AQUATIC_URING)
+  const program = join(root, 'bin', 'aquatic_udp')
+  if (!existsSync(program)) {
+    if (!hasProgram('cargo')) return `${name} is not built and there is no cargo`
+    if (!mayBuild) return `${name} is not built yet (a run without --quick builds it, about two minutes)`
+    process.stderr.write(`building aquatic_udp ${AQUATIC_VERSION} with cargo, once, into ${root}\n`)
+    const args = ['install', 'aquatic_udp', '--version', AQUATIC_VERSION, '--locked', '--root', root]
+    const features = 'mimalloc,io-uring'
+    const built = spawnSync('cargo', [...args, '--no-default-features', '--features', features], {
+      encoding: 'utf8',
+      timeout: BUILD_MS,
+    })
+    if (built.status !== 0)
+      return `${name} does not build: ${built.stderr?.trim().split('\n').at(-1) ?? 'time ran out'}`
+  }
+  return {
+    name,
+    start: (folder, options) =>
+      startContender(name, folder, options, (port, _http, dataDir) => {
+        const lines = [
+          `socket_workers = ${options.workers}`,
+          '[network]',
+          `address = "127.0.0.1:${port}"`,
+          'only_ipv6 = false',
+          `use_io_uring = ${uring}`,
+          '[protocol]',
+          'max_response_peers = 74',
+          '[statistics]',
+          'interval = 0',
+        ]
+        writeFileSync(join(dataDir, 'aquatic.toml'), `${lines.join('\n')}\n`)
+        return [program, '-c', join(dataDir, 'aquatic.toml')]
+      }),
+  }
+}
+
+async function findBittorrentTracker(): Promise<Contender | string> {
+  const folder = await webTorrentPackages().catch((error: Error) => error)
+  if (folder instanceof Error) return `bittorrent-tracker cannot be had from npm: ${folder.message}`
+  const program = join(folder, 'node_modules/bittorrent-tracker/bin/cmd.js')
+  return {
+    name: NPM_TRACKER,
+    slow: true,
+    start: (runDir, options) =>
+      startContender(NPM_TRACKER, runDir, options, (port) => [
+        ...[process.execPath, program, '--udp', '--http', '--port', String(port), '--silent'],
+        ...['--udp-hostname', '127.0.0.1', '--http-hostname', '127.0.0.1'],
+      ]),
+  }
+}
+
+/**
+ * Returns the available servers, and the reasons why the others are missing. `beside` lists other Skep
+ * checkouts.
+ */
+export async function findContenders(options: {
+  build: boolean
+  only?: readonly string[]
+  beside?: readonly string[]
+}): Promise<{ contenders: Contender[]; missing: string[] }> {
+  const contenders: Contender[] = []
+  const missing: string[] = []
+  const finders: [string, () => Contender | string | Promise<Contender | string>][] = [
+    [ECHO, findEcho],
+    [OURS, () => ours],
+    ['opentracker', findOpentracker],
+    ['aquatic', () => findAquatic(options.build)],
+    [AQUATIC_URING, () => findAquatic(options.build, true)],
+    [NPM_TRACKER, findBittorrentTracker],
+  ]
+  const selected = finders.filter(([name]) => options.only?.includes(name) ?? true).map(([, find]) => find)
+  for (const tree of options.beside ?? []) selected.push(() => findBeside(resolve(tree)))
+  for (const find of selected) {
+    const found = await find()
+    if (typeof found === 'string') missing.push(found)
+    else if (contenders.some(({ name }) => name === found.name))
+      missing.push(`a second ${found.name}: trees beside ours need folders of different names`)
+    else contenders.push(found)
+  }
+  return { contenders, missing }
+}

@@ -1,0 +1,244 @@
+// Prepares the servers for a benchmark. Starts them all, loads the same peer population into each, and
+// verifies their responses. A server that fails verification is excluded from the measurements.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { Generator } from '../../generator/generator.ts'
+import { type Measured, measure } from '../../generator/measure.ts'
+import {
+  buildModel,
+  type Homes,
+  type Model,
+  peersBySocket,
+  type Shape,
+  sizeOf,
+  swarmLimit,
+} from '../../generator/model.ts'
+import type { Work } from '../../generator/sender.ts'
+import { defaultSources, openSources } from '../../generator/target.ts'
+import { faultsOf } from '../../generator/verify.ts'
+import { cpuMicroseconds, residentBytes } from '../../stats/process-cost.ts'
+import { short } from '../../stats/table.ts'
+import { type Contender, ECHO, OURS, type Running, type StartOptions } from './servers.ts'
+
+/**
+ * Number of generator sockets. With more than `WINDOW` requests in flight on each, the small receive buffers
+ * of some servers overflow.
+ */
+const SOURCES = 8
+const WINDOW = 24
+const PRELOAD_WINDOW = 32
+/**
+ * Total preload window for Skep. Its joins wait for a disk write, and its receive buffer can hold this many.
+ */
+const OUR_PRELOAD_WINDOW = 4096
+/** Slowest tolerated preload rate, in peers per millisecond. */
+const MIN_PRELOAD_PER_MS = 10
+const PROGRESS_MS = 20_000
+/**
+ * A server is idle after `IDLE_POLLS` consecutive polls at this interval in which it uses less than
+ * `IDLE_CPU_SHARE` of a core.
+ */
+const IDLE_POLL_MS = 500
+const IDLE_POLLS = 3
+const IDLE_CPU_SHARE = 0.05
+const MAX_IDLE_POLLS = 60
+/** Skep returns freed memory to the OS every ten seconds, even when it is empty. */
+const MEMORY_RELEASE_MS = 11_000
+/**
+ * About 110 s after startup, V8 releases 80 MB of heap. If loading may last that long, wait this time before
+ * both measurements, or the peers would appear to use 80 MB less.
+ */
+const HEAPS_SHRUNK_MS = 140_000
+const LONG_LOAD_PEERS = 2_000_000
+export const READY_MS = 30_000
+const RESPONSE_BYTES = 2048
+/** Duration of the verification run. */
+const CHECK_MS = 1000
+const PEERS_TOLERANCE = 0.1
+const MIN_DIVERSITY = 0.9
+const DIVERSITY_SAMPLES = 400
+const MAX_LOSS = 0.01
+
+export type Entrant = {
+  readonly running: Running
+  readonly generator: Generator
+  readonly bytesPerPeer: number
+  readonly insertUs: number
+  readonly peersPerAnnounce: number
+  /** The reason why this server is excluded, or undefined if it passed. */
+  readonly failed: string | undefined
+}
+
+/** A set of servers loaded with the same population. They keep running until `stop`. */
+export type ServerSet = {
+  readonly model: Model
+  readonly entrants: Entrant[]
+  stop(): Promise<void>
+}
+
+export const baseWork = (numwant: number): Work => ({
+  mix: [1000, 10, 1],
+  joinsPermille: 0,
+  numwant,
+  window: WINDOW,
+  rate: 0,
+  burst: 1,
+  timeoutMs: 1000,
+  verify: true,
+})
+
+/** Returns the average number of peers in a correct response: all others in the swarm, up to `numwant`. */
+function expectedPeers(model: Model, numwant: number): number {
+  let sum = 0
+  for (let t = 0; t < model.shape.torrents; t++) {
+    const size = sizeOf(model, t)
+    sum += size * Math.min(numwant, Math.max(0, size - 1))
+  }
+  return sum / model.shape.peers
+}
+
+export type ServerSetOptions = Omit<StartOptions, 'model' | 'echoPeers'> & {
+  readonly folder: string
+  readonly say: (line: string) => void
+  /**
+   * True if memory use is being measured. It is then read only after freed memory has been returned to the
+   * OS.
+   */
+  readonly weighed?: boolean
+}
+
+/** Starts, loads and verifies the servers one after another. */
+export async function openServerSet(
+  contenders: readonly Contender[],
+  shape: Shape,
+  numwant: number,
+  options: ServerSetOptions,
+): Promise<ServerSet> {
+  const model = buildModel(shape)
+  // Each peer of a swarm needs a distinct address and port.
+  const needed = Math.ceil(sizeOf(model, model.largest) / swarmLimit({ addresses: 1, sockets: 1 }))
+  const sources = Math.max(SOURCES, needed)
+  const homes: Homes = { addresses: sources, sockets: sources }
+  const lists = peersBySocket(model, homes)
+  const entrants: Entrant[] = []
+  const expected = expectedPeers(model, numwant)
+  const stop = async (): Promise<void> => {
+    for (const { generator, running } of entrants) {
+      generator.close()
+      await running.server.stop()
+    }
+  }
+  for (const contender of contenders) {
+    const running = await contender.start(options.folder, {
+      ...options,
+      model,
+      echoPeers: Math.round(expected),
+    })
+    const generator = await openGenerator(running.port, model, lists)
+    const entrant = await loadAndVerify(running, generator, expected, numwant, options)
+    entrants.push(entrant)
+    if (entrant.failed !== undefined) await running.server.stop()
+    options.say(`${running.name}: ${entrant.failed ?? 'ready'}`)
+  }
+  return { model, entrants, stop }
+}
+
+async function openGenerator(port: number, model: Model, lists: Uint32Array[]): Promise<Generator> {
+  const target = { address: '127.0.0.1', port, family: 4 as const }
+  const sources = await defaultSources(target, lists.length)
+  const { io, homes, raw } = await openSources(target, sources, {
+    engine: 'auto',
+    answerBytes: RESPONSE_BYTES,
+  })
+  return new Generator(io, model, { homes, family: 4, raw, loaded: false, seed: 1, lists })
+}
+
+async function loadAndVerify(
+  running: Running,
+  generator: Generator,
+  expected: number,
+  numwant: number,
+  { say, weighed }: ServerSetOptions,
+): Promise<Entrant> {
+  const { server, name } = running
+  const none = { running, generator, bytesPerPeer: Number.NaN, insertUs: Number.NaN, peersPerAnnounce: 0 }
+  const gone = server.ended.then((why) => ({ why }))
+  const missing = await Promise.race([generator.connect(READY_MS), gone])
+  if (typeof missing === 'object') return { ...none, failed: missing.why }
+  if (missing > 0) return { ...none, failed: 'did not answer connects' }
+  const work = { ...baseWork(numwant), verify: name !== ECHO }
+  if (name === ECHO) {
+    generator.swarms.assumeLoaded()
+    return { ...none, failed: undefined }
+  }
+  // Measure the baseline memory before the first peer.
+  const peers = generator.model.shape.peers
+  const settleMs = weighed !== true ? 0 : peers > LONG_LOAD_PEERS ? HEAPS_SHRUNK_MS : MEMORY_RELEASE_MS
+  await waitUntilIdle(server.pid, settleMs)
+  // The connection IDs may have expired during the wait.
+  await generator.connect(READY_MS)
+  const before = residentBytes([server.pid])
+  const began = performance.now()
+  const cpuBefore = cpuMicroseconds([server.pid])
+  const left = await preload(name, generator, work, say)
+  const cpu = cpuMicroseconds([server.pid]) - cpuBefore
+  say(`${name}: loaded ${peers} peers in ${((performance.now() - began) / 1000).toFixed(1)} s`)
+  await waitUntilIdle(server.pid, settleMs)
+  const bytesPerPeer = (residentBytes([server.pid]) - before) / peers
+  const loaded = { ...none, bytesPerPeer, insertUs: cpu / peers }
+  if (left > 0) return { ...loaded, failed: `never acknowledged ${left} peers` }
+  await generator.connect(READY_MS)
+  const checked = await measure(generator, work, { warmMs: 500, ms: CHECK_MS, pids: [server.pid] })
+  const diversity = numwant > 0 ? await generator.diversity(DIVERSITY_SAMPLES, numwant) : 1
+  const failed = exclusionReason(checked, diversity, expected)
+  return { ...loaded, peersPerAnnounce: checked.peersPerAnnounce, failed }
+}
+
+/**
+ * Waits until a process is idle, and then `settleMs` more, so that temporary memory for compilation and
+ * snapshots is not counted.
+ */
+async function waitUntilIdle(pid: number, settleMs: number): Promise<void> {
+  for (let polls = 0, idle = 0; polls < MAX_IDLE_POLLS && idle < IDLE_POLLS; polls++) {
+    const before = cpuMicroseconds([pid])
+    await sleep(IDLE_POLL_MS)
+    idle = cpuMicroseconds([pid]) - before < IDLE_POLL_MS * 1000 * IDLE_CPU_SHARE ? idle + 1 : 0
+  }
+  await sleep(settleMs)
+}
+
+/** Announces the whole population. Returns the number of peers that were never acknowledged. */
+function preload(
+  name: string,
+  generator: Generator,
+  work: Work,
+  say: (line: string) => void,
+): Promise<number> {
+  const { peers } = generator.model.shape
+  const window = name.startsWith(OURS) ? Math.ceil(OUR_PRELOAD_WINDOW / generator.io.count) : PRELOAD_WINDOW
+  let lastProgressMs = performance.now()
+  const progress = (done: number): void => {
+    if (performance.now() < lastProgressMs + PROGRESS_MS) return
+    lastProgressMs = performance.now()
+    say(`${name}: ${short(done)} of ${short(peers)} peers`)
+  }
+  const loading = { ...work, window, numwant: 0 }
+  return generator.preload(loading, progress, Math.max(120_000, peers / MIN_PRELOAD_PER_MS))
+}
+
+/**
+ * Returns the reason to exclude a server, or undefined. Wrong or empty responses would make it look unfairly
+ * fast.
+ */
+function exclusionReason(checked: Measured, diversity: number, expected: number): string | undefined {
+  const kinds = Object.entries(checked.tally).filter(([, count]) => count > 0)
+  if (faultsOf(checked.tally) > 0)
+    return `wrong answers: ${kinds.map(([kind, count]) => `${kind} ${count}`).join(', ')}`
+  if (checked.answers === 0) return 'did not answer'
+  if (checked.loss > MAX_LOSS) return `lost ${(checked.loss * 100).toFixed(2)} % of the answers`
+  if (expected > 0 && Math.abs(checked.peersPerAnnounce / expected - 1) > PEERS_TOLERANCE)
+    return `${checked.peersPerAnnounce.toFixed(1)} peers an announce where ${expected.toFixed(1)} are expected`
+  if (diversity < MIN_DIVERSITY)
+    return `gives the same peers again and again (diversity ${diversity.toFixed(2)})`
+  return undefined
+}

@@ -1,0 +1,298 @@
+// Benchmark: `npm run bench:transfer -- [million peers, default 10]`. Measures how fast a snapshot of the
+// swarm table reaches a new member, and how long the sender's event loop pauses meanwhile. For comparison, it
+// also copies the same number of bytes over plain TCP, over TLS and to disk. It uses one snapshot stream with
+// real sockets, TLS and disks; load/ benchmarks whole clusters.
+
+import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import * as tls from 'node:tls'
+import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
+import { writeBulk } from '@skep/tracker/replica/log/bulk-file.ts'
+import { levelDisk } from '@skep/tracker/replica/log/level.ts'
+import type { LogStore, SnapshotRecord } from '@skep/tracker/replica/log/log.ts'
+import { openLog } from '@skep/tracker/replica/log/store.ts'
+import { restoreSnapshot } from '@skep/tracker/replica/snapshots.ts'
+import { TransferReceiver } from '@skep/tracker/replica/transfer/receive.ts'
+import { encodeHead, partsOf } from '@skep/tracker/replica/transfer/transfer.ts'
+import { pskRing } from '@skep/tracker/replica/transport/psk.ts'
+import { TcpTransport } from '@skep/tracker/replica/transport/tcp.ts'
+import { BULK, type Receiver } from '@skep/tracker/replica/transport/transport.ts'
+import { BatchWriter, batchEntry, bootstrapEntry } from '@skep/tracker/swarm/entry.ts'
+import { allocate, type Limits, limitsFor } from '@skep/tracker/swarm/layout.ts'
+import { SwarmMachine } from '@skep/tracker/swarm/machine.ts'
+import { DEFAULT_SETTINGS } from '@skep/tracker/swarm/settings.ts'
+import { Store } from '@skep/tracker/swarm/store.ts'
+
+const CLUSTER = '00112233445566778899aabbccddeeff'
+const KEYS = pskRing('a key for measuring only')
+const SENDER = 1
+const RECEIVER = 2
+const CONF = {
+  voters: [SENDER],
+  learners: [RECEIVER],
+  votersOutgoing: [],
+  learnersNext: [],
+  autoLeave: false,
+}
+const PLAIN = 'plain TCP copy, thrown away'
+const PIECE = Buffer.alloc(256 * 1024, 1)
+/** Baseline: Node's TLS with the replicas' cipher suite, without our transport. */
+const BARE_TLS = { ciphers: 'TLS_AES_128_GCM_SHA256', minVersion: 'TLSv1.3' } as const
+const BARE_KEY = Buffer.alloc(32, 1)
+const now = (): number => performance.now()
+
+const machineOf = (limits: Limits): SwarmMachine =>
+  new SwarmMachine(
+    new Store(allocate(limits, true)),
+    { part: () => {}, batch: () => {} },
+    () => {},
+    () => null,
+  )
+
+const receiverOf = (more: Partial<Receiver>): Receiver => ({
+  frame: () => {},
+  received: () => {},
+  stamp: () => {},
+  admit: () => null,
+  up: () => {},
+  down: () => {},
+  started: () => {},
+  refused: () => {},
+  changed: () => {},
+  turnedAway: () => {},
+  stream: () => ({ code: 'malformed', sentence: 'not here' }),
+  question: async () => new Uint8Array(),
+  ...more,
+})
+
+const transportOf = async (id: number, receiver: Receiver): Promise<{ t: TcpTransport; port: number }> => {
+  const self = { clusterId: CLUSTER, id, name: `r${id}`, level: 1, incarnation: 1 }
+  const listen = { host: '127.0.0.1', port: 0 }
+  const t = new TcpTransport({
+    ...{
+      self,
+      listen,
+      receiver,
+      now,
+      security: { keys: () => KEYS },
+      random: Math.random,
+      keepaliveMs: 1000,
+      missed: 5,
+    },
+  })
+  return { t, port: (await t.listen()).port }
+}
+
+/** Runs the new member, which writes the stream to disk and then restores it into a table. */
+const receiving = async (): Promise<void> => {
+  const { dir, limits, senderPort } = workerData as { dir: string; limits: Limits; senderPort: number }
+  const log = await openLog(levelDisk(dir), { group: 0, loose: false })
+  const machine = machineOf(limits)
+  const receiver = new TransferReceiver({
+    ...{ log, now, term: () => 1, commit: () => 0 },
+    install: (_message, record) => void install(log, machine, record!),
+  })
+  const { t, port } = await transportOf(RECEIVER, receiverOf({ stream: (begin) => receiver.stream(begin) }))
+  t.setPeers([{ id: SENDER, name: 'r1', address: { host: '127.0.0.1', port: senderPort } }])
+  const sealed = tls.createServer({ ...BARE_TLS, pskCallback: () => BARE_KEY }, discard)
+  parentPort!.postMessage({
+    port,
+    plain: await portOf(createServer(discard)),
+    sealed: await portOf(sealed),
+  })
+}
+
+const discard = (socket: Socket): void => void socket.on('data', () => {}).on('end', () => socket.end('.'))
+
+const portOf = (server: Server): Promise<number> =>
+  new Promise((done) => server.listen(0, '127.0.0.1', () => done((server.address() as AddressInfo).port)))
+
+/** Sends `bytes` bytes and waits until the other side has received them all. */
+const copy = async (socket: Socket, bytes: number): Promise<void> => {
+  for (let sent = 0; sent < bytes; sent += PIECE.length) if (!socket.write(PIECE)) await once(socket, 'drain')
+  await once(socket.end(), 'data')
+}
+
+const install = async (log: LogStore, machine: SwarmMachine, record: SnapshotRecord): Promise<void> => {
+  await log.append({
+    hardState: { term: 1, vote: 0, commit: record.index },
+    entries: [],
+    snapshot: record,
+    sync: true,
+  })
+  const began = now()
+  await restoreSnapshot(log, machine)
+  parentPort!.postMessage({ restoredMs: now() - began })
+}
+
+/**
+ * Applies joins at a steady rate. The longest gap between timer ticks is the delay that a response would have
+ * had.
+ */
+class JoinLoad {
+  longestMs = 0
+  private readonly machine: SwarmMachine
+  private readonly writer = new BatchWriter(1 << 20)
+  private readonly words = new Int32Array(24 * 4096)
+  private number = 0
+  private made = 0
+  private timer: NodeJS.Timeout | null = null
+
+  constructor(machine: SwarmMachine) {
+    this.machine = machine
+  }
+
+  joins(count: number): void {
+    const { words, writer } = this
+    for (let i = 0; i < count; i++) {
+      const n = ++this.made
+      const at = i * 24
+      words.fill(0, at, at + 24)
+      words[at] = 1 | (((n % 60_000) + 1) << 16)
+      words[at + 1] = Math.imul(n, 0x9e3779b1) | 1
+      for (let k = 5; k < 10; k++) words[at + k] = Math.imul((n % 200_000) + 1, 0x85ebca6b + k)
+    }
+    writer.begin(7, 1, ++this.number)
+    writer.addChanges(0, { words, at: (k) => k * 24 }, 0, count)
+    this.machine.apply(this.number + 2, 1, batchEntry(1000, [writer.bytes()]))
+  }
+
+  start(): void {
+    this.longestMs = 0
+    let last = now()
+    this.timer = setInterval(() => {
+      const at = now()
+      this.longestMs = Math.max(this.longestMs, at - last)
+      last = at
+      this.joins(50)
+    }, 1)
+  }
+
+  stop(): number {
+    clearInterval(this.timer!)
+    return this.longestMs
+  }
+}
+
+/**
+ * Times steps and prints one line for each. CPU time covers both sides, which are threads of this process.
+ */
+class Steps {
+  private cpu = process.cpuUsage()
+  private beganMs = now()
+
+  begin(): void {
+    this.cpu = process.cpuUsage()
+    this.beganMs = now()
+  }
+
+  /** Prints the step's result and starts timing the next one. */
+  end(what: string, bytes: number, more: { pauseMs?: number; ms?: number } = {}): void {
+    const { pauseMs, ms = now() - this.beganMs } = more
+    const { user, system } = process.cpuUsage(this.cpu)
+    const speed = `${(ms / 1000).toFixed(2)} s, ${(bytes / ms / 1000).toFixed(0)} MB/s`
+    const cpuCost = `${(((user + system) * 1000) / bytes).toFixed(2)} ns CPU a byte`
+    const pause = pauseMs === undefined ? '' : `, longest pause ${pauseMs.toFixed(1)} ms`
+    console.log(`${what.padEnd(34)} ${speed}, ${cpuCost}${pause}`)
+    this.begin()
+  }
+}
+
+const showLimits = async (ports: Record<string, number>, path: string, bytes: number): Promise<void> => {
+  const steps = new Steps()
+  await copy(connect(ports.plain!, '127.0.0.1'), bytes)
+  steps.end(PLAIN, bytes)
+  const pskCallback = () => ({ psk: BARE_KEY, identity: 'bare' })
+  await copy(tls.connect({ ...BARE_TLS, host: '127.0.0.1', port: ports.sealed!, pskCallback }), bytes)
+  steps.end('bare TLS copy, thrown away', bytes)
+  const file = await writeBulk(path)
+  for (let written = 0; written < bytes; written += PIECE.length) await file.write([PIECE])
+  await file.finish()
+  steps.end('bare write, synced', bytes)
+}
+
+const sending = async (millions: number): Promise<void> => {
+  const dir = mkdtempSync(join(tmpdir(), 'skep-bench-transfer-'))
+  const limits = limitsFor(Math.max(64, millions * 60) << 20, false)
+  const machine = machineOf(limits)
+  const bootstrap = {
+    clusterId: CLUSTER,
+    hashSeed: randomBytes(4).readInt32LE(),
+    idKey: [1, 2] as const,
+    limits,
+  }
+  machine.apply(2, 1, bootstrapEntry({ ...bootstrap, settings: DEFAULT_SETTINGS, level: 1 }))
+  const work = new JoinLoad(machine)
+  for (let i = 0; i < millions * 1e6; i += 4000) work.joins(4000)
+  const log = await openLog(levelDisk(join(dir, 'a')), { group: 0, loose: false })
+
+  work.start()
+  await new Promise((resolve) => setTimeout(resolve, 1000))
+  const alone = work.stop()
+  work.start()
+  const steps = new Steps()
+  const writer = await log.createSnapshot({ index: 9, term: 1, confState: CONF }, true)
+  const state = machine.snapshot()
+  for await (const chunk of state.chunks()) await writer.write(chunk)
+  const record = await writer.commit()
+  const { bytes } = record
+  console.log(
+    `${millions}M peers: ${(bytes / 1e6).toFixed(0)} MB, 50,000 joins/s meanwhile; longest pause without: ${alone.toFixed(1)} ms`,
+  )
+  steps.end('snapshot taken, synced', bytes, { pauseMs: work.stop() })
+
+  let opened: () => void
+  const up = new Promise<void>((resolve) => (opened = resolve))
+  const { t, port: senderPort } = await transportOf(
+    SENDER,
+    receiverOf({ up: (_member, channel) => void (channel === BULK && opened()) }),
+  )
+  const worker = new Worker(new URL(import.meta.url), {
+    workerData: { dir: join(dir, 'b'), limits, senderPort },
+  })
+  const nextMessage = (): Promise<Record<string, number>> =>
+    new Promise((resolve) => worker.once('message', resolve))
+  const ports = await nextMessage()
+  t.setPeers([{ id: RECEIVER, name: 'r2', address: { host: '127.0.0.1', port: ports.port! } }])
+  await up
+
+  steps.begin()
+  await copy(connect(ports.plain!, '127.0.0.1'), bytes)
+  steps.end(PLAIN, bytes)
+  const restored = nextMessage()
+  work.start()
+  const out = t.openStream(0, RECEIVER, encodeHead(record, msgSnap(record)), record.bytes)
+  await out.first
+  for await (const part of partsOf(log.readSnapshot(record))) {
+    await out.write(part)
+    await new Promise((resolve) => setImmediate(resolve))
+  }
+  await out.end()
+  steps.end('sent over TLS, synced there', bytes, { pauseMs: work.stop() })
+  steps.end('restored into its table', bytes, { ms: (await restored).restoredMs! })
+  await showLimits(ports, join(dir, 'bare'), bytes)
+  await worker.terminate()
+  await t.close()
+  await log.close()
+  rmSync(dir, { recursive: true, force: true })
+  process.exit(0)
+}
+
+/** Encodes a MsgSnap for the record, as the Raft core would. */
+const msgSnap = (record: SnapshotRecord): Uint8Array => {
+  const varint = (n: number): number[] => (n < 128 ? [n] : [(n % 128) | 128, ...varint(Math.floor(n / 128))])
+  const field = (number: number, b: ArrayLike<number>): number[] => [
+    (number << 3) | 2,
+    ...varint(b.length),
+    ...Array.from(b),
+  ]
+  const meta = [...field(1, []), 16, ...varint(record.index), 24, ...varint(record.term)]
+  const snapshot = [...field(1, Buffer.from(JSON.stringify(record))), ...field(2, meta)]
+  return Uint8Array.from([8, 7, 16, RECEIVER, 24, SENDER, 32, 1, ...field(9, snapshot)])
+}
+
+await (isMainThread ? sending(Number(process.argv[2] ?? 10)) : receiving())

@@ -1,0 +1,280 @@
+// `skep bench udp TARGET` is a load generator for any BEP 15 tracker, and verifies every response. A target
+// on another machine requires `--i-own-this-tracker`.
+
+import { writeFileSync } from 'node:fs'
+import { type Command, Flag, InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
+import { complain, parseOr } from '@skep/cli/complain.ts'
+import { FAILURE, OK, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
+import { residentBytes } from '../stats/process-cost.ts'
+import { fixed, short, table } from '../stats/table.ts'
+import { Generator } from './generator.ts'
+import { type Measured, measure, type Progress } from './measure.ts'
+import { buildModel, type Shape, swarmLimit } from './model.ts'
+import type { Work } from './sender.ts'
+import { defaultSources, isLocal, openSources, readTarget, TargetError } from './target.ts'
+import { FAULTS, REMARKS } from './verify.ts'
+
+/** Upper limit of `--seconds`. */
+const MAX_SECONDS = 3600
+const MAX_PEERS = 20_000_000
+/** Upper limit of `--sources`. Each source is a socket of this process. */
+const MAX_SOURCES = 512
+/** Joins per second during the preload. A tracker may treat a higher rate from few addresses as a flood. */
+const PRELOAD_RATE = 30_000
+
+export type Options = {
+  torrents: number
+  peers: number
+  skew: number
+  seeders: number
+  numwant: number
+  mix: readonly [number, number, number]
+  joins: number
+  rate: number
+  burst: number
+  window: number
+  seconds: number
+  warm: number
+  timeout: number
+  preload: boolean
+  verify: boolean
+  source?: string[]
+  sources: number
+  engine: 'auto' | 'mmsg' | 'dgram'
+  pid: number[]
+  seed: number
+  json?: string | true
+  iOwnThisTracker?: boolean
+}
+
+const numberInRange = (min: number, max: number) => (text: string) => {
+  const value = Number(text)
+  if (!(value >= min && value <= max)) throw new InvalidArgumentError(`a number from ${min} to ${max}`)
+  return value
+}
+const readMix = (text: string): readonly [number, number, number] => {
+  const parts = text.split(':').map(Number)
+  if (parts.length !== 3 || parts.some((part) => !(part >= 0)) || parts.every((part) => part === 0))
+    throw new InvalidArgumentError('announces:scrapes:connects, such as 1000:10:1')
+  return parts as unknown as readonly [number, number, number]
+}
+const readJoins = (text: string): number => (text === 'all' ? 1000 : wholeNumber(0, 1000)(text))
+const list = (text: string): string[] => text.split(',').filter((part) => part !== '')
+
+function command(): Command {
+  return newCommand(
+    'skep bench udp',
+    'Announces, scrapes and connects in a given mix from many sources, and verifies every answer:\n' +
+      'transaction, length, counts, and that each peer returned belongs to the swarm.',
+  )
+    .argument('<target>', 'udp://host:port, host:port, [::1]:port or a port of this machine')
+    .option('--mix <a:s:c>', 'shares of announces, scrapes, connects', readMix, [1000, 10, 1])
+    .option('--torrents <n>', 'swarms', wholeNumber(1, 10_000_000), 10_000)
+    .option('--peers <n>', 'peers of the population', wholeNumber(1, MAX_PEERS), 100_000)
+    .option(
+      '--skew <x>',
+      'torrent = n x u^skew: 1 is even, 3 has a few large swarms',
+      numberInRange(1, 10),
+      3,
+    )
+    .option('--seeders <share>', 'share of peers that have everything', numberInRange(0, 1), 0.75)
+    .option('--numwant <n>', 'peers asked for', wholeNumber(0, 1000), 30)
+    .option('--joins <permille|all>', 'announces that are the first of a new peer', readJoins, 0)
+    .option('--window <n>', 'requests outstanding a source', wholeNumber(1, 1024), 24)
+    .option(
+      '--rate <n>',
+      'requests a second over all sources; 0: as fast as answers come',
+      wholeNumber(0, 10_000_000),
+      0,
+    )
+    .option('--burst <n>', 'with --rate: requests that leave together', wholeNumber(1, 60), 1)
+    .option('--seconds <s>', 'measured time', numberInRange(0.1, MAX_SECONDS), 10)
+    .option('--warm <s>', 'time before it', numberInRange(0, 600), 1)
+    .option('--timeout <s>', 'an answer after this is lost', numberInRange(0.01, 60), 1)
+    .option('--no-preload', 'the tracker knows the population already (same shape and seed, same sources)')
+    .option('--no-verify', 'only count answers')
+    .option('--sources <n>', 'how many sources', wholeNumber(1, MAX_SOURCES), 8)
+    .option('--source <addresses>', 'bind to these addresses, comma separated', list)
+    .addOption(
+      new Flag('--engine <name>', 'batched calls or node:dgram')
+        .choices(['auto', 'mmsg', 'dgram'])
+        .default('auto'),
+    )
+    .option(
+      '--pid <pids>',
+      "the server's processes here: CPU and memory are read from /proc",
+      (text) => list(text).map(wholeNumber(1, 2 ** 31)),
+      [] as number[],
+    )
+    .option('--seed <n>', 'population and requests follow from it', wholeNumber(0, 2 ** 31 - 1), 1)
+    .option('--json [file]', 'report as JSON, to a file or to standard output')
+    .option('--i-own-this-tracker', 'a target that is not this machine is yours to load')
+    .addHelpText(
+      'after',
+      '\nTo a tracker of ours a heavy load is a flood: start it with --flood-threshold 0.' +
+        '\nExit codes: 0 all answers true, 1 wrong or missing answers, 64 usage, 69 no answer at all.',
+    )
+    .exitOverride()
+}
+
+export type Report = {
+  readonly target: string
+  readonly engine: 'mmsg' | 'dgram'
+  readonly shape: Shape
+  readonly work: Work
+  readonly preload?: { readonly missing: number; readonly seconds: number }
+  /** Resident bytes that the preload added per peer. Absent without `--pid` or with `--no-preload`. */
+  readonly bytesPerPeer?: number
+  readonly measured: Measured
+  readonly errorTexts: Record<string, number>
+}
+
+/** Runs the command and returns its exit code. */
+export async function benchUdp(args: string[]): Promise<number> {
+  const program = command()
+  const exitCode = parseOr(program, args)
+  if (exitCode !== null) return exitCode
+  const options = program.opts<Options>()
+  try {
+    const report = await load(program.args[0]!, options)
+    if (options.json === undefined) process.stdout.write(`${describe(report)}\n`)
+    else {
+      const text = `${JSON.stringify(report, null, 2)}\n`
+      if (options.json === true) process.stdout.write(text)
+      else {
+        writeFileSync(options.json, text)
+        process.stdout.write(`${describe(report)}\n`)
+      }
+    }
+    return report.measured.faults === 0 && (report.preload?.missing ?? 0) === 0 ? OK : FAILURE
+  } catch (error) {
+    if (!(error instanceof TargetError)) throw error
+    complain(error.message)
+    return error instanceof NoResponseError ? UNAVAILABLE : USAGE
+  }
+}
+
+class NoResponseError extends TargetError {}
+
+async function load(text: string, options: Options): Promise<Report> {
+  const target = await readTarget(text)
+  if (!isLocal(target) && options.iOwnThisTracker !== true)
+    throw new TargetError(
+      `${target.address} is not this machine. A load on a tracker of others is an attack; if it is yours, say --i-own-this-tracker`,
+    )
+  const { torrents, peers, skew, seeders, seed } = options
+  const shape: Shape = { torrents, peers, skew, seeders, seed }
+  const model = buildModel(shape)
+  const family = target.family
+  const sources = options.source ?? (await defaultSources(target, options.sources))
+  const { io, homes, raw } = await openSources(target, sources, { engine: options.engine, answerBytes: 2048 })
+  const largest = model.start[model.largest + 1]! - model.start[model.largest]!
+  if (largest > swarmLimit(homes))
+    throw new TargetError(
+      `the largest swarm has ${largest} peers, these sources can be ${swarmLimit(homes)}: give more --sources, or less --skew`,
+    )
+  const generator = new Generator(io, model, { homes, family, raw, loaded: !options.preload, seed })
+  const work = workOf(options)
+  const showProgress = process.stderr.isTTY
+    ? (line: string) => process.stderr.write(`\r\x1b[K${line}`)
+    : () => true
+  try {
+    const missing = await generator.connect(5000)
+    if (missing === io.count)
+      throw new NoResponseError(
+        `nothing answers connects at ${target.address} port ${target.port}. Does the tracker run, and take UDP there?`,
+      )
+    let preload: Report['preload']
+    const before = residentBytes(options.pid)
+    let bytesPerPeer: number | undefined
+    if (options.preload) {
+      const begin = Date.now()
+      const left = await generator.preload(
+        { ...work, window: Math.max(work.window, 64), rate: PRELOAD_RATE },
+        (done) => showProgress(`preload ${short(done)} of ${short(peers)}`),
+        Math.max(60_000, peers / 10),
+      )
+      preload = { missing: left, seconds: (Date.now() - begin) / 1000 }
+      if (options.pid.length > 0) bytesPerPeer = (residentBytes(options.pid) - before) / peers
+    }
+    const measured = await measure(generator, work, {
+      warmMs: options.warm * 1000,
+      ms: options.seconds * 1000,
+      pids: options.pid,
+      progress: (live) => showProgress(progressLine(live, options.seconds)),
+    })
+    await generator.drain(work, 1000)
+    showProgress('')
+    return {
+      target: `${family === 6 ? `[${target.address}]` : target.address}:${target.port}`,
+      engine: io.engine,
+      shape,
+      work,
+      ...(preload === undefined ? {} : { preload }),
+      ...(bytesPerPeer === undefined ? {} : { bytesPerPeer }),
+      measured,
+      errorTexts: Object.fromEntries(generator.errorTexts),
+    }
+  } finally {
+    generator.close()
+  }
+}
+
+const workOf = (options: Options): Work => ({
+  mix: options.mix,
+  joinsPermille: options.joins,
+  numwant: options.numwant,
+  window: options.rate > 0 ? Math.max(options.window, 512) : options.window,
+  rate: options.rate,
+  burst: options.burst,
+  timeoutMs: options.timeout * 1000,
+  verify: options.verify,
+})
+
+const progressLine = (live: Progress, seconds: number): string =>
+  `${fixed(live.elapsedMs / 1000, 1)}/${seconds} s  ${short(live.answersPerSecond)} answers/s  p99 ${fixed(live.p99Ms)} ms  lost ${live.lost}  faults ${live.faults}`
+
+function describe(report: Report): string {
+  const { measured: m, shape } = report
+  const rows: string[][] = [
+    ['target', `${report.target} (${report.engine})`],
+    ['population', `${short(shape.torrents)} torrents, ${short(shape.peers)} peers, skew ${shape.skew}`],
+  ]
+  if (report.preload !== undefined)
+    rows.push(['preload', `${fixed(report.preload.seconds)} s, ${report.preload.missing} never answered`])
+  rows.push(
+    ['answers/s', short(m.answersPerSecond)],
+    ['announces, scrapes, connects', `${m.counts.announces}, ${m.counts.scrapes}, ${m.counts.connects}`],
+    ['first joins/s', short(m.joinsPerSecond)],
+    ['peers per announce', fixed(m.peersPerAnnounce)],
+    ['lost', `${m.counts.lost} of ${m.counts.sent} (${fixed(m.loss * 100, 3)} %)`],
+    [
+      'latency p50, p99, p99.9, longest',
+      `${[m.p50Ms, m.p99Ms, m.p999Ms, m.longestMs].map((v) => fixed(v, 3)).join(', ')} ms`,
+    ],
+  )
+  if (report.work.rate > 0) rows.push(['held back (window full)', String(m.counts.heldBack)])
+  if (m.cpuUs > 0) {
+    rows.push(['server CPU', `${fixed(m.cpuUs)} us an answer, ${fixed(m.serverCores)} cores`])
+    rows.push([
+      'by thread, us an answer',
+      Object.entries(m.threads)
+        .map(([name, us]) => `${name} ${fixed(us)}`)
+        .join(', '),
+    ])
+    rows.push(['server memory', `${short(m.residentBytes)} bytes resident`])
+  }
+  if (report.bytesPerPeer !== undefined) rows.push(['bytes per peer', fixed(report.bytesPerPeer, 1)])
+  rows.push([
+    'generator',
+    `${fixed(m.generatorCores)} cores${m.generatorCores > 0.9 ? ' (it spins: look at the server to see who limits)' : ''}`,
+  ])
+  for (const kind of FAULTS) if (m.tally[kind] > 0) rows.push([`FAULT ${kind}`, String(m.tally[kind])])
+  for (const kind of REMARKS) if (m.tally[kind] > 0) rows.push([`remark ${kind}`, String(m.tally[kind])])
+  for (const [text, count] of Object.entries(report.errorTexts)) rows.push([`error "${text}"`, String(count)])
+  rows.push([
+    'verdict',
+    m.faults === 0 ? (report.work.verify ? 'every answer verified' : 'not verified') : `${m.faults} faults`,
+  ])
+  return table(['', ''], rows, ['left', 'left'])
+}

@@ -1,0 +1,352 @@
+// The UDP load generator for one tracker. It sends requests, matches and verifies the responses, and records
+// latency. It runs either closed-loop, with a fixed number of requests in flight per source, or at a fixed
+// rate. A response that cannot be verified counts as a violation.
+//
+// It busy-polls while running, because sleeping would add its own wake-up time to the measured latency.
+
+import { performance } from 'node:perf_hooks'
+import { ANNOUNCE, CONNECT, ERROR, SCRAPE } from '@skep/wire/udp-tracker.ts'
+import { Latency } from '../stats/latency.ts'
+import { CONNECTING, type InFlight, JOINING, LOADING, SCRAPE_HASHES, SCRAPING } from './in-flight.ts'
+import type { Homes, Model } from './model.ts'
+import { RequestSender, type Work } from './sender.ts'
+import type { LoadSockets } from './sockets.ts'
+import { read32, Swarms, Verifier } from './verify.ts'
+
+export type Counts = {
+  sent: number
+  lost: number
+  /** At a fixed rate, the number of requests that were not sent because the window was full. */
+  heldBack: number
+  announces: number
+  joins: number
+  scrapes: number
+  connects: number
+  errors: number
+  peers: number
+  bytes: number
+}
+
+const newCounts = (): Counts => ({
+  sent: 0,
+  lost: 0,
+  heldBack: 0,
+  announces: 0,
+  joins: 0,
+  scrapes: 0,
+  connects: 0,
+  errors: 0,
+  peers: 0,
+  bytes: 0,
+})
+
+/**
+ * Length of a busy-polling slice. Between slices the generator checks for timeouts and yields to the event
+ * loop.
+ */
+const SLICE_MS = 40
+/** Retry interval for connect requests. */
+const CONNECT_RETRY_MS = 200
+
+export class Generator {
+  readonly model: Model
+  readonly swarms: Swarms
+  readonly verifier: Verifier
+  readonly latency = new Latency()
+  counts = newCounts()
+  /** Counts of the first few distinct error messages, for the report. */
+  readonly errorTexts = new Map<string, number>()
+  readonly io: LoadSockets
+  private readonly sender: RequestSender
+  private readonly flights: InFlight
+  private readonly sliceMs: number
+  private due = 0
+  private nextSocket = 0
+  private swept = 0
+  private acknowledged = new Uint8Array(0)
+
+  /**
+   * `raw` holds the distinct source addresses as bytes. `loaded` is true if the tracker already knows the
+   * population.
+   */
+  constructor(
+    io: LoadSockets,
+    model: Model,
+    options: {
+      homes: Homes
+      family: 4 | 6
+      raw: readonly Uint8Array[]
+      loaded: boolean
+      seed: number
+      lists?: Uint32Array[]
+    },
+  ) {
+    this.io = io
+    this.model = model
+    this.swarms = new Swarms(model, options.loaded)
+    this.verifier = new Verifier(this.swarms, options.homes, options.family, options.raw)
+    this.sender = new RequestSender(io, this.swarms, options.homes, options.seed, options.lists)
+    this.flights = this.sender.flights
+    // With node:dgram, responses arrive only when the event loop runs, so yield after every round.
+    this.sliceMs = io.engine === 'dgram' ? 0 : SLICE_MS
+  }
+
+  /** Obtains a connection ID for every source. Returns the number of sources that got none in time. */
+  async connect(timeoutMs: number): Promise<number> {
+    const until = performance.now() + timeoutMs
+    let lastConnectMs = 0
+    for (;;) {
+      const now = performance.now()
+      const missing = this.sender.unconnected(now)
+      if (missing === 0 || now > until) return missing
+      if (now - lastConnectMs > CONNECT_RETRY_MS) {
+        lastConnectMs = now
+        this.sender.connectMissing(now)
+      }
+      for (let k = 0; k < this.io.count; k++) this.receive(k, false)
+      this.io.wait(20)
+      await yieldToEventLoop()
+    }
+  }
+
+  /**
+   * Announces every peer of the population, with retries, at up to `work.rate` per second (0 for no limit).
+   * Returns the number of peers that were never acknowledged.
+   */
+  async preload(work: Work, progress: (done: number) => void, deadlineMs: number): Promise<number> {
+    const total = this.model.shape.peers
+    this.acknowledged = new Uint8Array(total)
+    this.verifier.loading = true
+    this.sender.want = work.numwant
+    const begin = performance.now()
+    const until = begin + deadlineMs
+    const left = (): number => total - this.counts.joins
+    const due = (now: number): boolean =>
+      work.rate === 0 || this.counts.joins <= ((now - begin) * work.rate) / 1000
+    while (left() > 0 && performance.now() < until) {
+      const sliceEnd = performance.now() + this.sliceMs
+      do
+        for (let k = 0; k < this.io.count; k++) {
+          const now = performance.now()
+          if (due(now)) this.sender.sendLoading(k, work.window, now)
+          this.receive(k, work.verify)
+        }
+      while (left() > 0 && performance.now() < sliceEnd)
+      this.sweep(work.timeoutMs)
+      progress(this.counts.joins)
+      await yieldToEventLoop()
+    }
+    const missing = left()
+    this.acknowledged = new Uint8Array(0)
+    this.verifier.loading = false
+    this.sender.forgetLoading()
+    if (missing === 0) this.swarms.assumeLoaded()
+    this.counts = newCounts()
+    return missing
+  }
+
+  /** Runs the load for `milliseconds` and returns the elapsed time. `each` is called between slices. */
+  async run(work: Work, milliseconds: number, each: (elapsedMs: number) => void = () => {}): Promise<number> {
+    const begin = performance.now()
+    const end = begin + milliseconds
+    this.begin(work, begin)
+    let now = begin
+    while (now < end) {
+      const sliceEnd = Math.min(now + this.sliceMs, end)
+      do this.round(work, now)
+      while ((now = performance.now()) < sliceEnd)
+      this.sweep(work.timeoutMs)
+      each(now - begin)
+      await yieldToEventLoop()
+    }
+    return performance.now() - begin
+  }
+
+  /**
+   * Initializes a run. Callers that drive several generators in one thread call it before the first `round`.
+   */
+  begin(work: Work, now: number): void {
+    this.due = now
+    this.sender.want = work.numwant
+  }
+
+  /** Receives the outstanding responses, so that they do not spill into a later run. */
+  async drain(work: Work, milliseconds: number): Promise<void> {
+    const until = performance.now() + milliseconds
+    while (this.outstanding() > 0 && performance.now() < until) {
+      for (let k = 0; k < this.io.count; k++) this.receive(k, work.verify)
+      await yieldToEventLoop()
+    }
+    this.flights.expire(Number.POSITIVE_INFINITY, () => {})
+  }
+
+  outstanding(): number {
+    return this.flights.bySocket.reduce((sum, n) => sum + n, 0)
+  }
+
+  reset(): void {
+    this.counts = newCounts()
+    this.sender.sent = 0
+    this.latency.clear()
+  }
+
+  close(): void {
+    this.io.close()
+  }
+
+  /**
+   * Measures how randomly a tracker selects peers. Returns the number of distinct peers in many responses for
+   * the largest swarm, divided by the number expected from uniform sampling.
+   */
+  async diversity(samples: number, numwant: number): Promise<number> {
+    const t = this.model.largest
+    const seen = new Set<number>()
+    let shown = 0
+    const first = this.model.start[t]!
+    this.sender.want = numwant
+    for (let i = 0; i < samples; i++) {
+      const now = performance.now()
+      const slot = this.sender.askLargest(now)
+      const k = this.flights.socket[slot]!
+      // Skip late responses to earlier requests.
+      for (let found = false; !found && performance.now() - now < 300; ) {
+        const n = Math.max(0, this.io.receive(k))
+        for (let j = 0; j < n; j++) {
+          const at = j * this.io.inStride
+          if (read32(this.io.inBytes, at + 4) !== this.flights.transaction[slot]) continue
+          found = true
+          const peers = Math.floor((this.io.inLengths[j]! - 20) / this.verifier.peerBytes)
+          this.verifier.ranks(this.io.inBytes, at, peers, t, seen)
+          shown += peers
+        }
+        if (n === 0 && this.io.engine === 'dgram') await yieldToEventLoop()
+      }
+      this.flights.release(slot)
+    }
+    const size = this.model.start[t + 1]! - first
+    const expected = size * (1 - Math.exp(-shown / size))
+    return expected > 0 ? seen.size / expected : 0
+  }
+
+  /** Sends the requests that are due and receives the available responses. */
+  round(work: Work, now: number): void {
+    if (work.rate > 0) {
+      // Send due requests in bursts, rotating through the sources. A generator that has fallen behind catches
+      // up on at most 10 ms.
+      if (now - this.due > 10) this.due = now - 10
+      const step = (work.burst * 1000) / work.rate
+      while (this.due + step <= now) {
+        this.due += step
+        const k = this.nextSocket++ % this.io.count
+        const room = Math.min(work.burst, work.window - this.flights.bySocket[k]!)
+        this.counts.heldBack += work.burst - Math.max(0, room)
+        if (room > 0) this.sender.sendMix(k, work, room, this.due)
+      }
+      for (let k = 0; k < this.io.count; k++) if (this.flights.bySocket[k]! > 0) this.receive(k, work.verify)
+      return
+    }
+    for (let k = 0; k < this.io.count; k++) {
+      const room = work.window - this.flights.bySocket[k]!
+      if (room >= work.window >> 1 || this.flights.bySocket[k] === 0) this.sender.sendMix(k, work, room, now)
+      this.receive(k, work.verify)
+    }
+  }
+
+  private receive(k: number, verify: boolean): void {
+    const { io } = this
+    const n = io.receive(k)
+    if (n <= 0) return
+    const now = performance.now()
+    for (let i = 0; i < n; i++) this.onResponse(k, i * io.inStride, io.inLengths[i]!, verify, now)
+  }
+
+  private onResponse(k: number, at: number, length: number, verify: boolean, now: number): void {
+    const { flights, counts, verifier } = this
+    const bytes = this.io.inBytes
+    const tally = verifier.tally
+    if (length < 8) {
+      tally.wrongLength++
+      return
+    }
+    const action = read32(bytes, at)
+    const transaction = read32(bytes, at + 4)
+    const slot = flights.find(transaction, k)
+    if (slot < 0) {
+      if (flights.wasOurs(transaction)) tally.lateAnswer++
+      else tally.unknownTransaction++
+      return
+    }
+    counts.bytes += length
+    this.latency.add(now - flights.sentAt[slot]!)
+    const kind = flights.kind[slot]!
+    if (action === ERROR) this.errorAnswer(k, slot, at, length, now)
+    else if (kind === CONNECTING) {
+      counts.connects++
+      if (action !== CONNECT) tally.wrongAction++
+      else if (length < 16) tally.wrongLength++
+      else this.sender.adopt(k, read32(bytes, at + 8), read32(bytes, at + 12), now)
+    } else if (kind === SCRAPING) {
+      counts.scrapes++
+      if (action !== SCRAPE) tally.wrongAction++
+      else if (length !== 8 + 12 * flights.rank[slot]!) tally.wrongLength++
+      else if (verify)
+        for (let i = 0; i < flights.rank[slot]!; i++)
+          verifier.scrape(bytes, at + 8 + 12 * i, flights.scraped[slot * SCRAPE_HASHES + i]!)
+    } else {
+      counts.announces++
+      if (action !== ANNOUNCE) tally.wrongAction++
+      else this.onAnnounceResponse(kind, slot, at, length, verify)
+    }
+    flights.release(slot)
+  }
+
+  private onAnnounceResponse(kind: number, slot: number, at: number, length: number, verify: boolean): void {
+    const { flights, counts, verifier, model } = this
+    const torrent = flights.torrent[slot]!
+    const rank = flights.rank[slot]!
+    if (kind === JOINING) {
+      counts.joins++
+      this.swarms.answered(torrent, rank)
+    } else if (kind === LOADING) {
+      const p = model.start[torrent]! + rank
+      if (this.acknowledged[p] === 0) counts.joins++
+      this.acknowledged[p] = 1
+    }
+    counts.peers += verify
+      ? verifier.announce(
+          this.io.inBytes,
+          at,
+          length,
+          torrent,
+          rank,
+          this.sender.want,
+          flights.low[slot]!,
+          flights.lowSeeders[slot]!,
+        )
+      : Math.max(0, Math.floor((length - 20) / verifier.peerBytes))
+  }
+
+  /** Handles an error response. A stale connection ID is renewed, and any other error is a violation. */
+  private errorAnswer(k: number, slot: number, at: number, length: number, now: number): void {
+    const text = Buffer.from(this.io.inBytes.subarray(at + 8, at + Math.min(length, 120))).toString('latin1')
+    this.counts.errors++
+    if (this.errorTexts.size < 8 || this.errorTexts.has(text))
+      this.errorTexts.set(text, (this.errorTexts.get(text) ?? 0) + 1)
+    if (/connection/i.test(text)) {
+      this.verifier.tally.staleConnectionId++
+      this.sender.forgetId(k, now)
+    } else this.verifier.tally.errorAnswer++
+    this.sender.loadAgain(slot)
+  }
+
+  /** Counts timed-out requests as lost. Call it every few milliseconds. */
+  sweep(timeoutMs: number): void {
+    const now = performance.now()
+    this.counts.sent = this.sender.sent
+    if (now - this.swept < SLICE_MS / 2) return
+    this.swept = now
+    this.counts.lost += this.flights.expire(now - timeoutMs, (slot) => this.sender.loadAgain(slot))
+  }
+}
+
+const yieldToEventLoop = (): Promise<void> => new Promise((done) => setImmediate(done))

@@ -1,0 +1,118 @@
+// Measures one window of UDP load: throughput, latency, invalid responses and the server's resource use.
+// rounds.ts compares the results of different servers.
+
+import { cpuByThread, cpuMicroseconds, joules, residentBytes } from '../stats/process-cost.ts'
+import type { Counts, Generator } from './generator.ts'
+import type { Work } from './sender.ts'
+import { faultsOf, newTally, type Tally } from './verify.ts'
+
+export type Window = {
+  /** Warm-up time, during which requests are sent but not counted. */
+  readonly warmMs: number
+  readonly ms: number
+  /** The server's process IDs, for reading CPU time and memory. Empty if they are unknown. */
+  readonly pids: readonly number[]
+  readonly progress?: (line: Progress) => void
+}
+
+/** The values shown in a progress line. */
+export type Progress = {
+  elapsedMs: number
+  answersPerSecond: number
+  lost: number
+  faults: number
+  p99Ms: number
+}
+
+export type Measured = {
+  readonly seconds: number
+  readonly answers: number
+  readonly answersPerSecond: number
+  readonly joinsPerSecond: number
+  readonly counts: Counts
+  readonly tally: Tally
+  readonly faults: number
+  /** Fraction of the sent requests that were lost. */
+  readonly loss: number
+  readonly peersPerAnnounce: number
+  readonly p50Ms: number
+  readonly p99Ms: number
+  readonly p999Ms: number
+  readonly longestMs: number
+  /** Server CPU microseconds per response, over all threads. It is 0 if unknown. */
+  readonly cpuUs: number
+  /** Server CPU microseconds per join. */
+  readonly cpuUsPerJoin: number
+  /** Server CPU use in cores. One saturated thread is 1. */
+  readonly serverCores: number
+  readonly generatorCores: number
+  readonly residentBytes: number
+  /**
+   * Energy of the whole machine, including the generator, per million responses. Not a positive number if
+   * there is no energy counter.
+   */
+  readonly joulesPerMillion: number
+  /** CPU microseconds per response, by server thread name. */
+  readonly threads: Record<string, number>
+}
+
+export const responseCount = (counts: Counts): number =>
+  counts.announces + counts.scrapes + counts.connects + counts.errors
+
+export async function measure(generator: Generator, work: Work, window: Window): Promise<Measured> {
+  const { pids } = window
+  if (window.warmMs > 0) await generator.run(work, window.warmMs)
+  generator.reset()
+  Object.assign(generator.verifier.tally, newTally())
+  const cpu = cpuMicroseconds(pids)
+  const threads = cpuByThread(pids)
+  const own = process.cpuUsage()
+  const energy = joules()
+  let last = { at: 0, answers: 0 }
+  const elapsed = await generator.run(work, window.ms, (at) => {
+    if (window.progress === undefined || at - last.at < 500) return
+    const answers = responseCount(generator.counts)
+    window.progress({
+      elapsedMs: at,
+      answersPerSecond: ((answers - last.answers) / (at - last.at)) * 1000,
+      lost: generator.counts.lost,
+      faults: faultsOf(generator.verifier.tally),
+      p99Ms: generator.latency.quantile(0.99),
+    })
+    last = { at, answers }
+  })
+  const spent = cpuMicroseconds(pids) - cpu
+  const ownSpent = process.cpuUsage(own)
+  const { counts, latency } = generator
+  const answers = responseCount(counts)
+  const seconds = elapsed / 1000
+  const per = (microseconds: number, over: number): number => (over > 0 ? microseconds / over : 0)
+  const byThread: Record<string, number> = {}
+  for (const [name, all] of cpuByThread(pids)) {
+    const us = per(all - (threads.get(name) ?? 0), answers)
+    if (us >= 0.01) byThread[name] = us
+  }
+  const tally = { ...generator.verifier.tally }
+  return {
+    seconds,
+    answers,
+    answersPerSecond: answers / seconds,
+    joinsPerSecond: counts.joins / seconds,
+    counts: { ...counts },
+    tally,
+    faults: faultsOf(tally),
+    loss: counts.sent > 0 ? counts.lost / counts.sent : 0,
+    peersPerAnnounce: per(counts.peers, counts.announces),
+    p50Ms: latency.quantile(0.5),
+    p99Ms: latency.quantile(0.99),
+    p999Ms: latency.quantile(0.999),
+    longestMs: latency.longest,
+    cpuUs: per(spent, answers),
+    cpuUsPerJoin: per(spent, counts.joins),
+    serverCores: spent / 1e6 / seconds,
+    generatorCores: (ownSpent.user + ownSpent.system) / 1e6 / seconds,
+    residentBytes: residentBytes(pids),
+    joulesPerMillion: per((joules() - energy) * 1e6, answers),
+    threads: byThread,
+  }
+}

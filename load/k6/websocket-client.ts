@@ -1,0 +1,56 @@
+// A tracker client that uses one WebSocket to the bridge. It is cheaper than one POST per tick when many
+// requests follow each other, and it does not block the rest of the iteration. The socket is always closed
+// afterwards, because k6 would otherwise never end the iteration.
+
+import { RequestBatcher } from './client.ts'
+import type { Tracker } from './tracker.ts'
+import { WebSocket } from './websockets.ts'
+
+/** Opens a WebSocket, runs `body` with it, and closes it. */
+export async function converse(
+  tracker: Tracker,
+  body: (tracker: Conversation) => Promise<void>,
+): Promise<void> {
+  const conversation = new Conversation(tracker)
+  try {
+    await body(conversation)
+  } finally {
+    conversation.close()
+  }
+}
+
+class Conversation extends RequestBatcher {
+  private readonly socket: InstanceType<typeof WebSocket>
+  private queued: ArrayBuffer[] | undefined = []
+  private closeReason = ''
+
+  constructor(tracker: Tracker) {
+    super()
+    const url = tracker.path('/talk').replace('http', 'ws')
+    this.socket = new WebSocket(url, null, { headers: tracker.headers, tags: { name: 'bridge' } })
+    this.socket.binaryType = 'arraybuffer' as never
+    this.socket.onopen = () => {
+      const queued = this.queued!
+      this.queued = undefined
+      for (const message of queued) this.socket.send(message)
+    }
+    this.socket.onmessage = (message) => this.take(message!.data as unknown as ArrayBuffer)
+    this.socket.onerror = (event) => this.end(String(event?.error))
+    this.socket.onclose = () => this.end('it closed the WebSocket')
+  }
+
+  close(): void {
+    this.socket.close()
+  }
+
+  protected override send(message: ArrayBuffer): void {
+    if (this.closeReason !== '') this.fail(this.closeReason)
+    else if (this.queued !== undefined) this.queued.push(message)
+    else this.socket.send(message)
+  }
+
+  private end(reason: string): void {
+    this.closeReason = reason
+    this.fail(reason)
+  }
+}

@@ -1,0 +1,383 @@
+// Client for cluster tests. Sends announces and scrapes from many source addresses to any replica, over UDP
+// or HTTP, and passes every response to the history checker with its arrival time. Requests are never
+// retransmitted. They are remembered after they time out, so that late responses are checked too.
+
+import { createSocket, type Socket } from 'node:dgram'
+import { EventEmitter, once } from 'node:events'
+import type { Agent } from 'node:http'
+import {
+  type AnnounceRequest,
+  decodeUdpResponse,
+  encodeRequest,
+  type Request,
+} from '@skep/wire/udp-tracker.ts'
+import type { ClientRequest, ClientResponse, History } from './history.ts'
+import { agentFrom, announceByHttp } from './http.ts'
+
+/** Age at which a connection ID is renewed. BEP 15 lets a client use one for a minute. */
+const ID_RENEW_MS = 45_000
+/**
+ * A request without a response for this long counts as unanswered. The tracker never holds a request this
+ * long.
+ */
+export const RESPONSE_TIMEOUT_MS = 6000
+/** How long a request is remembered, so that a late response can still be matched to it. */
+const LATE_RESPONSE_MS = 90_000
+const SWEEP_MS = 250
+const CONNECT_RETRY_MS = 200
+const BUFFER_BYTES = 8 << 20
+/** Number of requests and responses kept for diagnosing a failure. */
+const MAX_LOG_ENTRIES = 200_000
+const MAX_ANSWERED_IDS = 50_000
+/** HTTP event names, indexed by BEP 15 event number. */
+const EVENTS = ['', 'completed', 'started', 'stopped'] as const
+
+export type ReplicaEndpoint = {
+  readonly name: string
+  readonly address: string
+  readonly port: number
+  /** HTTP announce port. If absent, the replica is contacted over UDP only. */
+  readonly httpPort?: number
+  /** True while a fault is injected into this replica, so missing responses are expected. */
+  readonly disturbed: boolean
+}
+type PendingRequest = {
+  source: string
+  ask: ClientRequest | undefined
+  place: ReplicaEndpoint
+  sentMs: number
+  given: boolean
+  /** Resolves to the response, or to undefined on timeout. Absent for connect requests. */
+  fate?: PromiseWithResolvers<ClientResponse | undefined>
+}
+type Source = {
+  readonly address: string
+  readonly socket: Socket
+  readonly agent: Agent
+  id: bigint
+  idAtMs: number
+  askedIdMs: number
+}
+
+/** Key in `heard` for the totals over all replicas. */
+export const ALL_REPLICAS = 'anybody'
+/** Response statistics of one replica, for the report. `longestMs` is the longest gap between responses. */
+export type ResponseStats = { lastMs: number; longestMs: number; answers: number; unanswered: number }
+
+export type Outcome = {
+  /** Source address of the request. */
+  readonly source: string
+  readonly replica: string
+  readonly change: boolean
+  readonly sentMs: number
+  readonly answeredMs: number | undefined
+}
+
+export class ClusterClient {
+  readonly history: History
+  readonly infoHash: (torrent: number) => Uint8Array
+  readonly heard = new Map<string, ResponseStats>()
+  private readonly sources: Source[] = []
+  private readonly inFlight = new Map<number, PendingRequest>()
+  /** Arrival times of recent responses by transaction ID, for detecting duplicates. */
+  private readonly answered = new Map<number, number>()
+  private readonly log: object[] = []
+  private readonly answers = new EventEmitter()
+  private transaction = 1
+  private countedSinceMs = 0
+  private sweeper: NodeJS.Timeout | undefined
+  private sweptMs = performance.now()
+
+  /**
+   * Returns true for addresses whose responses are dropped, as a connected UDP socket would drop them. Behind
+   * a NodePort these are pod addresses: when a pod is terminating, the node can delete a request's conntrack
+   * entry, and the response then arrives without address translation.
+   */
+  private readonly stray: (address: string) => boolean
+  strays = 0
+  /** Called once per request, on its response or on its timeout (`answeredMs` is then undefined). */
+  outcome: (done: Outcome) => void = () => {}
+
+  constructor(history: History, seed: number, stray: (address: string) => boolean = () => false) {
+    this.history = history
+    this.stray = stray
+    this.infoHash = (torrent) => {
+      const bytes = Buffer.alloc(20, 0x5b)
+      bytes.writeUInt32BE(seed >>> 0, 0)
+      bytes.writeUInt32BE(torrent, 4)
+      return new Uint8Array(bytes)
+    }
+  }
+
+  async open(addresses: readonly string[]): Promise<void> {
+    for (const address of addresses) {
+      const socket = createSocket('udp4')
+      socket.bind(0, address)
+      await once(socket, 'listening')
+      socket.setRecvBufferSize(BUFFER_BYTES)
+      socket.on('error', () => {})
+      const agent = agentFrom(address)
+      const source: Source = { address, socket, agent, id: 0n, idAtMs: -Infinity, askedIdMs: -Infinity }
+      socket.on('message', (bytes, from) => this.onDatagram(source, bytes, from.address))
+      this.sources.push(source)
+    }
+    this.sweeper = setInterval(() => this.sweep(), SWEEP_MS)
+  }
+
+  close(): void {
+    clearInterval(this.sweeper)
+    for (const { socket, agent } of this.sources) {
+      socket.close()
+      agent.destroy()
+    }
+  }
+
+  get addresses(): readonly string[] {
+    return this.sources.map(({ address }) => address)
+  }
+
+  outstanding(): number {
+    let waiting = 0
+    for (const { given, ask } of this.inFlight.values()) if (!given && ask !== undefined) waiting++
+    return waiting
+  }
+
+  /**
+   * Sends a UDP request. Resolves to the response, or to undefined on timeout or if there is no valid
+   * connection ID yet.
+   */
+  ask(
+    make: (sentMs: number) => ClientRequest,
+    place: ReplicaEndpoint,
+    address: string,
+  ): Promise<ClientResponse | undefined> {
+    const source = this.sources.find((each) => each.address === address)!
+    const now = performance.now()
+    if (now - source.idAtMs > ID_RENEW_MS) {
+      this.connect(source, place, now)
+      if (now - source.idAtMs > ID_RENEW_MS * 1.3) return Promise.resolve(undefined)
+    }
+    const ask = make(now)
+    this.history.asked(ask)
+    const number = this.nextTransactionId()
+    const fate = Promise.withResolvers<ClientResponse | undefined>()
+    this.inFlight.set(number, { source: address, ask, place, sentMs: now, given: false, fate })
+    source.socket.send(encodeRequest(this.requestOf(ask, source.id, number)), place.port, place.address)
+    return fate.promise
+  }
+
+  /**
+   * Sends an HTTP announce. Resolves to the response, or to undefined if the outcome is unknown (timeout,
+   * reset or 503).
+   */
+  askByHttp(
+    make: (sentMs: number) => ClientRequest,
+    place: ReplicaEndpoint,
+    address: string,
+  ): Promise<ClientResponse | undefined> {
+    const { agent } = this.sources.find((each) => each.address === address)!
+    const now = performance.now()
+    const ask = make(now)
+    this.history.asked(ask)
+    const number = this.nextTransactionId()
+    const fate = Promise.withResolvers<ClientResponse | undefined>()
+    const pending: PendingRequest = { source: address, ask, place, sentMs: now, given: false, fate }
+    this.inFlight.set(number, pending)
+    const { numWant, event, left, ...request } = this.requestOf(ask, 0n, number) as AnnounceRequest
+    const query = { ...request, left, numwant: numWant, event: EVENTS[event]! }
+    const to = { address: place.address, httpPort: place.httpPort! }
+    void announceByHttp(agent, to, query, 2 * RESPONSE_TIMEOUT_MS).then((result) => {
+      if (!this.inFlight.delete(number)) return
+      if (result !== undefined) return this.settle(pending, result, performance.now())
+      if (!pending.given) this.giveUp(pending, performance.now())
+    })
+    return fate.promise
+  }
+
+  /** Resets the response statistics of all replicas. */
+  resetHeard(): void {
+    const now = performance.now()
+    this.countedSinceMs = now
+    for (const one of this.heard.values())
+      Object.assign(one, { lastMs: now, longestMs: 0, answers: 0, unanswered: 0 })
+  }
+
+  /** Waits until every request already sent to these replicas has a response or has timed out. */
+  async settled(names: readonly string[]): Promise<void> {
+    const asked = [...this.inFlight.values()].filter(({ place }) => names.includes(place.name))
+    await Promise.all(asked.map(({ fate }) => fate?.promise))
+  }
+
+  /** Waits until any replicas have acknowledged `count` more announces. Rejects after `timeoutMs`. */
+  async acknowledged(count: number, timeoutMs: number): Promise<void> {
+    const goal = this.history.acknowledged + count
+    const signal = AbortSignal.timeout(timeoutMs)
+    while (this.history.acknowledged < goal)
+      await once(this.answers, 'answer', { signal }).catch(() => {
+        throw new Error(
+          `${goal - this.history.acknowledged} of ${count} were not acknowledged in ${timeoutMs / 1000} s`,
+        )
+      })
+  }
+
+  /** Discards all connection IDs, so that each source has to connect again. */
+  forgetIds(): void {
+    for (const source of this.sources) source.idAtMs = source.askedIdMs = -Infinity
+  }
+
+  /** Resets the measured event loop lag of this process. */
+  resetLag(): void {
+    this.history.lagMs = 0
+  }
+
+  heardOf(name: string): ResponseStats {
+    let one = this.heard.get(name)
+    if (one === undefined)
+      this.heard.set(name, (one = { lastMs: performance.now(), longestMs: 0, answers: 0, unanswered: 0 }))
+    return one
+  }
+
+  /** Returns the recent requests and responses as JSON lines. */
+  lines(): string {
+    const plain = (_: string, value: unknown): unknown => (typeof value === 'bigint' ? String(value) : value)
+    return this.log.map((one) => JSON.stringify(one, plain)).join('\n')
+  }
+
+  note(what: object): void {
+    this.log.push({ atMs: Math.round(performance.now() * 10) / 10, ...what })
+    if (this.log.length > MAX_LOG_ENTRIES) this.log.splice(0, MAX_LOG_ENTRIES / 4)
+  }
+
+  private nextTransactionId(): number {
+    this.transaction = (this.transaction + 1) & 0x7fffffff
+    return this.transaction
+  }
+
+  /** Requests a connection ID. An ID from any replica is valid at every replica. */
+  private connect(source: Source, place: ReplicaEndpoint, now: number): void {
+    if (now - source.askedIdMs < CONNECT_RETRY_MS) return
+    source.askedIdMs = now
+    const number = this.nextTransactionId()
+    this.inFlight.set(number, { source: source.address, ask: undefined, place, sentMs: now, given: false })
+    source.socket.send(encodeRequest({ kind: 'connect', transactionId: number }), place.port, place.address)
+  }
+
+  private requestOf(ask: ClientRequest, connectionId: bigint, transactionId: number): Request {
+    if (ask.kind === 'scrape') {
+      const infoHashes = ask.torrents.map(this.infoHash)
+      return { kind: 'scrape', connectionId, transactionId, infoHashes }
+    }
+    const peer = ask.peer!
+    const peerId = Buffer.alloc(20, 0x2d)
+    peerId.writeUInt32BE(peer.torrent, 8)
+    peerId.writeUInt32BE(peer.port, 12)
+    const left = peer.seeder ? 0n : 1000n
+    return {
+      ...{ kind: 'announce', connectionId, transactionId, infoHash: this.infoHash(peer.torrent) },
+      ...{ peerId: new Uint8Array(peerId), downloaded: 0n, left, uploaded: 0n, event: ask.event, ip: 0 },
+      ...{ key: peer.torrent * 65536 + peer.port, numWant: ask.numWant, port: peer.port },
+      urlData: new Uint8Array(0),
+    }
+  }
+
+  private onDatagram(source: Source, bytes: Buffer, from: string): void {
+    if (this.stray(from)) {
+      this.strays++
+      return
+    }
+    const now = performance.now()
+    const response = decodeUdpResponse(bytes, 4)
+    if (response.kind === 'refused') {
+      this.history.fail(`${from} sent ${bytes.length} bytes that are no answer: ${response.reason}`)
+      return
+    }
+    const pending = this.inFlight.get(response.transactionId >>> 0)
+    if (pending === undefined) {
+      const before = this.answered.get(response.transactionId >>> 0)
+      const how =
+        before === undefined ? 'what nobody asked' : `twice, first ${(now - before).toFixed(0)} ms ago`
+      this.note({ from, unexpected: response, how })
+      this.history.fail(`${from} answered ${how}: ${response.kind}`)
+      return
+    }
+    this.answered.set(response.transactionId >>> 0, now)
+    if (this.answered.size > MAX_ANSWERED_IDS) this.answered.delete(this.answered.keys().next().value!)
+    const { ask, place } = pending
+    this.inFlight.delete(response.transactionId >>> 0)
+    if (from !== place.address) this.history.fail(`${from} answered what ${place.name} was asked`)
+    if (ask === undefined) {
+      // A connect needs no lease, so a partitioned replica may respond. It does not count as a sign of
+      // service.
+      if (response.kind !== 'connect') return
+      source.id = response.connectionId
+      source.idAtMs = now
+      return
+    }
+    if (response.kind !== ask.kind && response.kind !== 'error') {
+      this.history.fail(`${place.name} answered a ${ask.kind} with a ${response.kind}`)
+      pending.fate?.resolve(undefined)
+      return
+    }
+    const result: ClientResponse =
+      response.kind === 'announce'
+        ? { kind: 'announce', counts: response, peers: response.peers }
+        : (response as Exclude<ClientResponse, { kind: 'announce' }>)
+    this.settle(pending, result, now)
+  }
+
+  private settle(pending: PendingRequest, result: ClientResponse, now: number): void {
+    const { ask, place, given, fate } = pending
+    if (!given) this.reportOutcome(pending, now)
+    for (const one of [this.heardOf(place.name), this.heardOf(ALL_REPLICAS)]) {
+      one.longestMs = Math.max(one.longestMs, now - one.lastMs)
+      one.lastMs = now
+      one.answers++
+    }
+    this.record(ask!, result, now, given)
+    this.history.answered(ask!, result, now, given)
+    fate?.resolve(result)
+    this.answers.emit('answer')
+  }
+
+  /** Records a request as unanswered. */
+  private giveUp(pending: PendingRequest, now: number): void {
+    pending.given = true
+    if (pending.ask !== undefined) {
+      this.reportOutcome(pending, undefined)
+      this.record(pending.ask, undefined, now, false)
+      this.history.unanswered(pending.ask)
+    }
+    pending.fate?.resolve(undefined)
+  }
+
+  private reportOutcome(
+    { source, place, ask, sentMs }: PendingRequest,
+    answeredMs: number | undefined,
+  ): void {
+    const change = ask!.peer !== undefined && ask!.event !== 0
+    this.outcome({ source, replica: place.name, change, sentMs, answeredMs })
+  }
+
+  private record(ask: ClientRequest, result: ClientResponse | undefined, now: number, late: boolean): void {
+    const { kind, replica, torrents, peer, event, sentMs } = ask
+    const who = peer === undefined ? {} : { peer: peer.port, event }
+    const counts = result === undefined || result.kind === 'error' ? result : result.counts
+    const ms = Math.round((now - sentMs) * 10) / 10
+    this.note({ kind, replica, torrents, ...who, sentMs: Math.round(sentMs * 10) / 10, ms, late, counts })
+  }
+
+  private sweep(): void {
+    const now = performance.now()
+    this.history.lagMs = Math.max(this.history.lagMs, now - this.sweptMs - SWEEP_MS)
+    this.sweptMs = now
+    for (const [number, pending] of this.inFlight) {
+      if (now - pending.sentMs < RESPONSE_TIMEOUT_MS) break
+      if (!pending.given) {
+        this.giveUp(pending, now)
+        if (pending.ask !== undefined && pending.sentMs > this.countedSinceMs && !pending.place.disturbed)
+          for (const name of [pending.place.name, ALL_REPLICAS]) this.heardOf(name).unanswered++
+      }
+      if (now - pending.sentMs > LATE_RESPONSE_MS) this.inFlight.delete(number)
+    }
+  }
+}

@@ -1,0 +1,165 @@
+// Seeded client load for cluster tests. Sends joins, refreshes, completions, leaves and scrapes at a fixed
+// rate to all replicas, over UDP and HTTP. Some peers "hop": as soon as one replica responds, they send their
+// next event to another replica. Hops come on top of the fixed rate.
+
+import { EVENT_COMPLETED, EVENT_NONE, EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/udp-tracker.ts'
+import type { Random } from '../../sim/random.ts'
+import type { ClusterClient, ReplicaEndpoint } from './client.ts'
+import { type ClientRequest, type History, MAX_SWARM_SIZE, NUM_WANT_ALL, type Peer } from './history.ts'
+
+const TICK_MS = 5
+/** Maximum backlog that the generator catches up on after falling behind. */
+const MAX_BACKLOG_MS = 50
+const SCRAPE_HASHES = 8
+const SEEDERS = 0.3
+/** Fraction of announces sent over HTTP. */
+const HTTP_FRACTION = 0.15
+/** Probability that a peer hops after an acknowledged event. */
+const HOP_PROBABILITY = 0.2
+const MAX_HOPS = 3
+/** Maximum number of requests in flight over all replicas. */
+const MAX_IN_FLIGHT = 20_000
+
+export class Load {
+  private readonly client: ClusterClient
+  private readonly history: History
+  private readonly random: Random
+  /**
+   * A separate generator, because hops depend on response timing and must not shift the main random sequence.
+   */
+  private readonly hops: Random
+  private readonly boundMs: number
+  private readonly perSecond: (targets: number) => number
+  private readonly targets: () => readonly ReplicaEndpoint[]
+  private timer: NodeJS.Timeout | undefined
+  private dueMs = 0
+  private targetIndex = 0
+
+  /**
+   * `perSecond` returns the total request rate for a number of targets. `boundMs` is the staleness bound:
+   * except when it hops, a peer waits this long between announces.
+   */
+  constructor(
+    client: ClusterClient,
+    random: Random,
+    options: {
+      boundMs: number
+      perSecond: (targets: number) => number
+      targets: () => readonly ReplicaEndpoint[]
+    },
+  ) {
+    this.client = client
+    this.history = client.history
+    this.random = random
+    this.hops = random.fork()
+    this.boundMs = options.boundMs
+    this.perSecond = options.perSecond
+    this.targets = options.targets
+  }
+
+  start(): void {
+    this.dueMs = performance.now()
+    this.timer = setInterval(() => this.tick(), TICK_MS)
+  }
+
+  stop(): void {
+    clearInterval(this.timer)
+    this.timer = undefined
+  }
+
+  private tick(): void {
+    const now = performance.now()
+    const targets = this.targets()
+    if (targets.length === 0) return
+    const stepMs = 1000 / this.perSecond(targets.length)
+    this.dueMs = Math.max(this.dueMs, now - MAX_BACKLOG_MS)
+    for (; this.dueMs <= now; this.dueMs += stepMs) {
+      this.targetIndex = (this.targetIndex + 1) % targets.length
+      if (this.client.outstanding() < MAX_IN_FLIGHT) this.one(targets[this.targetIndex]!, now)
+    }
+  }
+
+  private one(target: ReplicaEndpoint, now: number): void {
+    const { random, client } = this
+    const drawn = random.unit()
+    if (drawn < (target.disturbed ? 0.85 : 0.2)) {
+      const torrents = Array.from({ length: SCRAPE_HASHES }, () => random.below(this.history.count))
+      void client.ask(
+        (sentMs) => ({ kind: 'scrape', replica: target.name, torrents, event: 0, numWant: 0, sentMs }),
+        target,
+        random.pick(client.addresses),
+      )
+      return
+    }
+    const act = this.act(now)
+    if (act === undefined) return
+    const { peer, event } = act
+    // Most announces request a few peers, as clients do. The rest request all, so that the whole list can be
+    // checked.
+    const numWant = random.chance(0.15) ? NUM_WANT_ALL : random.pick([0, 30, 50])
+    this.sendAnnounce(target, peer, event, numWant, random.chance(HTTP_FRACTION), MAX_HOPS)
+  }
+
+  private sendAnnounce(
+    target: ReplicaEndpoint,
+    peer: Peer,
+    event: number,
+    numWant: number,
+    byHttp: boolean,
+    hopsLeft: number,
+  ): void {
+    const { client } = this
+    const make = (sentMs: number): ClientRequest => announce(target.name, peer, event, numWant, sentMs)
+    const pending =
+      byHttp && target.httpPort !== undefined
+        ? client.askByHttp(make, target, peer.address)
+        : client.ask(make, target, peer.address)
+    void pending.then((response) => {
+      if (response?.kind === 'announce' && event !== EVENT_NONE && hopsLeft > 0)
+        this.hop(target, peer, hopsLeft - 1)
+    })
+  }
+
+  /**
+   * Possibly sends the peer's next event to another replica at once. That replica must order it after the
+   * acknowledged event, even if it has not applied that event yet.
+   */
+  private hop(from: ReplicaEndpoint, peer: Peer, hopsLeft: number): void {
+    const { hops } = this
+    if (this.timer === undefined || peer.waiting > 0 || peer.doubt || !hops.chance(HOP_PROBABILITY)) return
+    const others = this.targets().filter(({ name, disturbed }) => name !== from.name && !disturbed)
+    if (others.length === 0) return
+    const present = peer.sinceMs !== Infinity
+    const leaves = present && (peer.seeder || hops.chance(0.5))
+    const event = leaves ? EVENT_STOPPED : present ? EVENT_COMPLETED : EVENT_STARTED
+    this.sendAnnounce(hops.pick(others), peer, event, 0, hops.chance(0.5), hopsLeft)
+  }
+
+  /** Picks a random peer and its next event. Returns undefined if that peer cannot announce now. */
+  private act(now: number): { peer: Peer; event: number } | undefined {
+    const { random, history } = this
+    const torrent = random.below(history.count)
+    const peers = history.peersOf(torrent)
+    const at = random.below(MAX_SWARM_SIZE)
+    if (at >= peers.length) {
+      const peer = history.newPeer(torrent, random.pick(this.client.addresses), random.chance(SEEDERS))
+      return peer && { peer, event: EVENT_STARTED }
+    }
+    const peer = peers[at]!
+    if (peer.waiting > 0 || now - peer.ackMs < this.boundMs || peer.mayLeave) return undefined
+    if (history.isGone(peer, now)) return { peer, event: EVENT_STARTED }
+    if (!history.isPresent(peer, now)) return { peer, event: EVENT_STARTED }
+    const drawn = random.unit()
+    if (drawn < 0.2) return { peer, event: EVENT_STOPPED }
+    if (drawn < 0.35 && !peer.seeder) return { peer, event: EVENT_COMPLETED }
+    return { peer, event: EVENT_NONE }
+  }
+}
+
+export const announce = (
+  replica: string,
+  peer: Peer,
+  event: number,
+  numWant: number,
+  sentMs: number,
+): ClientRequest => ({ kind: 'announce', replica, torrents: [peer.torrent], peer, event, numWant, sentMs })

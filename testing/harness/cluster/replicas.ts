@@ -1,0 +1,339 @@
+// Manages the replica processes of a test cluster: start, kill, stop, partition and control API calls. As
+// root, each replica has its own network namespace. The caller chooses the faults, and
+// history.ts checks the responses.
+
+import { spawnSync } from 'node:child_process'
+import { hkdfSync } from 'node:crypto'
+import { mkdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { dropTrafficTo, type Host } from '../network.ts'
+import type { Program } from '../processes.ts'
+import { THIS_TREE, type Tree } from '../release.ts'
+import { startTracker } from '../tracker.ts'
+import type { ReplicaEndpoint } from './client.ts'
+
+const UDP_PORT = 6969
+const HTTP_PORT = 8168
+const CONTROL_PORT = 8169
+const REPLICA_PORT = 5560
+/** Size of each replica's tmpfs. It holds several snapshots at a log size of 1 MiB. */
+const DISK_BYTES = 96 << 20
+const CONTROL_MS = 10_000
+
+/**
+ * A slot for one replica: host, address and data folder. `small` is true if the folder is a tmpfs that tests
+ * can fill.
+ */
+export type ReplicaSlot = {
+  readonly host: Host
+  readonly address: string
+  readonly folder: string
+  small: boolean
+}
+
+export type ReplicaCondition = 'killed' | 'starting' | 'paused' | 'cut' | 'full' | 'leaving'
+export type Replica = {
+  readonly name: string
+  readonly seat: ReplicaSlot
+  readonly args: readonly string[]
+  /** Source tree of the version that the replica runs. */
+  tree: Tree
+  program: Program
+  /** The injected fault or transition that the replica is in, or undefined if it should be healthy. */
+  trouble: ReplicaCondition | undefined
+}
+
+export type Status = {
+  readonly name: string
+  readonly state: string
+  /** Absent until the replica belongs to a cluster. */
+  readonly raft?: {
+    readonly memberId: string
+    readonly role: string
+    /**
+     * Cluster version, which determines how log entries are interpreted. Version 0.1.0 does not report it.
+     */
+    readonly level?: number
+    /** The name of `level` in releases after 0.4.0. */
+    readonly clusterVersion?: number
+    readonly term?: string
+    readonly leaderId?: string
+    readonly commitIndex?: string
+    readonly appliedIndex?: string
+    readonly members?: readonly {
+      id: string
+      name: string
+      voter?: boolean
+      self?: boolean
+      connection?: string
+      connectionDetail?: string
+      lag?: string
+    }[]
+    readonly removed?: string
+  }
+}
+
+export class Replicas {
+  readonly all: Replica[] = []
+  /** True if each replica has its own network namespace. Otherwise partitions use the `InjectFault` call. */
+  readonly hosts: boolean
+  readonly folder: string
+  /** Number of replicas that joined after bootstrap. Used to name them. */
+  newcomers = 0
+  /** Source tree for replicas that are bootstrapped or joined from now on. */
+  tree = THIS_TREE
+  /** Extra flags for every replica that is started from now on. */
+  more: readonly string[]
+  /** Returns extra flags for a specific version. */
+  optionsOf: (tree: Tree) => readonly string[] = () => []
+  private readonly free: ReplicaSlot[]
+  readonly keyFile: string
+  private readonly token: string
+
+  constructor(folder: string, hosts: readonly Host[], alone: boolean, more: readonly string[]) {
+    this.folder = folder
+    this.hosts = !alone
+    this.more = more
+    this.keyFile = join(folder, 'network.key')
+    const key = Buffer.from(`end to end, ${folder}`.padEnd(40, '.')).toString('hex')
+    writeFileSync(this.keyFile, `${key}\n`, { mode: 0o600 })
+    this.token = Buffer.from(hkdfSync('sha256', key, '', 'skep control api v1', 32)).toString('base64url')
+    this.free = hosts.map((host, i) => {
+      const seat = { host, address: host.address4, folder: join(folder, `disk-${i}`), small: false }
+      mkdirSync(seat.folder)
+      seat.small = !alone && mountTmpfs(seat.folder)
+      return seat
+    })
+  }
+
+  /** Bootstraps a cluster of `count` replicas, named r0, r1 and so on. */
+  begin(count: number): void {
+    const seats = this.free.splice(0, count)
+    const members = seats.map(({ address }, i) => `r${i}=${address}:${REPLICA_PORT}`).join(',')
+    for (const [i, seat] of seats.entries()) this.add(`r${i}`, seat, ['--initial-members', members])
+  }
+
+  /** Starts a replica that joins the cluster. Returns undefined if no slot is free. */
+  join(name: string): Replica | undefined {
+    const seat = this.free.shift()
+    return seat && this.add(name, seat, this.joinArgs())
+  }
+
+  private joinArgs(): string[] {
+    return [
+      '--join',
+      this.running()
+        .map(({ seat }) => `${seat.address}:${REPLICA_PORT}`)
+        .join(','),
+    ]
+  }
+
+  private add(name: string, seat: ReplicaSlot, args: readonly string[]): Replica {
+    const { tree } = this
+    const program = this.start(name, seat, args, tree)
+    const replica: Replica = { name, seat, args, tree, program, trouble: undefined }
+    this.all.push(replica)
+    return replica
+  }
+
+  private start(name: string, seat: ReplicaSlot, args: readonly string[], tree: Tree): Program {
+    return startTracker({
+      tree,
+      dataDir: join(seat.folder, name),
+      log: join(this.folder, `${name}.log`),
+      udpPort: UDP_PORT,
+      httpPort: HTTP_PORT,
+      hosts: [seat.address],
+      before: seat.host.enter,
+      more: [
+        ...['--name', name, '--network-key-file', this.keyFile, '--replica-host', seat.address],
+        ...['--replica-port', String(REPLICA_PORT), '--control-host', seat.address],
+        ...[
+          '--control-port',
+          String(CONTROL_PORT),
+          '--allow-private-ips',
+          'on',
+          '--udp-max-response-size',
+          '1472B',
+        ],
+        // A small log size, so that snapshots are taken and sent during the run.
+        ...['--udp-workers', '1', '--memory', '64MiB', '--snapshot-log-size', '1MiB', '--allow-faults', 'on'],
+        ...[
+          '--replica-address',
+          `${seat.address}:${REPLICA_PORT}`,
+          ...this.more,
+          ...this.optionsOf(tree),
+          ...args,
+        ],
+      ],
+    }).program
+  }
+
+  running(): Replica[] {
+    return this.all.filter(({ trouble }) => trouble === undefined || trouble === 'starting')
+  }
+
+  named(name: string): Replica {
+    return this.all.find((replica) => replica.name === name)!
+  }
+
+  targets(): ReplicaEndpoint[] {
+    return this.all.map(({ name, seat, trouble }) => ({
+      ...{ name, address: seat.address, port: UDP_PORT, httpPort: HTTP_PORT },
+      disturbed: trouble !== undefined,
+    }))
+  }
+
+  async kill(replica: Replica): Promise<void> {
+    replica.trouble = 'killed'
+    replica.program.kill('SIGCONT')
+    replica.program.kill('SIGKILL')
+    await replica.program.stop()
+  }
+
+  /** Restarts a replica with its previous flags and data. */
+  restart(replica: Replica): void {
+    replica.program = this.start(replica.name, replica.seat, replica.args, replica.tree)
+    replica.trouble = 'starting'
+  }
+
+  /** Deletes the replica's data and rejoins it under the same name. */
+  restartEmpty(replica: Replica): void {
+    rmSync(join(replica.seat.folder, replica.name), { recursive: true, force: true })
+    Object.assign(replica, { args: this.joinArgs() })
+    this.restart(replica)
+  }
+
+  async stopCleanly(replica: Replica): Promise<void> {
+    replica.trouble = 'killed'
+    await replica.program.stop()
+  }
+
+  /** Kills a replica, deletes its data and frees its slot. */
+  async forget(replica: Replica): Promise<void> {
+    await this.kill(replica)
+    this.all.splice(this.all.indexOf(replica), 1)
+    rmSync(join(replica.seat.folder, replica.name), { recursive: true, force: true })
+    this.free.push(replica.seat)
+  }
+
+  /**
+   * Partitions `group` from the other replicas. `direction` drops its outgoing traffic, its incoming traffic
+   * or both. Passing undefined heals the partition.
+   */
+  async cut(group: readonly Replica[], direction: 'out' | 'in' | 'both' | undefined): Promise<void> {
+    const others = this.all.filter((replica) => !group.includes(replica))
+    const hostsOf = (list: readonly Replica[]): Host[] => list.map(({ seat }) => seat.host)
+    const [out, into] = [
+      direction === 'out' || direction === 'both',
+      direction === 'in' || direction === 'both',
+    ]
+    if (this.hosts) {
+      const healing = direction === undefined
+      const inner =
+        out || healing ? group.map(({ seat }) => dropTrafficTo(seat.host, hostsOf(others), !healing)) : []
+      const outer =
+        into || healing ? others.map(({ seat }) => dropTrafficTo(seat.host, hostsOf(group), !healing)) : []
+      await Promise.all([...inner, ...outer])
+      return
+    }
+    const fault = (from: Replica, to: Replica): Promise<unknown> => {
+      const cut = { out: 'CUT_OUT', in: 'CUT_IN', both: 'CUT_BOTH' }[direction ?? 'both']
+      const durationMs = direction === undefined ? 0 : 60_000
+      return this.control(from, 'InjectFault', { member: to.name, cut, delayMs: 0, loss: 0, durationMs })
+    }
+    await Promise.all(group.flatMap((one) => others.map((other) => fault(one, other))))
+  }
+
+  /** Fills the replica's disk with a ballast file, or deletes that file if `full` is false. */
+  fill(replica: Replica, full: boolean): void {
+    const ballast = join(replica.seat.folder, 'ballast')
+    if (!full) {
+      rmSync(ballast, { force: true })
+      return
+    }
+    for (let block = 1 << 20; block >= 4096; block >>= 1)
+      for (;;) {
+        const { bavail, bsize } = statfsSync(replica.seat.folder)
+        if (bavail * bsize < block) break
+        try {
+          writeFileSync(ballast, Buffer.alloc(block), { flag: 'a' })
+        } catch {
+          break
+        }
+      }
+  }
+
+  /** Calls a control API method. Throws with the response body if the call fails. */
+  async control<T>(replica: Replica, call: string, request: object = {}): Promise<T> {
+    const response = await fetch(
+      `http://${replica.seat.address}:${CONTROL_PORT}/skep.cluster.v1.Cluster/${call}`,
+      {
+        method: 'POST',
+        headers: { authorization: `Bearer ${this.token}`, 'content-type': 'application/json' },
+        body: JSON.stringify(request),
+        signal: AbortSignal.timeout(CONTROL_MS),
+      },
+    )
+    const text = await response.text()
+    if (!response.ok) throw new Error(`${call} at ${replica.name}: ${text.slice(0, 300)}`)
+    return JSON.parse(text) as T
+  }
+
+  async status(replica: Replica): Promise<Status | undefined> {
+    const status = await this.control<Status>(replica, 'Status').catch(() => undefined)
+    if (replica.trouble === 'starting' && status?.state === 'STATE_SERVING') replica.trouble = undefined
+    return status
+  }
+
+  /** Returns the reachable leader with the highest term, or undefined if there is none. */
+  async leader(): Promise<Replica | undefined> {
+    const statuses = await Promise.all(this.running().map(async (r) => ({ r, status: await this.status(r) })))
+    const leaders = statuses.filter(({ status }) => status?.raft?.role === 'ROLE_LEADER')
+    leaders.sort((a, b) => Number(b.status!.raft!.term) - Number(a.status!.raft!.term))
+    return leaders[0]?.r
+  }
+
+  /** Returns the replicas that exited without being killed by the test. */
+  lost(): Replica[] {
+    return this.all.filter(({ program, trouble }) => trouble !== 'killed' && program.ended() !== undefined)
+  }
+
+  async end(): Promise<void> {
+    await Promise.all(
+      this.all.map(async ({ program }) => {
+        program.kill('SIGCONT')
+        program.kill('SIGKILL')
+        await program.stop()
+      }),
+    )
+    for (const { folder, small } of [...this.free, ...this.all.map(({ seat }) => seat)])
+      if (small) spawnSync('umount', ['-l', folder])
+  }
+}
+
+const mountTmpfs = (folder: string): boolean =>
+  spawnSync('mount', ['-t', 'tmpfs', '-o', `size=${DISK_BYTES}`, 'tmpfs', folder]).status === 0
+
+/**
+ * Election timeout in heartbeats. `TICKS` is the number of ticks per heartbeat. See
+ * docs/reference/configuration.md.
+ */
+export const MISSED = 2
+const TICKS = 10
+/**
+ * Returns the lease in milliseconds: 0.9 * (election ticks - 1) ticks. This is how long a replica may serve
+ * after its last confirmation by a majority.
+ */
+export const leaseOf = (keepaliveMs: number): number => 0.9 * (TICKS * MISSED - 1) * (keepaliveMs / TICKS)
+
+export function assertNoneExited(replicas: Replicas): void {
+  const lost = replicas.lost()[0]
+  if (lost !== undefined) throw new Error(`${lost.name} ended by itself: ${lost.program.ended()}`)
+}
+
+export const serving = async (replicas: Replicas): Promise<boolean> => {
+  const all = await Promise.all(replicas.all.map((replica) => replicas.status(replica)))
+  const leaders = new Set(all.map((status) => status?.raft?.leaderId))
+  return leaders.size === 1 && all.every((status) => status?.state === 'STATE_SERVING')
+}

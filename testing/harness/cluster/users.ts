@@ -1,0 +1,294 @@
+// Simulated tracker users. They send requests at a fixed rate to the ready replicas and, like BEP 15 clients,
+// retry on timeout, using the next replica. Every response goes through the history checker, and gaps in
+// service are measured.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { EVENT_COMPLETED, EVENT_NONE, EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/udp-tracker.ts'
+import type { Random } from '../../sim/random.ts'
+import type { ClusterClient, ReplicaEndpoint } from './client.ts'
+import { type ClientResponse, type History, MAX_SWARM_SIZE, NUM_WANT_ALL, type Peer } from './history.ts'
+import { announce } from './load.ts'
+
+export type UsersReport = {
+  /** Longest period without any response since the last `mark`. */
+  silenceMs: number
+  /** Highest latency of a request that got a response, including retries. */
+  worstMs: number
+  answers: number
+  /** Number of requests that got no response to any attempt. */
+  unanswered: number
+  acknowledged: number
+  checked: number
+  faultCount: number
+  faults: readonly string[]
+  errors: Readonly<Record<string, number>>
+}
+
+const TICK_MS = 5
+/** Maximum backlog that the generator catches up on after falling behind. */
+const MAX_BACKLOG_MS = 50
+/** Delay before the first retry. It doubles with each attempt. */
+const RETRY_MS = 1000
+const TRIES = 4
+/** Maximum number of requests in flight. Reaching it means that the cluster is not responding. */
+const MAX_IN_FLIGHT = 5000
+const SCRAPE_HASHES = 8
+/** Info hashes per scrape during a full check. */
+const CHECK_HASHES = 60
+const CHECK_CONCURRENCY = 32
+const CHECK_TRIES = 12
+/**
+ * Staleness bound: the time allowed for all replicas to apply an acknowledged change. It is longer than a
+ * lease.
+ */
+export const BOUND_MS = 2500
+const SEEDERS = 0.3
+
+type Act = { readonly peer: Peer; readonly event: number }
+
+export class Users {
+  private readonly client: ClusterClient
+  private readonly history: History
+  private readonly random: Random
+  /** Returns the replicas that users may contact now. */
+  private readonly ready: () => readonly ReplicaEndpoint[]
+  private readonly rate: number
+  private timer: NodeJS.Timeout | undefined
+  private dueMs = 0
+  private targetIndex = 0
+  private lastMs = 0
+  private silenceMs = 0
+  private worstMs = 0
+  private answers = 0
+  private unanswered = 0
+  private markedMs = 0
+  /**
+   * Peers with an announce in flight or awaiting a retry. They send nothing else, because the order of
+   * concurrent announces would be unknown.
+   */
+  private readonly busy = new Set<Peer>()
+
+  constructor(client: ClusterClient, ready: () => readonly ReplicaEndpoint[], random: Random, rate: number) {
+    this.client = client
+    this.history = client.history
+    this.ready = ready
+    this.random = random
+    this.rate = rate
+  }
+
+  start(): void {
+    this.dueMs = this.lastMs = performance.now()
+    this.timer = setInterval(() => this.tick(), TICK_MS)
+  }
+
+  stop(): void {
+    clearInterval(this.timer)
+    this.timer = undefined
+  }
+
+  mark(): void {
+    this.markedMs = this.lastMs = performance.now()
+    this.silenceMs = this.worstMs = this.answers = this.unanswered = 0
+  }
+
+  report(): UsersReport {
+    const running = this.timer === undefined ? 0 : performance.now() - this.lastMs
+    return {
+      silenceMs: Math.max(this.silenceMs, running),
+      worstMs: this.worstMs,
+      answers: this.answers,
+      unanswered: this.unanswered,
+      acknowledged: this.history.acknowledged,
+      checked: this.history.checked,
+      faultCount: this.history.faultCount,
+      faults: this.history.faults,
+      errors: Object.fromEntries(this.history.errors),
+    }
+  }
+
+  /**
+   * Pauses the load, waits for the staleness bound and runs `act`. The pause does not count as a gap in
+   * service.
+   */
+  async quietly<T>(act: () => Promise<T>): Promise<T> {
+    const { silenceMs, worstMs, unanswered } = this.report()
+    clearInterval(this.timer)
+    this.timer = undefined
+    await sleep(BOUND_MS)
+    try {
+      return await act()
+    } finally {
+      this.start()
+      Object.assign(this, { silenceMs, worstMs, unanswered })
+    }
+  }
+
+  /** Queries every swarm at every ready replica. The history checks the responses. */
+  check(): Promise<void> {
+    return this.quietly(() => this.queryAll())
+  }
+
+  private async queryAll(): Promise<void> {
+    const torrents = Array.from({ length: this.history.count }, (_, i) => i).filter(
+      (torrent) => this.history.peersOf(torrent).length > 0,
+    )
+    const groups: number[][] = []
+    for (let i = 0; i < torrents.length; i += CHECK_HASHES) groups.push(torrents.slice(i, i + CHECK_HASHES))
+    for (const endpoint of this.ready()) {
+      await this.requestEach(groups, endpoint, (group, at) =>
+        this.client.ask(
+          (sentMs) => ({ kind: 'scrape', replica: at.name, torrents: group, event: 0, numWant: 0, sentMs }),
+          at,
+          this.random.pick(this.client.addresses),
+        ),
+      )
+      await this.requestEach(torrents, endpoint, (torrent, at) => {
+        const peer = this.history
+          .peersOf(torrent)
+          .find((sendOne) => this.history.isPresent(sendOne, performance.now()))
+        if (peer === undefined) return undefined
+        return this.client.ask(
+          (sentMs) => announce(at.name, peer, EVENT_NONE, NUM_WANT_ALL, sentMs),
+          at,
+          peer.address,
+        )
+      })
+    }
+  }
+
+  private async requestEach<T>(
+    items: readonly T[],
+    endpoint: ReplicaEndpoint,
+    ask: (item: T, endpoint: ReplicaEndpoint) => Promise<ClientResponse | undefined> | undefined,
+  ): Promise<void> {
+    let next = 0
+    let missing = 0
+    const work = async (): Promise<void> => {
+      while (next < items.length) {
+        const item = items[next++]!
+        for (let i = 0; ; i++) {
+          const pending = ask(item, endpoint)
+          if (pending === undefined || (await pending) !== undefined) break
+          if (i >= CHECK_TRIES) {
+            missing++
+            break
+          }
+          await sleep(RETRY_MS / 4)
+        }
+      }
+    }
+    await Promise.all(Array.from({ length: CHECK_CONCURRENCY }, work))
+    if (missing > 0)
+      this.history.fail(
+        `${endpoint.name} left ${missing} of ${items.length} questions unanswered while all were asked`,
+      )
+  }
+
+  private tick(): void {
+    const now = performance.now()
+    this.dueMs = Math.max(this.dueMs, now - MAX_BACKLOG_MS)
+    for (; this.dueMs <= now; this.dueMs += 1000 / this.rate)
+      if (this.client.outstanding() < MAX_IN_FLIGHT) void this.sendOne(now)
+  }
+
+  private target(): ReplicaEndpoint | undefined {
+    const targets = this.ready()
+    if (targets.length === 0) return undefined
+    this.targetIndex = (this.targetIndex + 1) % targets.length
+    return targets[this.targetIndex]
+  }
+
+  /**
+   * Sends one random request. It is retried on timeout unless it is `stopped` or `completed`, which are not
+   * safe to repeat.
+   */
+  private async sendOne(now: number): Promise<void> {
+    const act = this.random.unit() < 0.15 ? undefined : this.act(now)
+    const torrents = Array.from({ length: SCRAPE_HASHES }, () => this.random.below(this.history.count))
+    const numWant = this.random.chance(0.15) ? NUM_WANT_ALL : this.random.pick([0, 30, 50])
+    const once = act !== undefined && (act.event === EVENT_STOPPED || act.event === EVENT_COMPLETED)
+    if (act !== undefined) this.busy.add(act.peer)
+    await this.sendWithRetries(act, torrents, numWant, once, now)
+    if (act !== undefined) this.busy.delete(act.peer)
+  }
+
+  private async sendWithRetries(
+    act: Act | undefined,
+    torrents: readonly number[],
+    numWant: number,
+    once: boolean,
+    now: number,
+  ): Promise<void> {
+    const attempts: Promise<ClientResponse | undefined>[] = []
+    for (let i = 0; i < (once ? 1 : TRIES); i++) {
+      const endpoint = this.target()
+      if (endpoint !== undefined) {
+        const ask =
+          act === undefined
+            ? this.client.ask(
+                (sentMs) => ({
+                  kind: 'scrape',
+                  replica: endpoint.name,
+                  torrents,
+                  event: 0,
+                  numWant: 0,
+                  sentMs,
+                }),
+                endpoint,
+                this.random.pick(this.client.addresses),
+              )
+            : this.client.ask(
+                (sentMs) => announce(endpoint.name, act.peer, act.event, numWant, sentMs),
+                endpoint,
+                act.peer.address,
+              )
+        attempts.push(ask)
+        void ask.then((response) => this.onResponse(response))
+      }
+      const response = await Promise.race([firstResponse(attempts), sleep(once ? 6500 : RETRY_MS * 2 ** i)])
+      if (response !== undefined) {
+        if (now >= this.markedMs) this.worstMs = Math.max(this.worstMs, performance.now() - now)
+        return
+      }
+    }
+    if (now >= this.markedMs) this.unanswered++
+  }
+
+  private onResponse(response: ClientResponse | undefined): void {
+    if (response === undefined || this.timer === undefined) return
+    const now = performance.now()
+    this.silenceMs = Math.max(this.silenceMs, now - this.lastMs)
+    this.lastMs = now
+    this.answers++
+  }
+
+  /** Picks a random peer and its next event. Returns undefined if that peer cannot announce now. */
+  private act(now: number): Act | undefined {
+    const { random, history } = this
+    const torrent = random.below(history.count)
+    const peers = history.peersOf(torrent)
+    const at = random.below(Math.min(MAX_SWARM_SIZE, peers.length + 8))
+    if (at >= peers.length) {
+      const peer = history.newPeer(torrent, random.pick(this.client.addresses), random.chance(SEEDERS))
+      return peer && { peer, event: EVENT_STARTED }
+    }
+    const peer = peers[at]!
+    if (peer.waiting > 0 || this.busy.has(peer) || now - peer.ackMs < BOUND_MS || peer.mayLeave)
+      return undefined
+    if (history.isGone(peer, now) || !history.isPresent(peer, now)) return { peer, event: EVENT_STARTED }
+    const drawn = random.unit()
+    if (drawn < 0.15) return { peer, event: EVENT_STOPPED }
+    if (drawn < 0.3 && !peer.seeder) return { peer, event: EVENT_COMPLETED }
+    return { peer, event: EVENT_NONE }
+  }
+}
+
+/** Resolves to the first response among `attempts`. Never settles if none of them gets a response. */
+function firstResponse(attempts: readonly Promise<ClientResponse | undefined>[]): Promise<ClientResponse> {
+  return new Promise((done) => {
+    for (const ask of attempts)
+      void ask.then((response) => {
+        if (response !== undefined) done(response)
+      })
+  })
+}

@@ -1,0 +1,109 @@
+// Builds a virtual network of test hosts: network namespaces joined by a bridge, each with an IPv4 and an
+// IPv6 address. The namespaces are unnamed and held open by processes, so the kernel removes them when the
+// run ends. The caller must already be in its own namespace (see testing/harness/namespaces.ts), or the
+// machine's network would be modified.
+
+import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
+
+/** IPv4 address of the bridge, where the tracker listens. */
+export const HUB_4 = '10.87.0.1'
+/** Some clients use IPv6 only from an address in 2000::/3. This prefix is in the retired 6bone range. */
+const PREFIX_6 = '3ffe:87::'
+export const HUB_6 = `${PREFIX_6}1`
+/** Lifetime of a host's holder process, so that a leaked host ends by itself. */
+const HOST_SECONDS = 3600
+/** An unused MAC address. Packets sent to it are silently dropped. */
+const BLACKHOLE_MAC = '02:de:ad:00:00:01'
+
+export type Host = {
+  readonly name: string
+  readonly address4: string
+  readonly address6: string
+  /** Command prefix for running a program on this host. */
+  readonly enter: readonly string[]
+}
+
+/** The local machine, with loopback addresses and no namespace. */
+export const loopback: Host = { name: 'loopback', address4: '127.0.0.1', address6: '::1', enter: [] }
+
+const holders: ChildProcess[] = []
+process.on('exit', () => {
+  for (const holder of holders) holder.kill('SIGKILL')
+})
+
+function ip(...args: string[]): void {
+  const done = spawnSync('ip', args, { encoding: 'utf8' })
+  if (done.status !== 0) throw new Error(`ip ${args.join(' ')}: ${done.stderr.trim()}`)
+}
+
+/** Creates a bridge in the current namespace, and one host on it per name. */
+export async function buildNetwork(names: readonly string[], seconds = HOST_SECONDS): Promise<Host[]> {
+  ip('link', 'set', 'lo', 'up')
+  ip('link', 'add', 'hub', 'type', 'bridge')
+  ip('link', 'set', 'hub', 'up')
+  ip('addr', 'add', `${HUB_4}/24`, 'dev', 'hub')
+  ip('addr', 'add', `${HUB_6}/64`, 'dev', 'hub', 'nodad')
+  return Promise.all(names.map((name, i) => addHost(name, i + 2, seconds)))
+}
+
+async function addHost(name: string, number: number, seconds: number): Promise<Host> {
+  const holder = spawn('unshare', ['--net', 'sh', '-c', `echo ready; exec sleep ${seconds}`], {
+    stdio: ['ignore', 'pipe', 'ignore'],
+  })
+  holders.push(holder)
+  await once(holder.stdout!, 'data')
+  const enter = ['nsenter', `--net=/proc/${holder.pid}/ns/net`]
+  const host = { name, address4: `10.87.0.${number}`, address6: `${PREFIX_6}${number}`, enter }
+  plug(host)
+  return host
+}
+
+const portOf = (host: Host): string => `port${host.address4.split('.')[3]}`
+
+/** Deletes the host's interface, with its addresses and routes. */
+export const unplug = (host: Host): void => ip('link', 'del', portOf(host))
+
+/** Creates the host's interface, addresses and default routes. */
+export function plug(host: Host): void {
+  const { name, enter } = host
+  const inside = (...args: string[]): void => {
+    const done = spawnSync(enter[0]!, [...enter.slice(1), 'ip', ...args], { encoding: 'utf8' })
+    if (done.status !== 0) throw new Error(`${name}: ip ${args.join(' ')}: ${done.stderr.trim()}`)
+  }
+  const pid = /\d+/.exec(enter[1]!)![0]
+  ip('link', 'add', portOf(host), 'type', 'veth', 'peer', 'name', 'eth0', 'netns', pid)
+  ip('link', 'set', portOf(host), 'master', 'hub', 'up')
+  inside('link', 'set', 'lo', 'up')
+  inside('addr', 'add', `${host.address4}/24`, 'dev', 'eth0')
+  inside('addr', 'add', `${host.address6}/64`, 'dev', 'eth0', 'nodad')
+  inside('link', 'set', 'eth0', 'up')
+  // Some clients consider the network down unless there is a default route.
+  inside('route', 'add', 'default', 'via', HUB_4)
+  inside('-6', 'route', 'add', 'default', 'via', HUB_6)
+}
+
+/** Adds `count` addresses to the bridge and returns them, for clients that need distinct source addresses. */
+export function hubAddresses(count: number): string[] {
+  const addresses = Array.from({ length: count }, (_, i) => `10.87.0.${200 + i}`)
+  for (const address of addresses) ip('addr', 'add', `${address}/24`, 'dev', 'hub')
+  return addresses
+}
+
+/**
+ * Starts or stops dropping the IPv4 packets from `host` to `others`. The reverse direction is not affected.
+ * It installs a wrong neighbor entry, so packets vanish without an ICMP error or reset.
+ */
+export async function dropTrafficTo(host: Host, others: readonly Host[], lost: boolean): Promise<void> {
+  const lines = others.map(({ address4 }) =>
+    lost
+      ? `neigh replace ${address4} lladdr ${BLACKHOLE_MAC} dev eth0 nud permanent`
+      : `neigh del ${address4} dev eth0`,
+  )
+  const child = spawn(host.enter[0]!, [...host.enter.slice(1), 'ip', '-force', '-batch', '-'], {
+    stdio: ['pipe', 'ignore', 'ignore'],
+  })
+  child.stdin.end(`${lines.join('\n')}\n`)
+  const [code] = (await once(child, 'exit')) as [number | null]
+  if (lost && code !== 0) throw new Error(`${host.name}: the way to others could not be cut`)
+}

@@ -1,0 +1,283 @@
+// The behaviors of simulated peers, by name. All except `honest` try to make a download fail, stall or become
+// corrupt, or to crash the client. target.ts restricts the addresses that they may use.
+
+import { randomBytes } from 'node:crypto'
+import { encode } from '@skep/wire/bencode.ts'
+import {
+  BITFIELD,
+  CHOKE,
+  EXTENDED,
+  HAVE,
+  INTERESTED,
+  type PeerConnection,
+  PIECE,
+  PORT,
+  REJECT,
+  REQUEST,
+  UNCHOKE,
+  words,
+} from './connection.ts'
+import { startLyingNode } from './dht.ts'
+import { BlockServer } from './seeder.ts'
+
+export type PeerBehavior = {
+  /** A description for the report. */
+  readonly does: string
+  /** True if the behavior violates the protocol, so the agent must have disconnected the peer by the end. */
+  readonly gone?: true
+  /** True if the agent must also ban the peer's address. */
+  readonly banned?: true
+  readonly fast?: true
+  /** True if the behavior targets a client that has only a magnet link. */
+  readonly magnet?: true
+  /** True if the behavior targets a client that uses the DHT. */
+  readonly dht?: true
+  /** Number of connections to keep open to the victim. */
+  readonly dials?: number
+  /** True to reply with the remote peer's own peer ID. */
+  readonly mirrors?: boolean
+  /** True to use one peer ID for all connections. */
+  readonly sameId?: boolean
+  greeted(connection: PeerConnection): void
+  message?(connection: PeerConnection, id: number, body: Buffer): void
+}
+
+const BLOCK_BYTES = 16 * 1024
+const TWO_GIGABYTES = 2_000_000_000
+const FLOOD = 2000
+
+const fullBitfield = (connection: PeerConnection, more = 0): Buffer => {
+  const { piecesCount } = connection.target
+  const bits = Buffer.alloc(Math.ceil(piecesCount / 8) + more, 0xff)
+  if (more === 0 && piecesCount % 8 > 0) bits[bits.length - 1] = 0xff << (8 - (piecesCount % 8))
+  return bits
+}
+const actAsSeeder = (connection: PeerConnection): void => {
+  connection.send(BITFIELD, fullBitfield(connection))
+  connection.send(UNCHOKE)
+}
+/** Calls `send` periodically while the connection is open and its write buffer has room. */
+const repeat = (connection: PeerConnection, everyMs: number, send: () => void): void => {
+  const timer = setInterval(() => {
+    if (connection.idle && connection.alive) send()
+  }, everyMs)
+  connection.socket.on('close', () => clearInterval(timer))
+}
+/** Returns a seeder that sends garbage for the blocks selected by `wrong`. */
+const corruptingSeeder = (does: string, wrong: (number: number) => boolean): PeerBehavior => {
+  const garbage = randomBytes(BLOCK_BYTES)
+  const serving = new BlockServer(Number.POSITIVE_INFINITY, (block, number) =>
+    wrong(number) ? garbage.subarray(0, block.length) : block,
+  )
+  return {
+    does,
+    gone: true,
+    banned: true,
+    greeted: actAsSeeder,
+    message: (connection, id, body) => void (id === REQUEST && serving.request(connection, body)),
+  }
+}
+const IDS = { ut_metadata: 1, ut_pex: 2 }
+/**
+ * Sends an extension message. A name is mapped to the remote peer's ID for it, and a number is used as is.
+ */
+const extended = (connection: PeerConnection, name: keyof typeof IDS | number, payload: Uint8Array): void =>
+  connection.send(
+    EXTENDED,
+    Buffer.from([typeof name === 'number' ? name : (connection.notes.get(name) ?? 1)]),
+    payload,
+  )
+
+/** Responds to a metadata request (BEP 9) with the bytes that `part` returns. */
+function serveMetadata(
+  connection: PeerConnection,
+  id: number,
+  body: Buffer,
+  part: (from: number, to: number) => Uint8Array,
+): void {
+  const piece = Number(/5:piecei(\d+)e/.exec(body.toString('latin1'))?.[1] ?? -1)
+  if (id !== EXTENDED || body[0] !== IDS.ut_metadata || piece < 0) return
+  const { length } = connection.target.info
+  const from = piece * BLOCK_BYTES
+  const head = encode({ msg_type: 1, piece, total_size: length })
+  extended(connection, 'ut_metadata', Buffer.concat([head, part(from, Math.min(from + BLOCK_BYTES, length))]))
+}
+
+type BehaviorFactories = Record<string, (bytesPerSecond: number) => PeerBehavior>
+
+/** Behavior factories by name. A behavior is created on demand, so that unused ones cost nothing. */
+export const BEHAVIORS: BehaviorFactories = {
+  honest: (bytesPerSecond) => {
+    const serving = new BlockServer(bytesPerSecond)
+    return {
+      does: 'seeds, at the rate that it is told',
+      greeted: (connection) => {
+        extended(connection, 0, encode({ m: IDS, metadata_size: connection.target.info.length }))
+        actAsSeeder(connection)
+      },
+      message: (connection, id, body) => {
+        if (id === REQUEST) serving.request(connection, body)
+        else serveMetadata(connection, id, body, (from, to) => connection.target.info.subarray(from, to))
+      },
+    }
+  },
+  garbage: () => corruptingSeeder('answers every request with garbage', () => true),
+  'garbage-64': () =>
+    corruptingSeeder('answers one request in 64 with garbage', (number) => number % 64 === 63),
+  unasked: () => ({
+    does: 'sends blocks that nobody asked for, without end',
+    gone: true,
+    banned: true,
+    greeted: (connection) => {
+      actAsSeeder(connection)
+      const block = randomBytes(BLOCK_BYTES)
+      repeat(connection, 5, () => {
+        for (let i = 0; i < 32; i++)
+          connection.send(PIECE, words(i % connection.target.piecesCount, 0), block)
+      })
+    },
+  }),
+  'huge-message': () => ({
+    does: 'announces a message of 2 GB and sends it',
+    gone: true,
+    greeted: (connection) => {
+      actAsSeeder(connection)
+      connection.raw(Buffer.concat([words(TWO_GIGABYTES), Buffer.from([PIECE])]))
+      const some = Buffer.alloc(64 * 1024)
+      repeat(connection, 5, () => connection.raw(some))
+    },
+  }),
+  loris: () => ({
+    does: 'answers a request with a byte a second',
+    greeted: actAsSeeder,
+    message: (connection, id, body) => {
+      if (id !== REQUEST || connection.notes.has('asked')) return
+      connection.notes.set('asked', 1)
+      connection.raw(Buffer.concat([words(9 + BLOCK_BYTES), Buffer.from([PIECE]), body.subarray(0, 8)]))
+      repeat(connection, 1000, () => connection.raw(Buffer.alloc(1)))
+    },
+  }),
+  choke: () => ({
+    does: 'has everything and chokes for ever',
+    greeted: (connection) => {
+      connection.send(BITFIELD, fullBitfield(connection))
+      connection.send(CHOKE)
+    },
+  }),
+  silent: () => ({ does: 'has everything, unchokes and never answers a request', greeted: actAsSeeder }),
+  refuse: () => ({
+    does: 'has everything, unchokes and refuses every request',
+    fast: true,
+    greeted: actAsSeeder,
+    message: (connection, id, body) => void (id === REQUEST && connection.send(REJECT, body)),
+  }),
+  flood: () => ({
+    does: `asks for ${FLOOD} blocks every 5 ms and reads none`,
+    dials: 4,
+    greeted: (connection) => {
+      connection.send(INTERESTED)
+      connection.socket.pause()
+      const one = Buffer.concat([words(13), Buffer.from([REQUEST]), words(0, 0, BLOCK_BYTES)])
+      const many = Buffer.concat(Array.from({ length: FLOOD }, () => one))
+      repeat(connection, 5, () => connection.raw(many))
+    },
+  }),
+  bitfield: () => ({
+    does: 'sends a bitfield that is too long, all bits set',
+    gone: true,
+    greeted: (connection) => {
+      connection.send(BITFIELD, fullBitfield(connection, 4096))
+      connection.send(UNCHOKE)
+    },
+  }),
+  'out-of-range': () => ({
+    does: 'has, asks for and sends pieces that do not exist',
+    gone: true,
+    banned: true,
+    greeted: (connection) => {
+      actAsSeeder(connection)
+      const beyond = connection.target.piecesCount
+      repeat(connection, 20, () => {
+        connection.sendNumbers(HAVE, beyond)
+        connection.sendNumbers(HAVE, 0xffffffff)
+        connection.sendNumbers(REQUEST, beyond, 0, BLOCK_BYTES)
+        connection.sendNumbers(REQUEST, 0, 0xfffffff0, BLOCK_BYTES)
+        connection.sendNumbers(REQUEST, 0, 0, 0xffffffff)
+        connection.send(PIECE, words(0xffffffff, 0xffffffff), Buffer.alloc(BLOCK_BYTES))
+      })
+    },
+  }),
+  duplicates: () => ({
+    does: 'connects 100 times under one peer_id, and says a second handshake',
+    dials: 100,
+    sameId: true,
+    greeted: (connection) => {
+      actAsSeeder(connection)
+      connection.raw(Buffer.concat([Buffer.from('\x13BitTorrent protocol'), Buffer.alloc(48, 7)]))
+    },
+  }),
+  mirror: () => ({
+    does: 'calls itself by the peer_id of whom it speaks to',
+    gone: true,
+    mirrors: true,
+    greeted: actAsSeeder,
+  }),
+  crowd: () => ({ does: 'connects 10,000 times and says a handshake', dials: 10_000, greeted: () => {} }),
+  extensions: () => ({
+    does: 'sends extension messages of a megabyte, nested without end, and of no known kind',
+    gone: true,
+    greeted: (connection) => {
+      actAsSeeder(connection)
+      extended(connection, 0, Buffer.concat([Buffer.alloc(500_000, 'l'), Buffer.alloc(500_000, 'e')]))
+      repeat(connection, 50, () => {
+        extended(connection, 0, encode({ m: IDS, v: 'v'.repeat(900_000), reqq: -1, metadata_size: 2 ** 52 }))
+        extended(connection, 200, Buffer.alloc(1_000_000))
+      })
+    },
+  }),
+  pex: () => ({
+    does: 'tells of thousands of peers that do not exist, by peer exchange',
+    greeted: (connection) => {
+      actAsSeeder(connection)
+      extended(connection, 0, encode({ m: IDS }))
+      repeat(connection, 100, () => {
+        // Use only addresses in the test network, where nothing listens.
+        const added = randomBytes(6 * 2000)
+        for (let at = 0; at < added.length; at += 6) added.set([10, 99], at)
+        extended(connection, 'ut_pex', encode({ added, 'added.f': new Uint8Array(2000) }))
+      })
+    },
+  }),
+  dht: () => {
+    const nodes = new Set<string>()
+    return {
+      does: 'is a node of the DHT that tells of nodes and peers that do not exist, and announces at random',
+      dht: true,
+      greeted: (connection) => {
+        const { localAddress = '', localPort = 0 } = connection.socket
+        if (!nodes.has(localAddress)) startLyingNode(localAddress, localPort)
+        nodes.add(localAddress)
+        actAsSeeder(connection)
+        connection.send(PORT, Buffer.from([localPort >> 8, localPort & 255]))
+      },
+    }
+  },
+  metadata: () => ({
+    does: 'serves a wrong info dictionary to whoever has only a magnet link',
+    magnet: true,
+    greeted: (connection) => {
+      actAsSeeder(connection)
+      extended(connection, 0, encode({ m: IDS, metadata_size: connection.target.info.length }))
+    },
+    message: (connection, id, body) =>
+      serveMetadata(connection, id, body, (from, to) => Buffer.alloc(to - from, 'd')),
+  }),
+  'metadata-bomb': () => ({
+    does: 'says that the info dictionary has 2 GB',
+    magnet: true,
+    greeted: (connection) => {
+      actAsSeeder(connection)
+      extended(connection, 0, encode({ m: IDS, metadata_size: TWO_GIGABYTES }))
+    },
+  }),
+}
