@@ -11,7 +11,10 @@ import { PIECE_BYTES, type TestTorrent, testTorrent } from './seeder.case.ts'
 const withPaths = (name: string, paths: readonly string[]): TestTorrent =>
   testTorrent(name, Object.fromEntries(paths.map((path) => [path, randomBytes(9000)])))
 
-describe('file names', { ...CONCURRENT, skip: process.platform !== 'linux' }, () => {
+describe('file names', {
+  ...CONCURRENT,
+  skip: process.platform !== 'linux' && 'linux: the test runs only on Linux',
+}, () => {
   for (const [what, torrent] of Object.entries({
     'characters that Windows forbids': withPaths('Live: 1999', ['Why?.flac', '"a" <b> |*']),
     'trailing dots and spaces': withPaths('R.E.M.', ['a', 'b. /c...', ' d ']),

@@ -20,7 +20,7 @@ import { agent, folder, seeding, until } from './whole.case.ts'
 
 const SHM = '/dev/shm'
 const twoDisks = existsSync(SHM) && statSync(SHM).dev !== statSync(tmpdir()).dev
-const options = { skip: !twoDisks && 'there is one disk only' }
+const options = { skip: !twoDisks && 'shm: needs /dev/shm as a second file system' }
 /** Enough files that another command arrives before the last one is copied. */
 const FILES = 200
 

@@ -22,7 +22,9 @@ const WAIT_MS = 120_000
 const SHM = '/dev/shm'
 
 export const TWO_FILE_SYSTEMS = {
-  skip: !(fs.existsSync(SHM) && fs.statSync(SHM).dev !== fs.statSync(tmpdir()).dev) && 'needs /dev/shm',
+  skip:
+    !(fs.existsSync(SHM) && fs.statSync(SHM).dev !== fs.statSync(tmpdir()).dev) &&
+    'shm: needs /dev/shm as a second file system',
 }
 
 /** Returns a single-file torrent of three pieces with random content. */

@@ -17,7 +17,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 
 const ROOT = join(import.meta.dirname, '..')
-const skip = process.platform === 'win32' && 'a shell script'
+const skip = process.platform === 'win32' && 'posix: the launcher is a shell script'
 
 function folder(t: TestContext): string {
   const path = mkdtempSync(join(tmpdir(), 'skep launcher '))
@@ -53,7 +53,7 @@ test('suggests `npm ci` when the dependencies are not installed', { skip }, (t) 
 const systemd = spawnSync('systemd-analyze', ['--version']).status === 0
 
 test('systemd-analyze accepts the unit without warnings', {
-  skip: !systemd && 'there is no systemd-analyze',
+  skip: !systemd && 'systemd-analyze: not installed',
 }, (t) => {
   const at = folder(t)
   const unit = readFileSync(join(ROOT, 'packaging/skep.service'), 'utf8')

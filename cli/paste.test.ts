@@ -11,7 +11,7 @@ const WORDS = [
 ]
 
 test('a shell parses the quoted words back unchanged, including spaces and quotes', {
-  skip: process.platform === 'win32' && 'no POSIX shell',
+  skip: process.platform === 'win32' && 'posix: needs a POSIX shell',
 }, () => {
   const script = `for w in ${shellWords(WORDS)}; do printf '%s\\0' "$w"; done`
   const { stdout } = spawnSync('sh', ['-c', script], { encoding: 'utf8' })

@@ -1,5 +1,5 @@
-// Rebuilds the WebAssembly module and compares it byte for byte with the committed one. Requires the exact Go
-// version in go.mod.
+// Rebuilds the WebAssembly module and compares it byte for byte with the committed one. Requires Go 1.21 or
+// later, which downloads the exact version in go.mod if necessary.
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
@@ -17,24 +17,17 @@ const go = (args: string[]): string =>
     cwd: folder,
     encoding: 'utf8',
     stdio: 'pipe',
-    env: { ...process.env, GOTOOLCHAIN: 'local' },
+    env: { ...process.env, GOTOOLCHAIN: requiredGoVersion },
   })
 
 /** Returns the reason why this machine cannot build the core, or false if it can. */
 const skipReason = (): string | false => {
-  let version: string
-  try {
-    version = go(['env', 'GOVERSION']).trim()
-  } catch {
-    return 'no Go here, or not the one of go.mod'
-  }
-  if (version !== requiredGoVersion) return `Go is ${version}, the core is built with ${requiredGoVersion}`
   try {
     go(['mod', 'download'])
-  } catch {
-    return 'the Go modules are not to be had'
+    return false
+  } catch (error) {
+    return `go: cannot get ${requiredGoVersion} and the modules: ${(error as Error).message}`
   }
-  return false
 }
 
 const skip = skipReason()

@@ -1,11 +1,16 @@
-// Reports tests that cannot run on this machine. On a developer's machine they are skipped with a message. With
-// CI=true they fail, so that CI cannot pass without having tested anything.
+// Reports tests that cannot run on this machine. On a developer's machine they are skipped with a message.
+// With CI=true they fail, so that CI cannot pass without having tested anything.
+//
+// Suites call `missing`. A node:test test sets `skip` to a message of the form `NAME: reason`, and run.ts
+// passes it to `missing`.
 
 import { appendFileSync } from 'node:fs'
 
 /** The only prerequisites that may be missing with CI=true, each with the reason why CI cannot provide it. */
 const OPTIONAL_IN_CI: Readonly<Record<string, string>> = {
   'huge-pages': 'depends on kernel settings and on memory fragmentation',
+  'ipv6-interface': 'many CI machines have IPv6 only on loopback',
+  'readable-checkout': 'the CI system decides whether other users may read the checkout',
 }
 
 /**

@@ -34,7 +34,7 @@ function smallDisk(t: TestContext, folder: string): boolean {
 
 test('pauses a download when the disk is full and resumes it automatically', async (t) => {
   const home = newStoragePaths()
-  if (!smallDisk(t, home.folder)) return t.skip('no right to mount a small disk')
+  if (!smallDisk(t, home.folder)) return t.skip('root: needed to mount a small file system')
   const ballast = join(home.folder, 'ballast')
   const opened = await begin(home)
   await fetch(opened, range(0, 3))
@@ -55,7 +55,7 @@ test('pauses a download when the disk is full and resumes it automatically', asy
 
 test('preallocation waits until the whole file fits, and then keeps the space reserved', async (t) => {
   const home = newStoragePaths()
-  if (!smallDisk(t, home.folder)) return t.skip('no right to mount a small disk')
+  if (!smallDisk(t, home.folder)) return t.skip('root: needed to mount a small file system')
   const ballast = join(home.folder, 'ballast')
   const { path, lengthBytes } = CONTENTS.files[0]!
   const file = join(home.folder, 'torrent', ...path)
@@ -77,7 +77,7 @@ test('preallocation waits until the whole file fits, and then keeps the space re
 
 test('skipping a file that cannot be preallocated unblocks the download', async (t) => {
   const home = newStoragePaths()
-  if (!smallDisk(t, home.folder)) return t.skip('no right to mount a small disk')
+  if (!smallDisk(t, home.folder)) return t.skip('root: needed to mount a small file system')
   writeFileSync(join(home.folder, 'ballast'), Buffer.alloc(DISK_BYTES - CONTENTS.files[0]!.lengthBytes / 2))
   const opened = await begin(home, {}, new Disk({ preallocate: preallocator() }))
   t.after(() => end(opened))

@@ -75,7 +75,7 @@ const SHM = '/dev/shm'
 const twoDisks = existsSync(SHM) && statSync(SHM).dev !== statSync(tmpdir()).dev
 
 test('copies files to another file system and resumes a move interrupted before the source was deleted', {
-  skip: !twoDisks && 'there is one disk only',
+  skip: !twoDisks && 'shm: needs /dev/shm as a second file system',
 }, async (t) => {
   const home = newStoragePaths()
   await whole(home)

@@ -72,8 +72,11 @@ test('produces the same info-hashes as libtorrent and mktorrent', async (t: Test
     spawnSync('chmod', ['-R', '-x+X', path])
     const file = join(home, `${i}.torrent`)
     const other = spawnSync('mktorrent', ['-l', '16', '-o', file, path])
-    if (other.error !== undefined) t.diagnostic('there is no mktorrent')
-    if (other.status !== 0) continue
+    if (other.error !== undefined) {
+      t.skip('mktorrent: not installed, so only libtorrent was compared')
+      continue
+    }
+    assert.equal(other.status, 0, String(other.stderr))
     const read = readMetainfo(readFileSync(file), hash)
     assert(read.ok)
     assert.equal(

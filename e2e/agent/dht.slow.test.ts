@@ -20,7 +20,7 @@ import { libtorrentPackage } from '@skep/testing/tools/packages.ts'
 const HOST = '127.0.0.1'
 const TIMEOUT_MS = 60_000
 const BYTES = 300_000
-const skip = hasProgram('python3') ? false : 'there is no python3'
+const skip = hasProgram('python3') ? false : 'python3: not installed'
 
 async function libtorrent(
   t: TestContext,

@@ -12,7 +12,7 @@ import { testTorrent } from '@skep/agent/seeder.case.ts'
 import { freePorts, startProgram, until } from '@skep/testing/harness/processes.ts'
 import { environment } from '@skep/testing/harness/tracker.ts'
 
-const LINUX = { skip: process.platform !== 'linux' }
+const LINUX = { skip: process.platform !== 'linux' && 'linux: the test runs only on Linux' }
 
 /** Runs the fixture's agent as a process with at most 1,024 descriptors. Returns its process ID. */
 async function startProcess(f: Fixture): Promise<number> {
@@ -102,7 +102,7 @@ test('ownership passes to a new torrent that is still checking', async (t) => {
 /** Runs `body` with a mount at `path`. Skips the test without the privilege to mount. */
 async function mounted(t: TestContext, source: string[], path: string, body: () => Promise<void>) {
   fs.mkdirSync(path, { recursive: true })
-  if (spawnSync('mount', [...source, path]).status !== 0) return t.skip('mounting needs root')
+  if (spawnSync('mount', [...source, path]).status !== 0) return t.skip('root: needed to mount a file system')
   try {
     await body()
   } finally {
@@ -148,7 +148,8 @@ test('ownership survives a remount with another device number', async (t) => {
   const [f, torrent] = [await Fixture.create(t), album()]
   const [image, spare] = [join(f.home, 'image'), join(f.home, 'spare')]
   for (const path of [image, spare])
-    if (spawnSync('mkfs.ext4', ['-q', path, '8M']).status !== 0) return t.skip('needs mkfs.ext4')
+    if (spawnSync('mkfs.ext4', ['-q', path, '8M']).status !== 0)
+      return t.skip('e2fsprogs: mkfs.ext4 is not installed')
   const adopted = { 'album/one.flac': torrent.files[0]!.data }
   let device = 0
   await mounted(t, ['-o', 'loop', image], f.path('disk'), async () => {

@@ -29,7 +29,7 @@ import {
   WatchedKeys,
 } from './network-key.ts'
 
-const POSIX = process.platform === 'win32' ? { skip: 'Windows has no named pipes' } : {}
+const POSIX = process.platform === 'win32' ? { skip: 'posix: Windows has no named pipes' } : {}
 
 function folderOf(t: TestContext): string {
   const folder = mkdtempSync(join(tmpdir(), 'skep-keys-'))

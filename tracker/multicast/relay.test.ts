@@ -12,7 +12,7 @@ import type { Facts } from './facts.ts'
 import { sealingKey } from './sealing.ts'
 
 const native = await import('./relay.ts').catch((error: Error) => error)
-const skip = native instanceof Error ? native.message : false
+const skip = native instanceof Error && `ffi: ${native.message}`
 
 const LO = {
   ...{ name: 'lo', index: 1 },

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { SidecarLock } from './turnstile.ts'
 
-const skip = process.platform !== 'linux' && 'the sidecar runs on Linux'
+const skip = process.platform !== 'linux' && 'linux: the sidecar runs only on Linux'
 
 test('one sidecar holds the lock per replica, and another acquires it after release', {
   skip,

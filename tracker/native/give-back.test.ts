@@ -7,7 +7,7 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 
 const libc = await import('./libc.ts').catch(() => null)
-const skip = libc?.mallocTrim == null && 'needs the GNU C library'
+const skip = libc?.mallocTrim == null && 'glibc: needs malloc_trim'
 /** Small enough for malloc to use the heap instead of a separate mapping. */
 const PIECE_BYTES = 32 * 1024
 const PIECES = 4096

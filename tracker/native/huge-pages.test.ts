@@ -12,7 +12,7 @@ const MIB = 1024 * 1024
 const [major = 0, minor = 0] = release().split('.').map(Number)
 const settings = () => readFileSync('/sys/kernel/mm/transparent_hugepage/enabled', 'utf8')
 const able = native?.hugePageBytes() === 2 * MIB && major * 100 + minor >= 601
-const skip = !(able && settings().includes('[madvise]')) && 'needs Linux 6.1 with huge pages on request'
+const skip = !(able && settings().includes('[madvise]')) && 'huge-pages: needs Linux 6.1 in madvise mode'
 
 const hugeMib = (): number =>
   Number(/AnonHugePages: +(\d+)/.exec(readFileSync('/proc/self/smaps_rollup', 'utf8'))![1]) / 1024
@@ -32,7 +32,7 @@ test('collapses only the filled range into huge pages', { skip }, async (t) => {
   }
   t.after(native!.keepInHugePages(filled, 1))
   await done.promise
-  if (seen[1] === 0 && (await isRefused())) return t.skip('the kernel has no huge page to give')
+  if (seen[1] === 0 && (await isRefused())) return t.skip('huge-pages: the kernel has none free')
   assert.ok(seen[2]! > seen[1]! && seen[1]! > 0, `it follows the growth: ${seen}`)
   assert.ok(seen[1]! <= 16 && seen[2]! <= 32, `and does not run ahead of it: ${seen}`)
   assert.deepEqual([bytes.lastIndexOf(7), bytes.indexOf(0)], [32 * MIB - 1, 32 * MIB])
@@ -45,7 +45,9 @@ async function isRefused(): Promise<boolean> {
   return madvise(Math.ceil(addressOf(bytes) / (2 * MIB)) * 2 * MIB, 2 * MIB, 25) !== 0 && bytes[0] === 1
 }
 
-test('reports no huge pages if the sysfs setting is never or missing', { skip: native === null }, (t) => {
+test('reports no huge pages if the sysfs setting is never or missing', {
+  skip: native === null && 'ffi: the C library cannot be loaded',
+}, (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-huge-'))
   t.after(() => rmSync(folder, { recursive: true }))
   assert.equal(native!.hugePageBytes(folder), 0)

@@ -35,7 +35,7 @@ const fill = (ballast: string): void => {
 for (const logStore of ['classic-level', 'lmdb'] as const)
   test(`${logStore}: on a full disk the replica rejects changes, keeps serving, and recovers when space is freed`, async (t) => {
     const disk = smallDisk()
-    if (disk === null) return t.skip('mounting a small file system needs root')
+    if (disk === null) return t.skip('root: needed to mount a small file system')
     try {
       const { handle, front, control } = await started(disk.dir, { logStore })
       for (const [, , outcome] of await front.join(1, 0, 100)) assert.equal(outcome, APPLIED)

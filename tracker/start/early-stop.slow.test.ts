@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { answering, folder, freeStep, LOCAL, type Skep, skep } from './process.case.ts'
 
-const LINUX = existsSync('/proc/self/status') ? {} : { skip: '/proc tells how far a process has come' }
+const LINUX = existsSync('/proc/self/status') ? {} : { skip: 'linux: needs /proc' }
 /** SIGHUP's bit in the caught-signals mask. Skep installs that handler last, and Node installs none. */
 const HANGUP_BIT = 1n
 

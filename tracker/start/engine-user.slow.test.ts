@@ -20,7 +20,7 @@ after(() => close?.())
 const mayRun = (): boolean =>
   spawnSync('setpriv', [`--reuid=${USER}`, '--clear-groups', process.execPath, SKEP, '--version']).status ===
   0
-const skip = atServer === undefined ? reason : !mayRun() && 'other users may not read this folder'
+const skip = atServer === undefined ? reason : !mayRun() && 'readable-checkout: other users may not read it'
 
 const contained = (t: TestContext, words: string[], capabilities = CAPABILITIES): Skep =>
   skep(t, words, { env: { ...bareEnvironment(), XDP_USER: String(USER) } }, (program, args, options) => {

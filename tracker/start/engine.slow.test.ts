@@ -38,7 +38,7 @@ for (const [who, uid] of [
   ['root', 0],
 ] as const)
   test(`AF_XDP as ${who}: no thread keeps the capabilities, and kill -9 detaches the program`, {
-    skip: atServer === undefined ? reason : !mayRun(uid) && 'other users may not read this folder',
+    skip: atServer === undefined ? reason : !mayRun(uid) && 'readable-checkout: other users may not read it',
   }, async (t) => {
     const dataDir = folder(t)
     chownSync(dataDir, uid, uid)

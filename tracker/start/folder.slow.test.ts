@@ -26,9 +26,8 @@ import { answering, folder, LOCAL, skep } from './process.case.ts'
 
 const windows = process.platform === 'win32'
 const root = process.getuid?.() === 0
-const POSIX = windows ? { skip: 'Windows has no modes of files' } : {}
-const MOUNTS =
-  root && process.platform === 'linux' ? {} : { skip: 'file systems are mounted by root on Linux' }
+const POSIX = windows ? { skip: 'posix: Windows has no file modes' } : {}
+const MOUNTS = root && process.platform === 'linux' ? {} : { skip: 'root: needed to mount a file system' }
 
 const everything = (path: string): string[] =>
   lstatSync(path).isDirectory()

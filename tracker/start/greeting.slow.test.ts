@@ -62,7 +62,7 @@ test('the cluster banner marks rejected URLs and omits other addresses that woul
 })
 
 test('the cluster banner shows the sidecar command for each replica', {
-  skip: process.platform !== 'linux',
+  skip: process.platform !== 'linux' && 'linux: the test runs only on Linux',
 }, () => {
   const command = addConfigFlags(newCommand('skep start', '')).parse([], { from: 'user' })
   const { config } = configOf(command, {})

@@ -20,11 +20,11 @@ import { freePorts } from '@skep/testing/harness/processes.ts'
 import { ctlCommand } from '../ctl.ts'
 import { announce, answering, folder, get, HASH, LOCAL, skep } from './process.case.ts'
 
-const POSIX = process.platform === 'win32' ? { skip: 'Windows has no named pipes' } : {}
+const POSIX = process.platform === 'win32' ? { skip: 'posix: Windows has no named pipes' } : {}
 const HANGS =
   process.getuid?.() === 0 && existsSync('/dev/fuse') && existsSync('/bin/mount')
     ? {}
-    : { skip: 'a file system that never answers is mounted by root, with FUSE' }
+    : { skip: 'fuse: needs root and /dev/fuse' }
 
 test('a deny list applies from the very first response', async (t) => {
   const path = join(folder(t), 'deny.txt')

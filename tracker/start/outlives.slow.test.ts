@@ -14,8 +14,9 @@ import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { freePorts } from '@skep/testing/harness/processes.ts'
 import { answering, folder, freeStep, get, type Line, LOCAL, skep } from './process.case.ts'
 
-const POSIX = process.platform === 'win32' ? { skip: 'Windows has neither named pipes nor SIGUSR1' } : {}
-const FULL = existsSync('/dev/full') ? {} : { skip: 'there is no /dev/full here' }
+const POSIX =
+  process.platform === 'win32' ? { skip: 'posix: Windows has neither named pipes nor SIGUSR1' } : {}
+const FULL = existsSync('/dev/full') ? {} : { skip: 'linux: needs /dev/full' }
 
 /** Reads log lines from a named pipe until one matches, then closes the pipe. */
 async function readUntil(path: string, pattern: RegExp): Promise<Line> {

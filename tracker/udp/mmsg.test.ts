@@ -6,7 +6,7 @@ import { proxiedCases } from './proxied.case.ts'
 import { socketCases } from './socket.case.ts'
 import { nativeUdp } from './start.ts'
 
-const skip = (await nativeUdp()) ? false : 'batched system calls are not to be had here'
+const skip = (await nativeUdp()) ? false : 'ffi: recvmmsg and sendmmsg are unavailable'
 
 if (skip === false) {
   socketCases('mmsg', { useDgram: false, answersFromAsked: true })

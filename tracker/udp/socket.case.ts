@@ -384,7 +384,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
   })
 
   if (!traits.answersFromAsked) return
-  const skip = process.platform === 'linux' ? false : 'only Linux answers at all of 127/8'
+  const skip = process.platform === 'linux' ? false : 'linux: needs all of 127.0.0.0/8 on loopback'
   test(`${name}: responds from the address that the request was sent to`, { skip }, async () => {
     const w = await setUp(traits, ['0.0.0.0', '::'])
     const c = await client(w, more[0], clientAddress)

@@ -1,9 +1,7 @@
-// Checks that gen/ matches the .proto files: always by digest, and by regenerating if buf is on the PATH.
+// Checks by digest that gen/ matches the .proto files. generate.slow.test.ts regenerates the code.
 
 import assert from 'node:assert/strict'
-import { spawnSync } from 'node:child_process'
-import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
@@ -30,30 +28,3 @@ for (const [service, name, file] of [
       named,
     )
   })
-
-const tools = ['buf', 'protoc-gen-es'].every((tool) => spawnSync(tool, ['--version']).status === 0)
-
-test('regenerating produces identical files', {
-  skip: tools ? false : 'buf or protoc-gen-es is not on the PATH',
-}, () => {
-  const out = mkdtempSync(join(tmpdir(), 'skep-proto-'))
-  try {
-    const { status, stderr } = spawnSync('buf', ['generate', '--path', 'skep', '-o', out], {
-      cwd: HERE,
-      encoding: 'utf8',
-    })
-    assert.equal(status, 0, stderr)
-    const files = readdirSync(join(out, 'gen'), { recursive: true, encoding: 'utf8' }).filter((file) =>
-      /\.(js|d\.ts)$/.test(file),
-    )
-    assert.ok(files.length > 0)
-    for (const file of files)
-      assert.equal(
-        readFileSync(join(out, 'gen', file), 'utf8'),
-        readFileSync(join(HERE, 'gen', file), 'utf8'),
-        file,
-      )
-  } finally {
-    rmSync(out, { recursive: true })
-  }
-})

@@ -1,7 +1,7 @@
 // Generates gen/ from the .proto files with buf and protoc-gen-es, which npx fetches on demand. The output is
 // committed, so this is needed only after a .proto change.
 
-import { spawnSync } from 'node:child_process'
+import { type SpawnSyncReturns, spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, relative } from 'node:path'
@@ -25,14 +25,32 @@ export function sources(): string {
     .join('')
 }
 
-if (process.argv[1] === fileURLToPath(import.meta.url)) {
-  // Generate only our own files. The protovalidate package already ships code for those under buf/.
-  const where = ['--template', join(HERE, 'buf.gen.yaml'), '--path', join(HERE, 'skep'), '-o', HERE]
-  const generate = ['generate', HERE, ...where]
-  for (const args of [['lint', HERE], ['format', '-w', HERE], generate]) {
-    const { status } = spawnSync('npx', ['--yes', ...TOOLS, '--', 'buf', ...args], { stdio: 'inherit' })
-    if (status !== 0) process.exit(1)
+/** Runs the pinned version of buf, with protoc-gen-es on its PATH. */
+export const buf = (...args: string[]): SpawnSyncReturns<string> =>
+  spawnSync('npx', ['--yes', ...TOOLS, '--', 'buf', ...args], { encoding: 'utf8' })
+
+/**
+ * Returns the arguments of buf that write gen/ into the folder `output`. They cover only our own files,
+ * because the protovalidate package already ships code for those under buf/.
+ */
+export function generateArgs(output: string): string[] {
+  return [
+    'generate',
+    HERE,
+    '--template',
+    join(HERE, 'buf.gen.yaml'),
+    '--path',
+    join(HERE, 'skep'),
+    '-o',
+    output,
+  ]
+}
+
+if (import.meta.main) {
+  for (const args of [['lint', HERE], ['format', '-w', HERE], generateArgs(HERE)]) {
+    const { status, stdout, stderr, error } = buf(...args)
+    if (status !== 0) throw error ?? new Error(`buf ${args[0]} failed:\n${stdout}${stderr}`)
   }
   writeFileSync(join(HERE, 'gen/SOURCES'), sources())
-  console.log(`made ${relative(process.cwd(), join(HERE, 'gen'))}`)
+  console.log(`generated ${relative(process.cwd(), join(HERE, 'gen'))}`)
 }

@@ -23,7 +23,7 @@ for (const [host, bracketed] of [
   ['::1', '[::1]'],
 ] as const)
   test(`a node finds a peer that another node announced, over ${host}`, {
-    skip: host === '::1' && !hasIPv6 && 'no IPv6',
+    skip: host === '::1' && !hasIPv6 && 'ipv6: loopback has no IPv6 address',
   }, async (t) => {
     const bootstrapNode = await open(t, host, [])
     const [one, other] = [

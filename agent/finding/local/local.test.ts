@@ -36,7 +36,7 @@ for (const [family, link] of [
   [6, EXTERNAL_LINK],
 ] as const)
   test(`two agents discover each other over IPv${family} and ignore their own announces`, {
-    skip: !link,
+    skip: !link && 'ipv6-interface: only loopback has an IPv6 address',
   }, async (t) => {
     const groupPort = await freePort()
     const [first, second] = [agent(t, groupPort, 7001, link), agent(t, groupPort, 7002, link)]

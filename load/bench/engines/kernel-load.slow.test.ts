@@ -59,7 +59,7 @@ else if (role === 'server') {
 } else {
   const skip =
     !(process.getuid?.() === 0 && hasProgram('ip') && hasProgram('ethtool')) &&
-    'it needs root, ip and ethtool'
+    'ethtool: needs root, ip and ethtool'
   test('accepts correct responses to kernel-generated frames, and flags wrong counts and errors', {
     skip,
   }, () => {

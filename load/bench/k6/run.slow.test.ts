@@ -17,7 +17,7 @@ import { type Bridge, openBridge } from '../../bridge/server.ts'
 import { openTracker } from '../../generator/reference-tracker.case.ts'
 
 const k6 = findK6()
-const skip = k6 === undefined ? HOW_TO_GET_K6 : false
+const skip = k6 === undefined && `k6: ${HOW_TO_GET_K6}`
 /** k6 is killed after this time, which fails the test. */
 const TIMEOUT_MS = 120_000
 const THRESHOLD_FAILED = 99

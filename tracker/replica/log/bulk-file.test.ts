@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { PIECE_BYTES, readBulk, writeBulk } from './bulk-file.ts'
 
-const skip = process.platform !== 'linux' && 'needs the /proc and /dev of Linux'
+const skip = process.platform !== 'linux' && 'linux: needs /proc and /dev'
 
 async function readAll(path: string): Promise<Buffer> {
   const pieces: Buffer[] = []

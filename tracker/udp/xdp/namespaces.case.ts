@@ -31,7 +31,7 @@ const run = (line: string): void => {
 /** Creates the namespaces. If that is impossible, the result has only a `reason`. */
 export async function openNamespaces() {
   if (process.platform !== 'linux' || process.getuid?.() !== 0)
-    return { reason: 'network namespaces need Linux and root' }
+    return { reason: 'root: network namespaces need Linux and root' }
   const { syscall4 } = await import('../../native/libc.ts')
   const names = ['a', 'b'].map((end) => `skep-${process.pid}-${end}`) as [string, string]
   const [a, b] = names
@@ -53,7 +53,7 @@ export async function openNamespaces() {
       for (const up of ['lo', device]) run(`ip -n ${name} link set ${up} up`)
   } catch (error) {
     close()
-    return { reason: `no network namespaces: ${(error as Error).message}` }
+    return { reason: `namespaces: ${(error as Error).message}` }
   }
   const enter = (name: string): void => {
     const fd = openSync(`/run/netns/${name}`, 'r')

@@ -1,0 +1,65 @@
+// Tests that the runner cannot report success for tests that failed or did not run.
+
+import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, test } from 'node:test'
+import { bareEnvironment } from './environment.ts'
+
+const folder = mkdtempSync(join(tmpdir(), 'skep-runner-'))
+after(() => rmSync(folder, { recursive: true }))
+
+function runPath(path: string, env: Record<string, string> = {}): { status: number | null; stdout: string } {
+  const args = [join(import.meta.dirname, 'run.ts'), path]
+  return spawnSync(process.execPath, args, { encoding: 'utf8', env: bareEnvironment(env) })
+}
+
+function runSource(source: string, env: Record<string, string> = {}): ReturnType<typeof runPath> {
+  const path = join(folder, 'sample.test.mjs')
+  writeFileSync(path, `import { after, describe, test } from 'node:test'\n${source}`)
+  return runPath(path, env)
+}
+
+for (const [what, source, counts] of [
+  [
+    'a test throws',
+    "describe('a', () => { test('b', () => {}); test('c', () => { throw 1 }) })",
+    '1 passed, 1',
+  ],
+  ['a hook throws', "test('a', () => {}); after(() => { throw new Error() })", '1 passed, 1'],
+  ['the process exits with an error', "test('a', () => {}); process.exitCode = 3", '1 passed, 1'],
+  ['a file has no tests', '', '0 passed, 1'],
+] as const)
+  test(`fails if ${what}`, () => {
+    const { status, stdout } = runSource(source)
+    assert.match(stdout, new RegExp(`\ntests: ${counts} failed, 0 skipped in \\d+ s\n$`))
+    assert.equal(status, 1)
+  })
+
+test('fails if an argument selects nothing', () => {
+  const { status, stdout } = runPath('no/such.test.ts')
+  assert.match(stdout, /no test files match no\/such.test.ts/)
+  assert.equal(status, 1)
+})
+
+test('a skipped test or suite is reported, and fails with CI=true', () => {
+  const source = "test('a', { skip: 'k6: not installed' }, () => {}); describe('b', { skip: true }, () => {})"
+  const local = runSource(source)
+  assert.match(local.stdout, /skipped, missing k6: not installed \(1 test\)/)
+  assert.equal(local.status, 0)
+  const ci = runSource(source, { CI: 'true' })
+  assert.match(ci.stdout, /tests: 0 passed, 2 failed/)
+  assert.equal(ci.status, 1)
+})
+
+test('a skip for an optional prerequisite passes with CI=true and is logged', () => {
+  const log = join(folder, 'skips')
+  const { status } = runSource("test('a', (t) => t.skip('huge-pages: none free'))", {
+    CI: 'true',
+    CI_SKIP_LOG: log,
+  })
+  assert.equal(status, 0)
+  assert.equal(readFileSync(log, 'utf8'), 'huge-pages: none free (1 test)\n')
+})
