@@ -2,12 +2,12 @@
 // Entry point of the `skep` command. Loads the requested subcommand, and converts errors to messages and exit
 // codes.
 
-import './cli/compiled.ts'
+import './cli/compile-cache.ts'
 import { readFileSync } from 'node:fs'
 import { newCommand, withHelp } from './cli/command.ts'
-import { reportError } from './cli/complain.ts'
+import { reportError } from './cli/errors.ts'
 import { exitCodesText, OK, USAGE } from './cli/exit-codes.ts'
-import { flushOutput, ignoreOutputErrors } from './cli/guard.ts'
+import { flushOutput, ignoreOutputErrors } from './cli/process-setup.ts'
 import { catchSignals } from './cli/signals.ts'
 
 type Run = (args: string[]) => Promise<number>
@@ -17,17 +17,17 @@ const COMMANDS: readonly (readonly [string, string, () => Promise<Run>])[] = [
   [
     'start',
     'Run a tracker in this terminal, with human-readable output.',
-    async () => (await import('./tracker/start.ts')).startCommand,
+    async () => (await import('./tracker/server/launcher/main.ts')).startCommand,
   ],
   [
     'tracker',
     'Run one tracker replica as a service.',
-    async () => (await import('./tracker/start.ts')).trackerCommand,
+    async () => (await import('./tracker/server/launcher/main.ts')).trackerCommand,
   ],
   [
     'ctl',
     'Inspect and administer a running replica through its control API.',
-    async () => (await import('./tracker/ctl.ts')).ctlCommand,
+    async () => (await import('./tracker/commands/ctl/main.ts')).ctlCommand,
   ],
   [
     'agent',
@@ -37,12 +37,12 @@ const COMMANDS: readonly (readonly [string, string, () => Promise<Run>])[] = [
   [
     'multicast',
     'Run the sidecar that serves the local network by multicast.',
-    async () => (await import('./tracker/multicast.ts')).multicastCommand,
+    async () => (await import('./tracker/multicast/main.ts')).multicastCommand,
   ],
   [
     'discover',
     'Find trackers on the local network, by multicast.',
-    async () => (await import('./tracker/discover.ts')).discoverCommand,
+    async () => (await import('./tracker/commands/discover.ts')).discoverCommand,
   ],
   [
     'announce',
@@ -52,12 +52,12 @@ const COMMANDS: readonly (readonly [string, string, () => Promise<Run>])[] = [
   [
     'publish',
     'Register the names, sizes and seeders of torrents with a tracker.',
-    async () => (await import('./tracker/publish.ts')).publishCommand,
+    async () => (await import('./tracker/commands/publish.ts')).publishCommand,
   ],
   [
     'swarms',
     'List, show or watch swarms. Requires a cluster token.',
-    async () => (await import('./tracker/swarms.ts')).swarmsCommand,
+    async () => (await import('./tracker/commands/swarms/main.ts')).swarmsCommand,
   ],
   [
     'operator',
@@ -91,14 +91,14 @@ async function bench(args: string[]): Promise<number> {
 }
 
 async function completions(args: string[]): Promise<number> {
-  const { completionCommand } = await import('./cli/completion.ts')
+  const { completionCommand } = await import('./cli/options/completion.ts')
   const { TABLE } = await import('./tracker/config/table.ts')
-  const { CALL_WORDS } = await import('./tracker/ctl.ts')
-  const { AGENT_COMMAND_NAMES: AGENT_WORDS } = await import('./agent/commands.ts')
+  const { CALL_WORDS } = await import('./tracker/commands/ctl/main.ts')
+  const { AGENT_COMMAND_NAMES: AGENT_WORDS } = await import('./agent/commands/commands.ts')
   const { AGENT_FLAGS } = await import('./agent/options.ts')
-  const { PUBLISH_WORDS } = await import('./tracker/publish.ts')
-  const { startFlags } = await import('./tracker/start/flags.ts')
-  const { SWARMS_WORDS } = await import('./tracker/swarms.ts')
+  const { PUBLISH_WORDS } = await import('./tracker/commands/publish.ts')
+  const { startFlags } = await import('./tracker/server/launcher/flags.ts')
+  const { SWARMS_WORDS } = await import('./tracker/commands/swarms/main.ts')
   const { DISCOVER_WORDS, MULTICAST_WORDS } = await import('./tracker/multicast/options.ts')
   return await completionCommand(args, {
     commands: COMMANDS.map(([name, note]) => [name, note]),
@@ -111,7 +111,7 @@ async function completions(args: string[]): Promise<number> {
 }
 
 async function run(args: string[]): Promise<number> {
-  if (process.env.XDP_USER) (await import('./tracker/udp/xdp/rights.ts')).becomeUser(args[0] === 'tracker')
+  if (process.env.XDP_USER) (await import('./tracker/frontend/udp/xdp/capabilities.ts')).becomeUser(args[0] === 'tracker')
   const { version } = JSON.parse(readFileSync(new URL('./package.json', import.meta.url), 'utf8'))
   if (args[1] === '--version' || args[1] === '-V') args = ['--version']
   const program = newCommand('skep', 'A BitTorrent tracker cluster that survives losing a machine.')

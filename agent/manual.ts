@@ -2,8 +2,8 @@
 
 import { writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
-import { manualTables } from '@skep/cli/manual.ts'
-import { agentMetrics } from './metrics.ts'
+import { manualTables } from '@skep/cli/options/manual.ts'
+import { agentMetrics } from './startup/metrics.ts'
 import { TABLE } from './options.ts'
 
 const EMPTY_SOURCES = {
@@ -32,7 +32,7 @@ export async function optionsDocument(): Promise<string> {
     '# Agent options and metrics',
     '',
     'All options and metrics of `skep agent`. This page is generated from `agent/options.ts` and',
-    '`agent/metrics.ts` (`npm run docs`); a test fails when they differ. See also [Use the agent](agent/usage.md).',
+    '`agent/startup/metrics.ts` (`npm run docs`); a test fails when they differ. See also [Use the agent](agent/usage.md).',
     '',
     'Each option is read from these sources, in order of precedence:',
     '',

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { layer } from '@skep/cli/layers.ts'
+import { layer } from '@skep/cli/options/layers.ts'
 import { optionsDocument } from './manual.ts'
 import { TABLE } from './options.ts'
 

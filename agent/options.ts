@@ -1,7 +1,7 @@
 // The option table of `skep agent`. It defines the help text, environment variables, the `agent:` section of
-// the config file, `--print-config` and shell completion. Runtime settings are defined in wire/control.ts.
+// the config file, `--print-config` and shell completion. Runtime settings are defined in wire/agent/control.ts.
 
-import { keysOf, type Option, type OptionTable } from '@skep/cli/options.ts'
+import { keysOf, type Option, type OptionTable } from '@skep/cli/options/options.ts'
 import {
   ADDRESS,
   CONTACT,
@@ -22,9 +22,9 @@ import {
   RELAYS,
   SWITCH,
   TRACKERS,
-} from '@skep/cli/values.ts'
-import { CONTROL_PORT } from '@skep/wire/control-socket.ts'
-import type { Encryption } from './net/switchboard.ts'
+} from '@skep/cli/options/values.ts'
+import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
+import type { Encryption } from './peer/connection-manager.ts'
 
 export type AgentConfig = {
   /** Display name that is sent to peers. If null, no name is sent. */

@@ -4,7 +4,7 @@
 import { hash } from 'node:crypto'
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
-import { encode } from '@skep/wire/bencode.ts'
+import { encode } from '@skep/wire/bittorrent/bencode.ts'
 
 /** One block per piece, so that a piece is never partially downloaded. */
 export const PIECE_BYTES = 16 * 1024

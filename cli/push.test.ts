@@ -6,7 +6,7 @@ import { createPublicKey, verify } from 'node:crypto'
 import { type TestContext, test } from 'node:test'
 import { getCACertificates, setDefaultCACertificates } from 'node:tls'
 import { type PushMessage, startPushService } from '@skep/testing/push-service.ts'
-import { createCertificateAuthority } from './authority.ts'
+import { createCertificateAuthority } from './tls/certificate-authority.ts'
 import { newPushKeys, type PushOptions, push } from './push.ts'
 
 /** Starts a push service whose certificate is trusted for the duration of the test. */

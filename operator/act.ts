@@ -3,7 +3,7 @@
 // fails and the next reconcile plans again.
 
 import { hkdfSync } from 'node:crypto'
-import { networkKeyName } from '@skep/wire/network-key.ts'
+import { networkKeyName } from '@skep/wire/crypto/network-key.ts'
 import { backupClaim } from './desired/backup.ts'
 import { job, type RestoreSource } from './desired/jobs.ts'
 import { desiredObjects, hashed } from './desired/objects.ts'

@@ -2,7 +2,7 @@
 // which signs short-lived certificates that are renewed well before they expire. Browsers trust them only if
 // the CA's ca.crt is installed.
 
-import { CertificateAuthority, createCertificateAuthority } from '@skep/cli/authority.ts'
+import { CertificateAuthority, createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
 import type { MakeCertificate } from './desired/certificates.ts'
 
 const CA_DAYS = 3650

@@ -16,7 +16,7 @@ type List = TorrentPolicy['spec']['list'] | 'Networks'
 export type ObservedAccessList = {
   readonly active: boolean
   readonly revision: number
-  /** Sorted entries of 40 hexadecimal digits: info hashes, or networks in the encoding of wire/network.ts. */
+  /** Sorted entries of 40 hexadecimal digits: info hashes, or networks in the encoding of wire/net/network.ts. */
   readonly hashes: readonly string[]
 }
 

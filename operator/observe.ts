@@ -2,7 +2,7 @@
 // status API. If a replica does not respond, its last report is used together with its age.
 
 import { hkdfSync } from 'node:crypto'
-import { networkKeyName } from '@skep/wire/network-key.ts'
+import { networkKeyName } from '@skep/wire/crypto/network-key.ts'
 import { entriesOf, requiredCertificates, storedCertificate } from './desired/certificates.ts'
 import { readConfig } from './desired/config.ts'
 import { difference } from './desired/drift.ts'

@@ -1,7 +1,7 @@
 // Builds the desired access list from a TorrentPolicy and resolves conflicts between policies. A single
 // invalid entry invalidates the whole list.
 
-import { readInfoHash } from '@skep/wire/info-hash.ts'
+import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import type { TorrentPolicy } from './model/types.ts'
 
 /** Maximum number of errors listed in the message. The rest are only counted. */

@@ -2,7 +2,7 @@
 // replicas have applied it. Deleting the policy disables the list. Policies for the same list are not merged;
 // the oldest wins.
 
-import { counted } from '@skep/wire/words.ts'
+import { counted } from '@skep/wire/format.ts'
 import type { Lists, ObservedAccessList } from './lists.ts'
 import type { KubeObject, MemberAddress } from './model/ports.ts'
 import type { Condition, TorrentPolicy, TrackerCluster } from './model/types.ts'

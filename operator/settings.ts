@@ -2,8 +2,8 @@
 // initial values at bootstrap, so later changes are sent to the leader and need no restart. The settings are
 // rechecked when the spec or the leader changes, and periodically.
 
-import { parseNetwork } from '@skep/wire/network.ts'
-import { counted } from '@skep/wire/words.ts'
+import { parseNetwork } from '@skep/wire/net/network.ts'
+import { counted } from '@skep/wire/format.ts'
 import type { Lists } from './lists.ts'
 import { withDefaults } from './model/defaults.ts'
 import type { KubeObject, MemberAddress } from './model/ports.ts'

@@ -2,16 +2,16 @@
 // windows show a torrent next to the list.
 
 import { signal } from '@preact/signals'
-import type { Settings } from '@skep/wire/control.ts'
-import { send } from './commands.ts'
+import type { Settings } from '@skep/wire/agent/control.ts'
+import { send } from './state/outbox.ts'
 import { rate } from './model/format.ts'
 import type { Route } from './model/route.ts'
-import { keptFiles } from './notice.ts'
-import { Icon } from './parts/icon.tsx'
-import { fetchScreen, Lazy } from './parts/later.tsx'
-import { ToastBar } from './parts/notice-bar.tsx'
-import { picked } from './picked.ts'
-import { language, messages } from './preferences.ts'
+import { keptFiles } from './state/toast.ts'
+import { Icon } from './components/icon.tsx'
+import { fetchScreen, Lazy } from './components/lazy.tsx'
+import { ToastBar } from './components/toast.tsx'
+import { picked } from './state/selected.ts'
+import { language, messages } from './state/preferences.ts'
 import {
   agent,
   filterCounts,
@@ -21,7 +21,7 @@ import {
   paired,
   route,
   staleSince,
-} from './store.ts'
+} from './state/store.ts'
 import { Transfers } from './views/transfers.tsx'
 
 const NAV_ITEMS = ['transfers', 'cluster', 'settings'] as const
@@ -30,10 +30,10 @@ const loadPairing = async () => (await import('./views/pairing.tsx')).Pairing
 const loadAdd = async () => (await import('./views/add.tsx')).Add
 const loadPublish = async () => (await import('./views/publish.tsx')).Publish
 const loadSettings = async () => (await import('./views/settings.tsx')).Settings
-const loadAllAgents = async () => (await import('./views/everybody.tsx')).AllAgents
+const loadAllAgents = async () => (await import('./views/all-agents.tsx')).AllAgents
 const loadCluster = async () => (await import('./cluster/screen.tsx')).Cluster
-const loadKeptFiles = async () => (await import('./parts/kept-files.tsx')).KeptFilesDialog
-const loadSlowDown = async () => (await import('./parts/slow-down.tsx')).SlowDown
+const loadKeptFiles = async () => (await import('./components/kept-files.tsx')).KeptFilesDialog
+const loadSlowDown = async () => (await import('./components/forms/slow-down.tsx')).SlowDown
 
 /** The alternative limits while the user is asked for their values; otherwise null. */
 const unsetLimits = signal<Settings['alternative'] | null>(null)

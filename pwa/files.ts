@@ -16,7 +16,7 @@ const TYPES: { readonly [extension: string]: string } = {
   '.webmanifest': 'application/manifest+json',
 }
 
-/** Allows only same-origin resources, no inline scripts, and one service worker (offline.ts). */
+/** Allows only same-origin resources, no inline scripts, and one service worker (state/offline.ts). */
 const POLICY = [
   "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; font-src 'self'; media-src 'self' blob:",
   "connect-src 'self'; manifest-src 'self'; worker-src 'self'; base-uri 'none'; form-action 'self'",

@@ -2,9 +2,9 @@
 
 import { render } from 'preact'
 import { App, preloadNextScreen } from './app.tsx'
-import { receive } from './launch.ts'
-import { openPreferences } from './preferences.ts'
-import { begin, isServedByTracker } from './store.ts'
+import { receive } from './state/launch.ts'
+import { openPreferences } from './state/preferences.ts'
+import { begin, isServedByTracker } from './state/store.ts'
 import './styles/tokens.css'
 import './styles/frame.css'
 import './styles/transfers.css'
@@ -16,8 +16,8 @@ await openPreferences()
 await begin()
 receive()
 render(<App />, document.getElementById('app')!)
-void import('./handed.ts').then(({ handleDropAndPaste: takeWhatIsHanded }) => takeWhatIsHanded())
+void import('./state/drop-target.ts').then(({ handleDropAndPaste: takeWhatIsHanded }) => takeWhatIsHanded())
 setTimeout(() => void preloadNextScreen().catch(() => {}), FETCH_NEXT_MS)
 // The service worker is used only when an agent serves the web UI.
 if (import.meta.env.PROD && !isServedByTracker)
-  void import('./offline.ts').then(({ enableOffline: keep }) => keep())
+  void import('./state/offline.ts').then(({ enableOffline: keep }) => keep())

@@ -2,10 +2,10 @@
 // cluster token and is not installable.
 
 import { render } from 'preact'
-import { ClusterSignIn } from './cluster/entrance.tsx'
+import { ClusterSignIn } from './cluster/sign-in.tsx'
 import { openCluster } from './cluster/entry.ts'
-import { ToastBar } from './parts/notice-bar.tsx'
-import { openPreferences } from './preferences.ts'
+import { ToastBar } from './components/toast.tsx'
+import { openPreferences } from './state/preferences.ts'
 import './styles/tokens.css'
 import './styles/frame.css'
 import './styles/transfers.css'

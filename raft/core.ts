@@ -2,7 +2,7 @@
 // each of which consumes messages and produces Ready batches. The core does no I/O: the caller provides
 // storage, network and clock. After a panic, every call throws.
 import type { Core, CoreOptions } from './api.ts'
-import { compileCore } from './artefact.ts'
+import { compileCore } from './artifact.ts'
 import { RaftError } from './errors.ts'
 import { type Instance, startInstance } from './instance.ts'
 import {
@@ -19,7 +19,7 @@ import {
 import type { RaftErrorCode, Result, Role } from './types.ts'
 
 export type { Core, CoreOptions } from './api.ts'
-export { compileCore } from './artefact.ts'
+export { compileCore } from './artifact.ts'
 export { RaftError, RaftPanic } from './errors.ts'
 export type * from './types.ts'
 export { ENTRY_CONF_CHANGE, ENTRY_CONF_CHANGE_V2, ENTRY_NORMAL } from './types.ts'

@@ -4,12 +4,12 @@
 import { join } from 'node:path'
 import { UsageError } from '@skep/cli/command.ts'
 import type { Logger } from '@skep/cli/log.ts'
-import type { TorrentRow } from '@skep/wire/control.ts'
-import { pushRefusal } from '@skep/wire/push.ts'
-import { CommandError } from '../control/refusal.ts'
-import { readFileIfExists, writeFileAtomic } from '../files.ts'
-import { NotificationDetector } from './news.ts'
-import { PushNotifier, type StoredPushState } from './pushes.ts'
+import type { TorrentRow } from '@skep/wire/agent/control.ts'
+import { pushRefusal } from '@skep/wire/agent/push.ts'
+import { CommandError } from '../api/command-error.ts'
+import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
+import { NotificationDetector } from './events.ts'
+import { PushNotifier, type StoredPushState } from './subscriptions.ts'
 
 const FILE = 'push.json'
 /** Polling interval in milliseconds. */

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { hasBit } from '../torrent/bits.ts'
+import { hasBit } from '../torrent/state/bitfield.ts'
 import type { Member, MemberOptions } from './member.ts'
 import { World } from './world.ts'
 

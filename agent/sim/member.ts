@@ -3,12 +3,12 @@
 // buffer limit holds, and no piece is written twice.
 
 import type { Random } from '@skep/testing/sim/random.ts'
-import type { Contents } from '@skep/wire/contents.ts'
-import { BLOCK_BYTES } from '../torrent/begun.ts'
-import { hasBit } from '../torrent/bits.ts'
-import type { Effects, PeerNumber, TorrentEvent } from '../torrent/events.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import { BLOCK_BYTES } from '../torrent/state/partial-piece.ts'
+import { hasBit } from '../torrent/state/bitfield.ts'
+import type { Effects, PeerNumber, TorrentEvent } from '../torrent/state/events.ts'
 import { expects, step } from '../torrent/step.ts'
-import { newTorrent, type Settings, type Torrent } from '../torrent/torrent.ts'
+import { newTorrent, type Settings, type Torrent } from '../torrent/state/torrent.ts'
 import type { Link, World } from './world.ts'
 
 /** Block contents: valid or corrupt. */

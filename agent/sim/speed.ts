@@ -3,9 +3,9 @@
 
 import { getHeapStatistics } from 'node:v8'
 import { Random } from '@skep/testing/sim/random.ts'
-import type { Effects, TorrentEvent } from '../torrent/events.ts'
+import type { Effects, TorrentEvent } from '../torrent/state/events.ts'
 import { step } from '../torrent/step.ts'
-import { newTorrent } from '../torrent/torrent.ts'
+import { newTorrent } from '../torrent/state/torrent.ts'
 import { contentsOf } from './world.ts'
 
 const PIECE_LENGTH_BYTES = 1024 * 1024

@@ -2,9 +2,9 @@
 // over time, crash and return, and may leave once complete. Only the overall outcome is checked.
 
 import { Random } from '@skep/testing/sim/random.ts'
-import { bytesOfBits, hasBit, setBit } from '../torrent/bits.ts'
+import { bytesOfBits, hasBit, setBit } from '../torrent/state/bitfield.ts'
 import type { Member, MemberOptions } from './member.ts'
-import { injectRandomFault } from './trouble.ts'
+import { injectRandomFault } from './disturbances.ts'
 import { World } from './world.ts'
 
 export type SwarmOptions = {

@@ -3,9 +3,9 @@
 
 import { type Timer, VirtualClock } from '@skep/testing/sim/clock.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
-import type { Contents } from '@skep/wire/contents.ts'
-import { BLOCK_BYTES } from '../torrent/begun.ts'
-import type { Candidate, TorrentEvent } from '../torrent/events.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import { BLOCK_BYTES } from '../torrent/state/partial-piece.ts'
+import type { Candidate, TorrentEvent } from '../torrent/state/events.ts'
 import { Member, type MemberOptions } from './member.ts'
 
 /** A connection that delivers messages in order, after the latency of both ends. */

@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { contentsOf } from '../sim/world.ts'
-import type { Effects, PeerNumber, TorrentEvent } from './events.ts'
+import type { Effects, PeerNumber, TorrentEvent } from './state/events.ts'
 import { step } from './step.ts'
-import { newTorrent, type Torrent } from './torrent.ts'
+import { newTorrent, type Torrent } from './state/torrent.ts'
 
 type End = { readonly torrent: Torrent; readonly closed: PeerNumber[]; hear(event: TorrentEvent): void }
 

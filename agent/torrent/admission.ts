@@ -2,11 +2,11 @@
 // duplicate connections and connections between two seeders.
 
 import { fillSlots, rechoke } from './choker.ts'
-import type { Effects, PeerInfo, Rank } from './events.ts'
+import type { Effects, PeerInfo, Rank } from './state/events.ts'
 import { removeAvailability, updateInterest } from './interest.ts'
-import { Peer } from './peer.ts'
+import { Peer } from './state/peer.ts'
 import { releaseRequests } from './requests.ts'
-import type { Torrent } from './torrent.ts'
+import type { Torrent } from './state/torrent.ts'
 
 /** Dialing stops at this share of the connection limit. The rest is left for incoming connections. */
 const OUTGOING_SHARE = 0.7

@@ -2,10 +2,10 @@
 // fastest (when seeding, those that download fastest), plus one rotating optimistic unchoke. A free slot is
 // filled immediately instead of at the next round.
 
-import type { Effects } from './events.ts'
-import type { Peer } from './peer.ts'
-import { suggestFirst } from './spread.ts'
-import type { Torrent } from './torrent.ts'
+import type { Effects } from './state/events.ts'
+import type { Peer } from './state/peer.ts'
+import { suggestFirst } from './initial-seeding.ts'
+import type { Torrent } from './state/torrent.ts'
 
 /** Interval between choking rounds. */
 const ROUND_MS = 10_000

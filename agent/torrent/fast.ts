@@ -2,11 +2,11 @@
 // choked, so that it has something to trade. The set is derived from its address and is therefore the same at
 // every peer.
 
-import { parseIPv4, parseIPv6 } from '@skep/wire/ip.ts'
-import { hasBit } from './bits.ts'
-import type { Effects } from './events.ts'
-import type { Peer } from './peer.ts'
-import type { Torrent } from './torrent.ts'
+import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
+import { hasBit } from './state/bitfield.ts'
+import type { Effects } from './state/events.ts'
+import type { Peer } from './state/peer.ts'
+import type { Torrent } from './state/torrent.ts'
 
 /** Size of the allowed fast set. A peer that already has this many pieces gets none (BEP 6). */
 const ALLOWED_FAST_COUNT = 10

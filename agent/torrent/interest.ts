@@ -1,11 +1,11 @@
 // Tracks which peers have pieces that we want. Per-peer counters are updated as pieces are announced, started
 // and finished, so the picker never searches a peer that has nothing to offer.
 
-import type { PartialPiece } from './begun.ts'
-import { bytesOfBits, clearBit, hasBit, isValidBitfield, setBit } from './bits.ts'
-import type { Effects } from './events.ts'
-import type { Peer } from './peer.ts'
-import type { Torrent } from './torrent.ts'
+import type { PartialPiece } from './state/partial-piece.ts'
+import { bytesOfBits, clearBit, hasBit, isValidBitfield, setBit } from './state/bitfield.ts'
+import type { Effects } from './state/events.ts'
+import type { Peer } from './state/peer.ts'
+import type { Torrent } from './state/torrent.ts'
 
 /** True if the peer has a piece that can be started. */
 export const canBegin = (t: Torrent, peer: Peer): boolean =>

@@ -4,11 +4,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import type { Contents } from '@skep/wire/contents.ts'
-import type { Effects, PeerNumber } from './events.ts'
-import { transferPeers } from './hand-over.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import type { Effects, PeerNumber } from './state/events.ts'
+import { transferPeers } from './metadata-handoff.ts'
 import { Metadata, type MetadataEffects, stepMetadata } from './metadata.ts'
-import { newTorrent } from './torrent.ts'
+import { newTorrent } from './state/torrent.ts'
 
 const PART = 16 * 1024
 const INFO = new Random(1).bytes(5 * PART + 100)

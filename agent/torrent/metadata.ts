@@ -5,10 +5,10 @@
 // and does not affect other transfers. The peers' bitfields and choke state are saved and replayed to the
 // torrent afterwards.
 
-import { MAX_METADATA_BYTES, type MetadataMessage } from '@skep/wire/extensions.ts'
-import { bytesOfBits, setBit } from './bits.ts'
-import { Candidates } from './candidates.ts'
-import type { Effects, PeerInfo, PeerNumber, TorrentEvent } from './events.ts'
+import { MAX_METADATA_BYTES, type MetadataMessage } from '@skep/wire/bittorrent/extensions.ts'
+import { bytesOfBits, setBit } from './state/bitfield.ts'
+import { Candidates } from './state/candidates.ts'
+import type { Effects, PeerInfo, PeerNumber, TorrentEvent } from './state/events.ts'
 
 const PART_BYTES = 16 * 1024
 /** Maximum number of concurrent transfers, not counting stalled ones. */

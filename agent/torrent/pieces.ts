@@ -2,11 +2,11 @@
 // completion of the torrent.
 
 import { dropUseless } from './admission.ts'
-import { clearBit, hasBit, setBit } from './bits.ts'
-import { onHashFailure, onHashSuccess } from './blame.ts'
-import type { Effects } from './events.ts'
+import { clearBit, hasBit, setBit } from './state/bitfield.ts'
+import { onHashFailure, onHashSuccess } from './smart-ban.ts'
+import type { Effects } from './state/events.ts'
 import { countOpen, countWanted, reopen, updateInterest } from './interest.ts'
-import type { Torrent } from './torrent.ts'
+import type { Torrent } from './state/torrent.ts'
 
 export function verified(
   t: Torrent,

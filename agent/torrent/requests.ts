@@ -2,16 +2,16 @@
 // new pieces chosen by the picker. In endgame mode, blocks that another peer is slow to deliver are requested
 // a second time.
 
-import { awaited, nextAhead } from './ahead.ts'
-import { BLOCK_BYTES, type PartialPiece } from './begun.ts'
-import type { Effects, PeerNumber } from './events.ts'
+import { awaited, nextAhead } from './sequential.ts'
+import { BLOCK_BYTES, type PartialPiece } from './state/partial-piece.ts'
+import type { Effects, PeerNumber } from './state/events.ts'
 import { suggestedBy } from './fast.ts'
 import { canBegin, countOpen, has, mayJoin } from './interest.ts'
-import type { Peer } from './peer.ts'
-import { RARE } from './picker.ts'
-import { needsOrder, nextInOrder, nextInRun } from './runs.ts'
-import { evictStalledPiece } from './stale.ts'
-import type { Torrent } from './torrent.ts'
+import type { Peer } from './state/peer.ts'
+import { RARE } from './state/picker.ts'
+import { needsOrder, nextInOrder, nextInRun } from './web-seed-ranges.ts'
+import { evictStalledPiece } from './stalled-pieces.ts'
+import type { Torrent } from './state/torrent.ts'
 
 /**
  * The pipeline is refilled once this share of it, or the count below, is free. A write costs nearly as much

@@ -10,18 +10,18 @@ import {
   rank,
   resolveDuplicates,
 } from './admission.ts'
-import { read } from './ahead.ts'
-import { ban, banCorruptSenders, chargeFloodCost, onUnrequestedBlock } from './blame.ts'
+import { read } from './sequential.ts'
+import { ban, banCorruptSenders, chargeFloodCost, onUnrequestedBlock } from './smart-ban.ts'
 import { choke, fillSlots, rechoke } from './choker.ts'
-import type { Effects, PeerNumber, TorrentEvent } from './events.ts'
+import type { Effects, PeerNumber, TorrentEvent } from './state/events.ts'
 import { recordHint, sendAllowedFast } from './fast.ts'
-import { enablePex, onPex, sendPex } from './gossip.ts'
+import { enablePex, onPex, sendPex } from './pex.ts'
 import { addPeerPiece, applyBitfield, markSeeder, removePeerPiece, updateInterest } from './interest.ts'
-import { measurePeers } from './pace.ts'
-import { DEFAULT_PEER_REQQ, type Peer } from './peer.ts'
+import { measurePeers } from './peer-rates.ts'
+import { DEFAULT_PEER_REQQ, type Peer } from './state/peer.ts'
 import { lost, restore, updateCompletion, verified } from './pieces.ts'
-import { prioritize } from './priorities.ts'
-import { onReject, restoreRejected, restoreRejectedIfDue } from './refusals.ts'
+import { prioritize } from './state/priorities.ts'
+import { onReject, restoreRejected, restoreRejectedIfDue } from './rejects.ts'
 import {
   fillPipeline,
   fillStarvedPipelines,
@@ -29,8 +29,8 @@ import {
   releaseExclusivePieces,
   releaseRequests,
 } from './requests.ts'
-import { expire } from './stale.ts'
-import type { Torrent } from './torrent.ts'
+import { expire } from './stalled-pieces.ts'
+import type { Torrent } from './state/torrent.ts'
 import { request, served } from './uploads.ts'
 
 /** Flood cost of a choke, unchoke or interest message, each of which can make us scan all peers. */

@@ -1,12 +1,12 @@
 // Validates peers' block requests and queues them for upload. An invalid request gets the peer banned. A
 // request is rejected if the peer is choked, its queue is full or we lack the piece.
 
-import { hasBit } from './bits.ts'
-import { ban, chargeFloodCost } from './blame.ts'
-import type { Effects } from './events.ts'
-import type { Peer } from './peer.ts'
-import { givenTo } from './spread.ts'
-import type { Torrent } from './torrent.ts'
+import { hasBit } from './state/bitfield.ts'
+import { ban, chargeFloodCost } from './smart-ban.ts'
+import type { Effects } from './state/events.ts'
+import type { Peer } from './state/peer.ts'
+import { givenTo } from './initial-seeding.ts'
+import type { Torrent } from './state/torrent.ts'
 
 /** Maximum number of queued requests per peer, advertised as `reqq` (BEP 10). */
 const MAX_QUEUED_UPLOADS = 1000

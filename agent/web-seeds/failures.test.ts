@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { encode } from '@skep/wire/bencode.ts'
-import { readTorrent } from '../sources.ts'
+import { encode } from '@skep/wire/bittorrent/bencode.ts'
+import { readTorrent } from '../session/sources.ts'
 import { Failures } from './failures.ts'
 
 const PIECE = 16_384

@@ -1,8 +1,8 @@
 // The files that one web seed fails to deliver, and the pieces that it is therefore not asked for. A failed
 // request is retried with backoff. A piece that failed the hash check is not requested again.
 
-import { type Contents, pieceBytes } from '@skep/wire/contents.ts'
-import { stretchesOf } from './stretches.ts'
+import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
+import { stretchesOf } from './ranges.ts'
 
 /** After this many wrong pieces inside one file, the rest of the file is not requested either. */
 const MAX_WRONG_PIECES = 4

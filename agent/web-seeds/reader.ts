@@ -3,11 +3,11 @@
 
 import type { Agent, IncomingMessage } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Contents } from '@skep/wire/contents.ts'
-import { open, reasonOf, retryAfter } from '../finding/fetch.ts'
-import type { Reach } from '../finding/reach.ts'
-import type { Allowance } from '../net/rate.ts'
-import { type Stretch, urlOf } from './stretches.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import { open, reasonOf, retryAfter } from '../discovery/fetch.ts'
+import type { Reach } from '../discovery/address-policy.ts'
+import type { Allowance } from '../peer/rate-limit.ts'
+import { type Stretch, urlOf } from './ranges.ts'
 
 const MIB = 1024 * 1024
 /** The range length grows while responses are read to their end, and shrinks when one is abandoned. */

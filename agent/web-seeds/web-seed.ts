@@ -1,7 +1,7 @@
 // One session with a web seed (BEP 19), which the torrent sees as a peer: block requests are answered with
 // bytes from HTTP responses. Rate limits, statistics and hash checks therefore work as for any other peer.
 
-import { encodeExtendedHandshake } from '@skep/wire/extensions.ts'
+import { encodeExtendedHandshake } from '@skep/wire/bittorrent/extensions.ts'
 import {
   BLOCK_HEAD_BYTES,
   encodeBlockHead,
@@ -12,12 +12,12 @@ import {
   MESSAGE,
   PeerDecoder,
   type PeerMessages,
-} from '@skep/wire/peer-wire.ts'
-import type { PeerTransport, TransportListener } from '../net/messenger.ts'
-import { BLOCK_BYTES } from '../torrent/begun.ts'
+} from '@skep/wire/bittorrent/peer-wire.ts'
+import type { PeerTransport, TransportListener } from '../peer/transport.ts'
+import { BLOCK_BYTES } from '../torrent/state/partial-piece.ts'
 import type { Failures } from './failures.ts'
 import { FileError, Reader, type ReaderOptions, type ServerError } from './reader.ts'
-import { stretchesOf } from './stretches.ts'
+import { stretchesOf } from './ranges.ts'
 
 /** Maximum number of queued block requests, about 16 MiB. */
 const MAX_QUEUED_REQUESTS = 1000

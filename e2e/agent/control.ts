@@ -8,7 +8,7 @@ import { promisify } from 'node:util'
 import { until } from '@skep/testing/harness/processes.ts'
 import { sha256Of } from '@skep/testing/harness/torrent.ts'
 import { environment } from '@skep/testing/harness/tracker.ts'
-import type { Published, TorrentRow } from '@skep/wire/control.ts'
+import type { Published, TorrentRow } from '@skep/wire/agent/control.ts'
 import { type Agent, TRACKER } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
 

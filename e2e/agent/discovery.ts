@@ -6,7 +6,7 @@ import { createHash } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { startProgram, until } from '@skep/testing/harness/processes.ts'
-import { encode } from '@skep/wire/bencode.ts'
+import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type Scene, type Shared, TRACKER } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
 

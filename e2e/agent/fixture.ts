@@ -9,7 +9,7 @@ import { logTail, type Program, startProgram, until } from '@skep/testing/harnes
 import { scrape } from '@skep/testing/harness/scrape.ts'
 import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { environment } from '@skep/testing/harness/tracker.ts'
-import type { TorrentRow } from '@skep/wire/control.ts'
+import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { hasContent } from '../clients/drivers/pairs.ts'
 import { type Client, LIBTORRENT } from '../clients/drivers/programs.ts'
 

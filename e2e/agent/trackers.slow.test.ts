@@ -17,7 +17,7 @@ import {
 import { freePorts, logTail, type Program, until } from '@skep/testing/harness/processes.ts'
 import { makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { startTracker, type Tracker, trackerReady, trackerStats } from '@skep/testing/harness/tracker.ts'
-import { scrapeQuery } from '@skep/wire/http-tracker.ts'
+import { scrapeQuery } from '@skep/wire/tracker/http-tracker.ts'
 
 const HOST = '127.0.0.1'
 const BYTES = 1 << 20

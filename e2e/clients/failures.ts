@@ -9,7 +9,7 @@ import { type Replica, Replicas, serving } from '@skep/testing/harness/cluster/r
 import { type Host, HUB_4 } from '@skep/testing/harness/network.ts'
 import { until } from '@skep/testing/harness/processes.ts'
 import { openUdpClient, type UdpClient } from '@skep/testing/harness/udp-client.ts'
-import { EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/udp-tracker.ts'
+import { EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
 import { type ProbeResult, probeAnnounce } from './probe.ts'
 
 const READY_MS = 120_000

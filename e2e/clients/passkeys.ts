@@ -9,7 +9,7 @@ import { type Replica, Replicas, serving } from '@skep/testing/harness/cluster/r
 import type { Host } from '@skep/testing/harness/network.ts'
 import { logTail, type Program, until } from '@skep/testing/harness/processes.ts'
 import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
-import { percentEncode, strictAnnounceReply, strictScrapeReply } from '@skep/wire/http-tracker.ts'
+import { percentEncode, strictAnnounceReply, strictScrapeReply } from '@skep/wire/tracker/http-tracker.ts'
 import { ClientGroup } from './drivers/group.ts'
 import { hasContent } from './drivers/pairs.ts'
 import type { Client } from './drivers/programs.ts'

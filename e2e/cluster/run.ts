@@ -5,7 +5,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { createCertificateAuthority } from '@skep/cli/authority.ts'
+import { createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
 import { ReplicaCertificates } from '@skep/testing/harness/cluster/certificates.ts'
 import { ALL_REPLICAS, ClusterClient, type ReplicaEndpoint } from '@skep/testing/harness/cluster/client.ts'
 import { History, NUM_WANT_ALL } from '@skep/testing/harness/cluster/history.ts'
@@ -20,7 +20,7 @@ import {
 import type { Host } from '@skep/testing/harness/network.ts'
 import { logTail, until } from '@skep/testing/harness/processes.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { EVENT_NONE } from '@skep/wire/udp-tracker.ts'
+import { EVENT_NONE } from '@skep/wire/tracker/udp-tracker.ts'
 import { drawFaults, type Fault, type FaultContext } from './faults.ts'
 
 const TORRENTS = 250

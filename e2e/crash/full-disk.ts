@@ -8,7 +8,7 @@ import { JoinRecorder } from '@skep/testing/harness/join-recorder.ts'
 import { until } from '@skep/testing/harness/processes.ts'
 import { trackerReady } from '@skep/testing/harness/tracker.ts'
 import { openUdpClient } from '@skep/testing/harness/udp-client.ts'
-import { EVENT_NONE } from '@skep/wire/udp-tracker.ts'
+import { EVENT_NONE } from '@skep/wire/tracker/udp-tracker.ts'
 import { SOURCE, startAt, type TrackerSetup } from './rounds.ts'
 
 const DISK_BYTES = 48 << 20

@@ -12,7 +12,7 @@ import { logTail } from '@skep/testing/harness/processes.ts'
 import { startTracker, trackerReady } from '@skep/testing/harness/tracker.ts'
 import { openUdpClient } from '@skep/testing/harness/udp-client.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { decodeUdpResponse } from '@skep/wire/udp-tracker.ts'
+import { decodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { mutateBytes, randomBytes, validRequests } from './targets/mutate.ts'
 
 const HOST = '127.0.0.1'

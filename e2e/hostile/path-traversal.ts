@@ -8,7 +8,7 @@ import { CONTROL_PORT_OFFSET, type Contender } from '@skep/load/bench/agent/clie
 import type { Content } from '@skep/load/bench/agent/content.ts'
 import { startClient, startSimulatedPeers, type TransferContext } from '@skep/load/bench/agent/transfer.ts'
 import { Remote } from '@skep/testing/harness/agent-client.ts'
-import { encode } from '@skep/wire/bencode.ts'
+import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import type { Trial } from './trials.ts'
 
 export const NAMES = 'names'

@@ -17,7 +17,7 @@ import {
 } from '@skep/load/bench/agent/transfer.ts'
 import { Remote } from '@skep/testing/harness/agent-client.ts'
 import { BEHAVIORS } from '@skep/testing/harness/peers/behaviors.ts'
-import { magnetLink } from '@skep/wire/magnet.ts'
+import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 
 const HONEST = 'honest'
 /**

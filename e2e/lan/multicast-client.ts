@@ -10,7 +10,7 @@ import { networkInterfaces } from 'node:os'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
-import { decodeUdpResponse, EVENT_NONE, encodeRequest } from '@skep/wire/udp-tracker.ts'
+import { decodeUdpResponse, EVENT_NONE, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 
 const GROUP = '239.192.69.69:5556'
 const INTERVAL_MS = 200

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { type Program, startProgram, until } from '@skep/testing/harness/processes.ts'
 import { THIS_TREE } from '@skep/testing/harness/release.ts'
-import { listingToken } from '@skep/tracker/keys/network-key.ts'
+import { listingToken } from '@skep/tracker/admin/keys/network-key.ts'
 
 const READY_MS = 60_000
 const FREE = ['--host=127.0.0.1', '--udp-port=0', '--http-port=0', '--control-port=0', '--memory=32MiB']

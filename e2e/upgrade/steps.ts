@@ -22,7 +22,7 @@ import { logTail, until } from '@skep/testing/harness/processes.ts'
 import { THIS_TREE, type Tree } from '@skep/testing/harness/release.ts'
 import { startTracker, trackerReady, trackerStats } from '@skep/testing/harness/tracker.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { MAX_CLUSTER_VERSION } from '@skep/tracker/swarm/level.ts'
+import { MAX_CLUSTER_VERSION } from '@skep/tracker/swarm/table/cluster-version.ts'
 import { memberReady, remove } from '../cluster/faults.ts'
 
 const TORRENTS = 200

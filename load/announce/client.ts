@@ -5,7 +5,7 @@ import { createSocket } from 'node:dgram'
 import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
 import { BlockList } from 'node:net'
-import { announceQuery, REPLY_LIMITS, strictAnnounceReply } from '@skep/wire/http-tracker.ts'
+import { announceQuery, REPLY_LIMITS, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import {
   decodeUdpResponse,
   EVENT_STARTED,
@@ -13,7 +13,7 @@ import {
   encodeRequest,
   type Request,
   type UdpResponse,
-} from '@skep/wire/udp-tracker.ts'
+} from '@skep/wire/tracker/udp-tracker.ts'
 
 export type Announce = {
   /** 20 bytes. */

@@ -6,7 +6,7 @@ import { randomBytes, randomInt } from 'node:crypto'
 import { lookup } from 'node:dns/promises'
 import { InvalidArgumentError, newCommand, UsageError } from '@skep/cli/command.ts'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
-import { counted, rounded } from '@skep/wire/words.ts'
+import { counted, rounded } from '@skep/wire/format.ts'
 import { type Announce, type AnnounceResult, announceHttp, openUdp, type UdpAnnouncer } from './client.ts'
 
 /** Maximum number of URLs. */

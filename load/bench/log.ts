@@ -6,7 +6,7 @@ import { closeSync, fdatasyncSync, openSync, writeSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { levelDisk } from '@skep/tracker/replica/log/level.ts'
+import { levelDisk } from '@skep/tracker/replica/log/leveldb.ts'
 import { lmdbDisk } from '@skep/tracker/replica/log/lmdb.ts'
 import { openLog } from '@skep/tracker/replica/log/store.ts'
 

@@ -3,16 +3,16 @@
 // passkey is accepted, a peer is stored, or the timing reveals how much of a passkey is correct.
 
 import { randomBytes, randomFillSync } from 'node:crypto'
-import { Gate } from '@skep/tracker/credentials/gate.ts'
-import { encodePasskey } from '@skep/tracker/credentials/passkey.ts'
-import { LocalReplica } from '@skep/tracker/http/local.case.ts'
-import { addEntry } from '@skep/tracker/swarm/credential-entry.ts'
-import { credentialKeys, credentialNamed } from '@skep/tracker/swarm/credentials.ts'
+import { Gate } from '@skep/tracker/frontend/auth/authenticator.ts'
+import { encodePasskey } from '@skep/tracker/frontend/auth/passkey.ts'
+import { LocalReplica } from '@skep/tracker/frontend/http/local.case.ts'
+import { addEntry } from '@skep/tracker/swarm/credentials/credential-entry.ts'
+import { credentialKeys, credentialNamed } from '@skep/tracker/swarm/credentials/credentials.ts'
 import { settingsEntry } from '@skep/tracker/swarm/entry.ts'
-import { packetBench } from '@skep/tracker/udp/fuzz.ts'
-import { UdpPasskeys } from '@skep/tracker/udp/passkeys.ts'
-import { Inbox } from '@skep/tracker/udp/slots.ts'
-import { encodeRequest } from '@skep/wire/udp-tracker.ts'
+import { packetBench } from '@skep/tracker/frontend/udp/fuzz.ts'
+import { UdpPasskeys } from '@skep/tracker/frontend/udp/protocol/passkeys.ts'
+import { Inbox } from '@skep/tracker/frontend/udp/socket/slots.ts'
+import { encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 
 const PASSKEY_COUNT = 1000
 /** Verifications per timed block, and the number of blocks per case. */

@@ -4,19 +4,19 @@
 // tracker.
 
 import { Announcer } from '@skep/tracker/swarm/announce.ts'
-import { bootstrappedTable } from '@skep/tracker/swarm/born.case.ts'
-import { ConnectionIds } from '@skep/tracker/swarm/connection-id.ts'
+import { bootstrappedTable } from '@skep/tracker/swarm/bootstrap.case.ts'
+import { ConnectionIds } from '@skep/tracker/swarm/credentials/connection-id.ts'
 import { BatchWriter, batchEntry } from '@skep/tracker/swarm/entry.ts'
-import { mixInto } from '@skep/tracker/swarm/hashing.ts'
-import { limitsFor } from '@skep/tracker/swarm/layout.ts'
-import { digest } from '@skep/tracker/swarm/snapshot.ts'
+import { mixInto } from '@skep/tracker/swarm/table/hashing.ts'
+import { limitsFor } from '@skep/tracker/swarm/table/layout.ts'
+import { digest } from '@skep/tracker/swarm/snapshot/snapshot.ts'
 import { ChangeRing, changeRingBuffer, ringBuffer, WordRing } from '@skep/tracker/threads/ring.ts'
-import { counterBuffer, countsOf } from '@skep/tracker/udp/counters.ts'
-import { Packets } from '@skep/tracker/udp/packet.ts'
-import { Pending } from '@skep/tracker/udp/pending.ts'
-import { ADDRESS_WORDS, Inbox, Outbox } from '@skep/tracker/udp/slots.ts'
-import { ANNOUNCE, EVENT_STARTED, swap } from '@skep/tracker/udp/words.ts'
-import { ANNOUNCE_BYTES } from '@skep/wire/udp-tracker.ts'
+import { counterBuffer, countsOf } from '@skep/tracker/frontend/udp/socket/counters.ts'
+import { Packets } from '@skep/tracker/frontend/udp/protocol/packet.ts'
+import { Pending } from '@skep/tracker/frontend/udp/protocol/pending.ts'
+import { ADDRESS_WORDS, Inbox, Outbox } from '@skep/tracker/frontend/udp/socket/slots.ts'
+import { ANNOUNCE, EVENT_STARTED, swap } from '@skep/tracker/frontend/udp/protocol/constants.ts'
+import { ANNOUNCE_BYTES } from '@skep/wire/tracker/udp-tracker.ts'
 
 const BATCH = 100
 const NUM_WANT = 30

@@ -6,8 +6,8 @@
 import { connect, createServer, type Socket } from 'node:net'
 import { loadCore } from '@skep/raft'
 import { MSG_APP, MSG_APP_RESP } from '@skep/raft/message.ts'
-import { pskRing } from '@skep/tracker/replica/transport/psk.ts'
-import type { Security } from '@skep/tracker/replica/transport/security.ts'
+import { pskRing } from '@skep/tracker/replica/transport/auth/psk.ts'
+import type { Security } from '@skep/tracker/replica/transport/auth/security.ts'
 import { TcpTransport } from '@skep/tracker/replica/transport/tcp.ts'
 import type { Address, Receiver } from '@skep/tracker/replica/transport/transport.ts'
 

@@ -3,7 +3,7 @@
 // against what was announced. Every job completes: a request that times out counts as `lost`, and one that
 // could not be sent in time counts as `held`.
 
-import { ANNOUNCE, CONNECT, ERROR, SCRAPE } from '@skep/wire/udp-tracker.ts'
+import { ANNOUNCE, CONNECT, ERROR, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
 import { InFlight } from '../generator/in-flight.ts'
 import { mix } from '../generator/random.ts'
 import { writeConnect, writeScrape } from '../generator/requests.ts'

@@ -2,7 +2,7 @@
 // Between iterations the process sleeps until a socket is readable. Remote trackers are rejected unless the
 // user has declared them their own.
 
-import { encodeUrlData } from '@skep/wire/udp-tracker.ts'
+import { encodeUrlData } from '@skep/wire/tracker/udp-tracker.ts'
 import type { LoadSockets } from '../generator/sockets.ts'
 import { defaultSources, isLocal, openSources, readTarget, TargetError } from '../generator/target.ts'
 import { Exchange, type Settings } from './exchange.ts'

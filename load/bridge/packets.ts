@@ -1,7 +1,7 @@
 // Encodes the bridge's BEP 15 announce requests without allocating. Connect and scrape requests are in
 // ../generator/requests.ts.
 
-import { ANNOUNCE } from '@skep/wire/udp-tracker.ts'
+import { ANNOUNCE } from '@skep/wire/tracker/udp-tracker.ts'
 import { mix } from '../generator/random.ts'
 import { writeInfoHash, writePeerId } from './peers.ts'
 

@@ -3,7 +3,7 @@
 
 import { writeFileSync } from 'node:fs'
 import { type Command, Flag, InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { complain, parseOr } from '@skep/cli/complain.ts'
+import { complain, parseOr } from '@skep/cli/errors.ts'
 import { FAILURE, OK, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
 import { residentBytes } from '../stats/process-cost.ts'
 import { fixed, short, table } from '../stats/table.ts'

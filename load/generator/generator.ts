@@ -5,7 +5,7 @@
 // It busy-polls while running, because sleeping would add its own wake-up time to the measured latency.
 
 import { performance } from 'node:perf_hooks'
-import { ANNOUNCE, CONNECT, ERROR, SCRAPE } from '@skep/wire/udp-tracker.ts'
+import { ANNOUNCE, CONNECT, ERROR, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
 import { Latency } from '../stats/latency.ts'
 import { CONNECTING, type InFlight, JOINING, LOADING, SCRAPE_HASHES, SCRAPING } from './in-flight.ts'
 import type { Homes, Model } from './model.ts'

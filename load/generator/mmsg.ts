@@ -3,7 +3,7 @@
 // separate from the tracker's own socket bindings.
 
 import { createRequire } from 'node:module'
-import { parseIPv4, parseIPv6 } from '@skep/wire/ip.ts'
+import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import type { LoadSockets, SocketOptions } from './sockets.ts'
 import { MAX_RECEIVE_BATCH, MAX_SEGMENTS, MAX_SLOTS, SEGMENT_BYTES, SLOT_BYTES } from './sockets.ts'
 

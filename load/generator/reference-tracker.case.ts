@@ -3,7 +3,7 @@
 
 import { createSocket, type RemoteInfo } from 'node:dgram'
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
-import { type AnnounceRequest, decodeRequest, encodeUdpResponse } from '@skep/wire/udp-tracker.ts'
+import { type AnnounceRequest, decodeRequest, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 
 export type Misbehavior =
   | 'none'

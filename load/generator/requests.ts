@@ -1,6 +1,6 @@
 // Encodes the load generator's BEP 15 requests into existing buffers, without allocating.
 
-import { ANNOUNCE, CONNECT, MAGIC, SCRAPE } from '@skep/wire/udp-tracker.ts'
+import { ANNOUNCE, CONNECT, MAGIC, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
 import { type Homes, isSeeder, type Model, peerWord, portOf } from './model.ts'
 
 const CLIENT = new TextEncoder().encode('-SK0100-')

@@ -3,7 +3,7 @@
 // new cluster, permission to bootstrap. Cluster-wide settings are only initial values here: after bootstrap
 // they live in the Raft log.
 
-import { ALIASES, type Aliases, deprecatedName } from '@skep/cli/aliases.ts'
+import { ALIASES, type Aliases, deprecatedName } from '@skep/cli/options/aliases.ts'
 import type { ResolvedSpec } from '../model/defaults.ts'
 import { owned } from '../model/labels.ts'
 import {

@@ -4,7 +4,7 @@
 import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { complain } from '@skep/cli/complain.ts'
+import { complain } from '@skep/cli/errors.ts'
 
 /** Entries that belong to the file system. */
 const PRESERVED = ['lost+found']

@@ -2,7 +2,7 @@
 // CRD schema rejects most invalid specs earlier; this covers rules that the schema cannot express and
 // clusters with an older CRD.
 
-import { parseNetwork } from '@skep/wire/network.ts'
+import { parseNetwork } from '@skep/wire/net/network.ts'
 import { type ResolvedSpec, withDefaults } from './defaults.ts'
 import { CONTROL_PORT, HEALTH_PORT, PROXIED_PORT, REPLICA_PORT, SIDECAR_PORT } from './names.ts'
 import { LIMITS, type TrackerCluster } from './types.ts'

@@ -2,7 +2,7 @@
 // list of checks, and the first that returns a verdict decides the step or the reason to wait. Every decision
 // is safe to repeat.
 
-import { counted } from '@skep/wire/words.ts'
+import { counted } from '@skep/wire/format.ts'
 import { deprecationWarnings } from '../model/aliases.ts'
 import type { Observed } from '../model/observed.ts'
 import type { Plan, PlanEvent } from '../model/steps.ts'

@@ -1,7 +1,7 @@
 // Computes the desired replica count, from the spec or by autoscaling with hysteresis. The load must stay
 // high or low for a configured time, and the count changes by one replica at a time.
 
-import { counted } from '@skep/wire/words.ts'
+import { counted } from '@skep/wire/format.ts'
 import type { ResolvedSpec } from '../model/defaults.ts'
 import type { MemberReport } from '../model/observed.ts'
 import type { TrackerClusterStatus } from '../model/types.ts'

@@ -1,7 +1,7 @@
 // Checks for `kubectl skep doctor`. Inspects the objects that plugin.ts fetched for common problems and
 // suggests a fix for each. A kind that could not be read is reported as unchecked.
 
-import { counted } from '@skep/wire/words.ts'
+import { counted } from '@skep/wire/format.ts'
 import { upgradeStatus } from '../model/aliases.ts'
 import { withDefaults } from '../model/defaults.ts'
 import type { KubeObject } from '../model/ports.ts'

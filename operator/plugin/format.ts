@@ -1,6 +1,6 @@
 // Formats the human-readable output of `kubectl skep`.
 
-import { counted } from '@skep/wire/words.ts'
+import { counted } from '@skep/wire/format.ts'
 import { upgradeStatus } from '../model/aliases.ts'
 import { withDefaults } from '../model/defaults.ts'
 import { ORDINAL_LABEL, PART_LABEL, POD_LABEL, SCHEME_LABEL } from '../model/labels.ts'

@@ -3,10 +3,10 @@
 // kubectl and through `skep ctl` in the pods, so it uses the caller's context and permissions and needs no
 // keys of its own. Leadership transfer is its only write operation.
 
-import '@skep/cli/guard.ts'
+import '@skep/cli/process-setup.ts'
 import { execFile } from 'node:child_process'
 import { parseArgs } from 'node:util'
-import { complain, usageText } from '@skep/cli/complain.ts'
+import { complain, usageText } from '@skep/cli/errors.ts'
 import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
 import { DATA_FOLDER, KEY_FOLDER } from '../desired/config.ts'
 import { PROGRAM } from '../desired/pod.ts'

@@ -2,9 +2,9 @@
 
 import { useState } from 'preact/hooks'
 import { type LeaderTerm, leaderTermAt, leaderTermsOf, mergeLeaderTerms } from '../model/elections.ts'
-import { language } from '../preferences.ts'
-import { clusterMessages, number } from './language.ts'
-import { events, instances } from './watch.ts'
+import { language } from '../state/preferences.ts'
+import { clusterMessages, number } from './state/language.ts'
+import { events, instances } from './state/watch.ts'
 
 /** Time span of the timeline, in milliseconds. */
 const SHOWN_MS = 10 * 60_000

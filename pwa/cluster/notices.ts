@@ -3,10 +3,10 @@
 // the cluster gets its own scope.
 
 import type { Status } from '../model/cluster.ts'
-import { allTorrents } from '../store.ts'
-import { subscribe } from '../subscribe.ts'
+import { allTorrents } from '../state/store.ts'
+import { subscribe } from '../state/subscribe.ts'
 import { register } from '../worker/register.ts'
-import { call } from './calls.ts'
+import { call } from './state/api.ts'
 
 const SCOPE = '/cluster/'
 const MAX_SWARMS = 1000

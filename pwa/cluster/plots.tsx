@@ -7,9 +7,9 @@ import 'uplot/dist/uPlot.min.css'
 import type { Instance } from '../model/cluster.ts'
 import { leaderTermsOf, mergeLeaderTerms } from '../model/elections.ts'
 import { type Mark, marksOf, type Point } from '../model/history.ts'
-import { language } from '../preferences.ts'
-import { clusterMessages, number } from './language.ts'
-import { events, instances, samples } from './watch.ts'
+import { language } from '../state/preferences.ts'
+import { clusterMessages, number } from './state/language.ts'
+import { events, instances, samples } from './state/watch.ts'
 
 const LINES = ['announces', 'answerMs', 'lag'] as const
 type Line = (typeof LINES)[number]

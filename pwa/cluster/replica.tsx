@@ -3,14 +3,14 @@
 import { useRef, useState } from 'preact/hooks'
 import type { Instance } from '../model/cluster.ts'
 import { bytes, duration } from '../model/format.ts'
-import { Icon } from '../parts/icon.tsx'
-import { language, messages } from '../preferences.ts'
-import { call, reportOutcome } from './calls.ts'
-import { InjectFault } from './fail.tsx'
-import { clusterMessages, number } from './language.ts'
+import { Icon } from '../components/icon.tsx'
+import { language, messages } from '../state/preferences.ts'
+import { call, reportOutcome } from './state/api.ts'
+import { InjectFault } from './inject-fault.tsx'
+import { clusterMessages, number } from './state/language.ts'
 import { Setup } from './setup.tsx'
-import { ConfirmButton } from './sure.tsx'
-import { instances } from './watch.ts'
+import { ConfirmButton } from './confirm-button.tsx'
+import { instances } from './state/watch.ts'
 
 export function Replica({ name }: { name: string }) {
   const w = clusterMessages.value

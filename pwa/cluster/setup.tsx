@@ -2,8 +2,8 @@
 // its next start.
 
 import { useEffect, useState } from 'preact/hooks'
-import { call } from './calls.ts'
-import { clusterMessages } from './language.ts'
+import { call } from './state/api.ts'
+import { clusterMessages } from './state/language.ts'
 
 type Option = {
   readonly name: string

@@ -2,10 +2,10 @@
 
 import { useEffect, useState } from 'preact/hooks'
 import { bytes } from '../model/format.ts'
-import { Icon } from '../parts/icon.tsx'
-import { language, messages } from '../preferences.ts'
-import { type SwarmPeer, type WatchedSwarm, watchSwarm } from './calls.ts'
-import { clusterMessages, number } from './language.ts'
+import { Icon } from '../components/icon.tsx'
+import { language, messages } from '../state/preferences.ts'
+import { type SwarmPeer, type WatchedSwarm, watchSwarm } from './state/api.ts'
+import { clusterMessages, number } from './state/language.ts'
 import { Pager } from './swarms.tsx'
 
 const PAGE_SIZE = 50

@@ -3,10 +3,10 @@
 import { useEffect, useState } from 'preact/hooks'
 import { bytes } from '../model/format.ts'
 import { addressOf } from '../model/route.ts'
-import { Icon } from '../parts/icon.tsx'
-import { language, messages } from '../preferences.ts'
-import { type ListedSwarms, listSwarms } from './calls.ts'
-import { clusterMessages, number } from './language.ts'
+import { Icon } from '../components/icon.tsx'
+import { language, messages } from '../state/preferences.ts'
+import { type ListedSwarms, listSwarms } from './state/api.ts'
+import { clusterMessages, number } from './state/language.ts'
 
 const PAGE_SIZE = 25
 /** Refresh interval in milliseconds. */

@@ -4,8 +4,8 @@
 
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import type { FromAgent, Patch, TorrentRow } from '@skep/wire/control.ts'
-import { CONTROL_PATH, PROTOCOL } from '@skep/wire/control-socket.ts'
+import type { FromAgent, Patch, TorrentRow } from '@skep/wire/agent/control.ts'
+import { CONTROL_PATH, PROTOCOL } from '@skep/wire/agent/control-socket.ts'
 import { type CDPSession, chromium, type Page } from 'playwright-core'
 import { type WebSocket, WebSocketServer } from 'ws'
 import { chromium as installed } from '../../e2e/services/install.ts'

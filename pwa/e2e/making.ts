@@ -3,7 +3,7 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
-import { encode } from '../../wire/bencode.ts'
+import { encode } from '../../wire/bittorrent/bencode.ts'
 import { assertNoOverflow } from './heard.ts'
 import { PHONE, published, type Scenario, type World } from './world.ts'
 

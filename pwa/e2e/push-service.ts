@@ -2,7 +2,7 @@
 // `--ca` flag.
 
 import { writeFileSync } from 'node:fs'
-import { createCertificateAuthority } from '../../cli/authority.ts'
+import { createCertificateAuthority } from '../../cli/tls/certificate-authority.ts'
 import { type PushService, startPushService } from '../../testing/push-service.ts'
 
 /** Starts the service and writes its CA certificate to the path `ca`. */

@@ -2,8 +2,8 @@
 
 import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { FromAgent } from '@skep/wire/control.ts'
-import { CONTROL_PATH } from '@skep/wire/control-socket.ts'
+import type { FromAgent } from '@skep/wire/agent/control.ts'
+import { CONTROL_PATH } from '@skep/wire/agent/control-socket.ts'
 import type { Page, WebSocketRoute } from 'playwright-core'
 import { until } from '../../testing/harness/processes.ts'
 import { UiProxy } from './door.ts'

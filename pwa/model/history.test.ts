@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { instancesOf, type Status } from './cluster.ts'
 import { leaderTermsOf } from './elections.ts'
 import { marksOf, type Sample, withSample } from './history.ts'
-import { checkInvariants, INITIAL_INVARIANT_STATE } from './promises.ts'
+import { checkInvariants, INITIAL_INVARIANT_STATE } from './invariants.ts'
 
 type StatusFields = {
   readonly up?: number

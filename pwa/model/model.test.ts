@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { TorrentRow } from '@skep/wire/control.ts'
+import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { bytes, duration, percent } from './format.ts'
 import { columns } from './piece-columns.ts'
 import { addressOf, type Route, routeOf } from './route.ts'

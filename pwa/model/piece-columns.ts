@@ -1,7 +1,7 @@
 // Maps a torrent's pieces to the columns of the piece map. A column may cover several pieces, or a piece
 // several columns.
 
-import type { PieceMap } from '@skep/wire/control.ts'
+import type { PieceMap } from '@skep/wire/agent/control.ts'
 
 export type Column = {
   /** Fraction of the column's pieces that are complete. */

@@ -1,8 +1,8 @@
 // Filtering and sorting of the torrent list. Ties are broken by infohash, so rows do not jump around unless
 // the user sorts by a changing value.
 
-import type { TorrentRow } from '@skep/wire/control.ts'
-import { ratioOf } from '@skep/wire/seeding.ts'
+import type { TorrentRow } from '@skep/wire/agent/control.ts'
+import { ratioOf } from '@skep/wire/agent/seeding.ts'
 
 export const FILTERS = ['all', 'downloading', 'seeding', 'paused', 'troubled'] as const
 export type Filter = (typeof FILTERS)[number]

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { AgentRow, TorrentRow } from '@skep/wire/control.ts'
+import type { AgentRow, TorrentRow } from '@skep/wire/agent/control.ts'
 import { Transfers } from './transfers.ts'
 
 const agent = { name: 'home', upLimit: null } as AgentRow

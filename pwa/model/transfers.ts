@@ -1,7 +1,7 @@
 // The client's copy of an agent's torrents, built from a snapshot followed by numbered patches. After a gap
 // in the numbers, the caller must subscribe again.
 
-import type { AgentRow, Patch, State, TorrentRow } from '@skep/wire/control.ts'
+import type { AgentRow, Patch, State, TorrentRow } from '@skep/wire/agent/control.ts'
 
 /** The torrents that a message changed, so that only those are re-rendered. */
 export type TransferChanges = {

@@ -1,16 +1,16 @@
 // The screen for adding torrents from links, files or another app's share. Nothing starts until the user
 // confirms.
 
-import type { Added } from '@skep/wire/control.ts'
-import { linkLabel } from '@skep/wire/links.ts'
+import type { Added } from '@skep/wire/agent/control.ts'
+import { linkLabel } from '@skep/wire/bittorrent/source-list.ts'
 import { useState } from 'preact/hooks'
-import { send } from '../commands.ts'
-import { given as files } from '../launch.ts'
+import { send } from '../state/outbox.ts'
+import { given as files } from '../state/launch.ts'
 import { addressOf } from '../model/route.ts'
 import { type LinkSource, type Source, sourcesOf } from '../model/source.ts'
-import { Icon } from '../parts/icon.tsx'
-import { Switch } from '../parts/switch.tsx'
-import { messages } from '../preferences.ts'
+import { Icon } from '../components/icon.tsx'
+import { Switch } from '../components/forms/switch.tsx'
+import { messages } from '../state/preferences.ts'
 import '../styles/screens.css'
 
 /** The agent's limit for a .torrent file. */

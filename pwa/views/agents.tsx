@@ -1,14 +1,14 @@
 // Settings section that lists the user's agents: those paired on this origin, and links to agents that serve
 // their own web UI on another origin. Pairing codes are not stored.
 
-import { CONTROL_PORT } from '@skep/wire/control-socket.ts'
-import { readPairingCode } from '@skep/wire/pairing.ts'
+import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
+import { readPairingCode } from '@skep/wire/agent/pairing.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { codeIn } from '../model/route.ts'
-import { Icon } from '../parts/icon.tsx'
-import { messages } from '../preferences.ts'
-import { forget, type Paired, read, write } from '../saved.ts'
-import { agent, agents, choose, isServedByTracker, nameOf, paired, pairWithCode } from '../store.ts'
+import { Icon } from '../components/icon.tsx'
+import { messages } from '../state/preferences.ts'
+import { forget, type Paired, read, write } from '../state/storage.ts'
+import { agent, agents, choose, isServedByTracker, nameOf, paired, pairWithCode } from '../state/store.ts'
 
 export function Agents() {
   const w = messages.value

@@ -1,13 +1,13 @@
 // Settings section that lists the agent's paired devices, and pairs or revokes them.
 
-import type { DeviceRow, Devices as Listed, PairingOffer } from '@skep/wire/control.ts'
-import { AGENTS_PATH } from '@skep/wire/control-socket.ts'
-import { formatPairingCode, pairingAddress, relayedAddress } from '@skep/wire/pairing.ts'
+import type { DeviceRow, Devices as Listed, PairingOffer } from '@skep/wire/agent/control.ts'
+import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
+import { formatPairingCode, pairingAddress, relayedAddress } from '@skep/wire/agent/pairing.ts'
 import { useEffect, useRef, useState } from 'preact/hooks'
-import { send, showCommandError } from '../commands.ts'
-import { QrCode } from '../parts/qr-code.tsx'
-import { language, messages } from '../preferences.ts'
-import { isServedByTracker, paired } from '../store.ts'
+import { send, showCommandError } from '../state/outbox.ts'
+import { QrCode } from '../components/qr-code.tsx'
+import { language, messages } from '../state/preferences.ts'
+import { isServedByTracker, paired } from '../state/store.ts'
 
 export function Devices() {
   const w = messages.value

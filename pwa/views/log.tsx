@@ -1,8 +1,8 @@
 // A torrent's event log since the agent started, newest first.
 
-import { language } from '../preferences.ts'
-import { details } from '../store.ts'
-import { lazyMessages } from '../words/later.ts'
+import { language } from '../state/preferences.ts'
+import { details } from '../state/store.ts'
+import { lazyMessages } from '../locales/lazy.ts'
 
 const DAY_MS = 86_400_000
 

@@ -1,10 +1,10 @@
 // Settings section for enabling and testing notifications on this device.
 
 import { useEffect, useState } from 'preact/hooks'
-import { allow, end, installPrompt, notificationMode, test } from '../notices.ts'
-import { Switch } from '../parts/switch.tsx'
-import { agent } from '../store.ts'
-import { lazyMessages } from '../words/later.ts'
+import { allow, end, installPrompt, notificationMode, test } from '../state/notifications.ts'
+import { Switch } from '../components/forms/switch.tsx'
+import { agent } from '../state/store.ts'
+import { lazyMessages } from '../locales/lazy.ts'
 
 const asApp = matchMedia('not (display-mode: browser)')
 

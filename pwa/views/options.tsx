@@ -1,14 +1,14 @@
 // A torrent's options tab: labels, rate limits, sequential download and folder.
 
 import { useState } from 'preact/hooks'
-import { send } from '../commands.ts'
-import { Browse } from '../parts/browse.tsx'
-import { Labels } from '../parts/labels.tsx'
-import { Rate } from '../parts/rate.tsx'
-import { Switch } from '../parts/switch.tsx'
-import { messages } from '../preferences.ts'
-import { rowOf } from '../store.ts'
-import { lazyMessages } from '../words/later.ts'
+import { send } from '../state/outbox.ts'
+import { Browse } from '../components/browse.tsx'
+import { Labels } from '../components/forms/labels.tsx'
+import { Rate } from '../components/forms/rate.tsx'
+import { Switch } from '../components/forms/switch.tsx'
+import { messages } from '../state/preferences.ts'
+import { rowOf } from '../state/store.ts'
+import { lazyMessages } from '../locales/lazy.ts'
 
 export function Options({ infoHash }: { infoHash: string }) {
   const row = rowOf(infoHash)!.value

@@ -1,9 +1,9 @@
 // The screen for pairing this browser with an agent, by code or token.
 
-import { readPairingCode } from '@skep/wire/pairing.ts'
+import { readPairingCode } from '@skep/wire/agent/pairing.ts'
 import { useState } from 'preact/hooks'
-import { messages } from '../preferences.ts'
-import { pair, pairWithCode, refusal, triedCode } from '../store.ts'
+import { messages } from '../state/preferences.ts'
+import { pair, pairWithCode, refusal, triedCode } from '../state/store.ts'
 import '../styles/screens.css'
 
 /** Matches an access token, which is longer than any pairing code. */

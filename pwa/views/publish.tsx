@@ -1,18 +1,18 @@
 // The screen for creating a torrent from a file or folder on the agent's machine, which is then seeded in
 // place.
 
-import type { Published } from '@skep/wire/control.ts'
+import type { Published } from '@skep/wire/agent/control.ts'
 import { useState } from 'preact/hooks'
-import { progress, send } from '../commands.ts'
+import { progress, send } from '../state/outbox.ts'
 import { percent } from '../model/format.ts'
 import { addressOf } from '../model/route.ts'
-import { Browse } from '../parts/browse.tsx'
-import { Icon } from '../parts/icon.tsx'
-import { Switch } from '../parts/switch.tsx'
-import { messages } from '../preferences.ts'
-import { agent } from '../store.ts'
+import { Browse } from '../components/browse.tsx'
+import { Icon } from '../components/icon.tsx'
+import { Switch } from '../components/forms/switch.tsx'
+import { messages } from '../state/preferences.ts'
+import { agent } from '../state/store.ts'
 import '../styles/screens.css'
-import { lazyMessages } from '../words/later.ts'
+import { lazyMessages } from '../locales/lazy.ts'
 
 export function Publish() {
   const w = messages.value

@@ -1,14 +1,14 @@
 // The settings screen: rate limits, seeding, notifications, appearance, devices and agents.
 
-import type { Settings as AgentSettings } from '@skep/wire/control.ts'
+import type { Settings as AgentSettings } from '@skep/wire/agent/control.ts'
 import { useEffect, useState } from 'preact/hooks'
-import { send, showCommandError } from '../commands.ts'
+import { send, showCommandError } from '../state/outbox.ts'
 import { bytes } from '../model/format.ts'
-import { Lazy } from '../parts/later.tsx'
-import { Rate } from '../parts/rate.tsx'
-import { Schedule } from '../parts/schedule.tsx'
-import { SlowSeeding } from '../parts/slow-seeding.tsx'
-import { Switch } from '../parts/switch.tsx'
+import { Lazy } from '../components/lazy.tsx'
+import { Rate } from '../components/forms/rate.tsx'
+import { Schedule } from '../components/forms/schedule.tsx'
+import { SlowSeeding } from '../components/forms/slow-seeding.tsx'
+import { Switch } from '../components/forms/switch.tsx'
 import {
   chooseLanguage,
   chooseSaver,
@@ -20,10 +20,10 @@ import {
   saver,
   THEMES,
   theme,
-} from '../preferences.ts'
-import { agent, linkState } from '../store.ts'
+} from '../state/preferences.ts'
+import { agent, linkState } from '../state/store.ts'
 import '../styles/screens.css'
-import { lazyMessages } from '../words/later.ts'
+import { lazyMessages } from '../locales/lazy.ts'
 import { Notifications } from './notifications.tsx'
 
 const loadAgents = async () => (await import('./agents.tsx')).Agents

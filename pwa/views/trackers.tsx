@@ -1,11 +1,11 @@
 // A torrent's trackers and web seeds: which cluster member responded, swarm counts and the next announce.
 
-import type { TrackerRow, WebSeedRow } from '@skep/wire/control.ts'
+import type { TrackerRow, WebSeedRow } from '@skep/wire/agent/control.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { duration } from '../model/format.ts'
-import { messages } from '../preferences.ts'
-import { agent, details } from '../store.ts'
-import { lazyMessages } from '../words/later.ts'
+import { messages } from '../state/preferences.ts'
+import { agent, details } from '../state/store.ts'
+import { lazyMessages } from '../locales/lazy.ts'
 
 export function Trackers() {
   const trackers = details.value?.trackers ?? []
@@ -61,7 +61,7 @@ function useMembers(): NameOf {
   const hasCluster = agent.value?.cluster === true
   useEffect(() => {
     if (hasCluster)
-      void import('../cluster/members.ts')
+      void import('../cluster/state/members.ts')
         .then(({ memberNameResolver: membersByPlace }) => membersByPlace())
         .then((found) => setNameOf(() => found))
         .catch(() => {})

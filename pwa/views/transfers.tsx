@@ -1,17 +1,17 @@
 // The transfers screen: the agent's torrents with search, sorting and filters.
 
 import { FILTERS, ORDERS, type Order } from '../model/selection.ts'
-import { Icon } from '../parts/icon.tsx'
-import { Lazy } from '../parts/later.tsx'
-import { List } from '../parts/list.tsx'
-import { TransferRow } from '../parts/transfer-row.tsx'
-import { picked } from '../picked.ts'
-import { messages } from '../preferences.ts'
-import { agent, allLabels, filterCounts, selection, shown } from '../store.ts'
+import { Icon } from '../components/icon.tsx'
+import { Lazy } from '../components/lazy.tsx'
+import { List } from '../components/list.tsx'
+import { TransferRow } from '../components/transfer-row.tsx'
+import { picked } from '../state/selected.ts'
+import { messages } from '../state/preferences.ts'
+import { agent, allLabels, filterCounts, selection, shown } from '../state/store.ts'
 
 /** Must match `--row` in the styles. */
 const ROW_REM = 5.25
-const loadPicked = async () => (await import('./picked.tsx')).BulkActions
+const loadPicked = async () => (await import('./bulk-actions.tsx')).BulkActions
 
 /** `beside` is true when a torrent is shown next to the list and provides the main heading. */
 export function Transfers({ beside = false }: { beside?: boolean }) {

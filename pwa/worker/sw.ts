@@ -3,7 +3,7 @@
 
 import { cleanupOutdatedCaches, createHandlerBoundToURL, precacheAndRoute } from 'workbox-precaching'
 import { NavigationRoute, registerRoute } from 'workbox-routing'
-import { handlePushEvents } from './notices.ts'
+import { handlePushEvents } from './notifications.ts'
 import { SHARED, TAKE_OVER } from './shared.ts'
 
 declare const self: ServiceWorkerGlobalScope & {

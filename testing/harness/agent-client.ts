@@ -4,8 +4,8 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { CommandInput, FromAgent, Listed, Results } from '@skep/wire/control.ts'
-import { CONTROL_PATH, PROTOCOL, tokenProtocol } from '@skep/wire/control-socket.ts'
+import type { CommandInput, FromAgent, Listed, Results } from '@skep/wire/agent/control.ts'
+import { CONTROL_PATH, PROTOCOL, tokenProtocol } from '@skep/wire/agent/control-socket.ts'
 
 const OPEN_MS = 60_000
 const RETRY_MS = 50

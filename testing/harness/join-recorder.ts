@@ -1,7 +1,7 @@
 // Records which joins a tracker acknowledged, and later checks that all of them are still present. A join
 // that got no response may or may not have taken effect.
 
-import { EVENT_NONE, EVENT_STARTED, type UdpAnnounceResponse } from '@skep/wire/udp-tracker.ts'
+import { EVENT_NONE, EVENT_STARTED, type UdpAnnounceResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import type { UdpClient } from './udp-client.ts'
 
 /** Maximum swarm size, small enough for one response of 1,472 bytes to list every peer. */

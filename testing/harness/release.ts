@@ -4,7 +4,7 @@
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { ALIASES, deprecatedName } from '@skep/cli/aliases.ts'
+import { ALIASES, deprecatedName } from '@skep/cli/options/aliases.ts'
 import { cached } from '../tools/cache.ts'
 
 const ROOT = join(import.meta.dirname, '../..')

@@ -2,7 +2,7 @@
 
 import { createSocket } from 'node:dgram'
 import { isIP } from 'node:net'
-import { type Counts, decodeUdpResponse, encodeRequest } from '@skep/wire/udp-tracker.ts'
+import { type Counts, decodeUdpResponse, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 
 const RESPONSE_TIMEOUT_MS = 500
 

@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { createReadStream, createWriteStream, writeFileSync } from 'node:fs'
-import { encode } from '@skep/wire/bencode.ts'
+import { encode } from '@skep/wire/bittorrent/bencode.ts'
 
 const PIECE_BYTES = 256 * 1024
 const BLOCK_BYTES = 1 << 20

@@ -3,7 +3,7 @@
 
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
-import { decodeUdpResponse, encodeRequest, type Request, type UdpResponse } from '@skep/wire/udp-tracker.ts'
+import { decodeUdpResponse, encodeRequest, type Request, type UdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 
 /** Age at which the connection ID is renewed. BEP 15 lets a client use one for a minute. */
 const ID_RENEW_MS = 45_000

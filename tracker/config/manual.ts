@@ -3,7 +3,7 @@
 
 import { writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
-import { manualTables } from '@skep/cli/manual.ts'
+import { manualTables } from '@skep/cli/options/manual.ts'
 import { TABLE } from './table.ts'
 
 /** docs/reference/configuration.md, whole. */

@@ -21,9 +21,9 @@ import {
   PORT,
   SWITCH,
   seconds,
-} from '@skep/cli/values.ts'
+} from '@skep/cli/options/values.ts'
 import { REPLICA_OPTIONS } from './replica-options.ts'
-import type { ConfigKey, Options } from './shape.ts'
+import type { ConfigKey, Options } from './types.ts'
 
 /** Section headings of the help and the manual, in display order. */
 export const GROUPS = {

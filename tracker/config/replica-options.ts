@@ -15,8 +15,8 @@ import {
   OPTIONAL_HOST_PORT,
   PORT,
   SWITCH,
-} from '@skep/cli/values.ts'
-import type { Options } from './shape.ts'
+} from '@skep/cli/options/values.ts'
+import type { Options } from './types.ts'
 
 const DAY_MS = 86_400_000
 const MIB = 1024 * 1024

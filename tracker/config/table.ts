@@ -1,14 +1,14 @@
-// Connects the tracker's options (options.ts) and their cross-validation (faults.ts) to the generic
+// Connects the tracker's options (options.ts) and their cross-validation (validation.ts) to the generic
 // command-line parser.
 
-import { ALIASES } from '@skep/cli/aliases.ts'
+import { ALIASES } from '@skep/cli/options/aliases.ts'
 import type { Command } from '@skep/cli/command.ts'
-import * as flags from '@skep/cli/flags.ts'
-import type * as layers from '@skep/cli/layers.ts'
-import { keysOf, type OptionTable } from '@skep/cli/options.ts'
-import { configError } from './faults.ts'
+import * as flags from '@skep/cli/options/flags.ts'
+import type * as layers from '@skep/cli/options/layers.ts'
+import { keysOf, type OptionTable } from '@skep/cli/options/options.ts'
+import { configError } from './validation.ts'
 import { GROUPS, OPTIONS } from './options.ts'
-import type { ConfigKey, TrackerConfig } from './shape.ts'
+import type { ConfigKey, TrackerConfig } from './types.ts'
 
 /** Allowance for an election in the default `--request-timeout`, so that requests survive a failover. */
 const ELECTION_MS = 1500

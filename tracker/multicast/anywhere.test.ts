@@ -26,9 +26,9 @@ function loaded(path: string, by: string, seen: Map<string, string>): Map<string
   return seen
 }
 
-for (const command of ['tracker/discover.ts', 'tracker/multicast.ts'])
+for (const command of ['tracker/commands/discover.ts', 'tracker/multicast/main.ts'])
   test(`${command} does not statically import the native libc bindings`, () => {
     const files = loaded(command, '', new Map())
-    assert.ok(files.has('tracker/multicast/looking.ts'))
+    assert.ok(files.has('tracker/multicast/discover.ts'))
     assert.equal(files.get('tracker/native/libc.ts'), undefined)
   })

@@ -4,9 +4,9 @@
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { manualTables } from '@skep/cli/manual.ts'
-import { snakeCase } from '../stats/metrics.ts'
-import { MULTICAST_COUNTERS, newCounts } from './counters.ts'
+import { manualTables } from '@skep/cli/options/manual.ts'
+import { snakeCase } from '../server/stats/metrics.ts'
+import { MULTICAST_COUNTERS, newCounts } from './common/counters.ts'
 import { multicastMetrics } from './metrics.ts'
 import { TABLE } from './options.ts'
 

@@ -3,8 +3,8 @@
 
 import { addProcessMetrics } from '@skep/cli/process-metrics.ts'
 import { Counter, Gauge, Registry } from 'prom-client'
-import { snakeCase } from '../stats/metrics.ts'
-import type { Counts } from './counters.ts'
+import { snakeCase } from '../server/stats/metrics.ts'
+import type { Counts } from './common/counters.ts'
 
 export type MulticastFigures = {
   readonly counts: Counts

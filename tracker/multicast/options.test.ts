@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { layer } from '@skep/cli/layers.ts'
+import { layer } from '@skep/cli/options/layers.ts'
 import { type MulticastConfig, TABLE } from './options.ts'
 
 function portsOf(flags: Partial<Record<keyof MulticastConfig, string>>): number[] {

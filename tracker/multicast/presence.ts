@@ -2,18 +2,18 @@
 // replica listens, and discovery responses, which list all replicas. It does no I/O.
 
 import { randomBytes } from 'node:crypto'
-import { encodeDiscovered } from '@skep/wire/discovery.ts'
+import { encodeDiscovered } from '@skep/wire/tracker/discovery.ts'
 import {
   decodeNeighbour,
   encodeNeighbour,
   type Neighbour,
   SESSION_BYTES,
   type SealingKey,
-} from '@skep/wire/neighbour.ts'
-import type { Counts } from './counters.ts'
-import type { Facts } from './facts.ts'
-import type { Link } from './links.ts'
-import { Neighbours } from './neighbours.ts'
+} from '@skep/wire/tracker/neighbor.ts'
+import type { Counts } from './common/counters.ts'
+import type { Facts } from './common/replica-state.ts'
+import type { Link } from './common/links.ts'
+import { Neighbours } from './neighbors.ts'
 
 /** How long an encoded discovery response is cached. */
 const RESPONSE_CACHE_MS = 1000

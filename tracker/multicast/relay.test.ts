@@ -4,12 +4,12 @@ import assert from 'node:assert/strict'
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import { test } from 'node:test'
-import { decodeDiscovered, encodeDiscoveryQuery } from '@skep/wire/discovery.ts'
-import { ProxyHeader, SPP_BYTES, writeSpp } from '@skep/wire/proxy-header.ts'
-import { decodeRequest, decodeUdpResponse, encodeRequest, encodeUdpResponse } from '@skep/wire/udp-tracker.ts'
-import { newCounts } from './counters.ts'
-import type { Facts } from './facts.ts'
-import { sealingKey } from './sealing.ts'
+import { decodeDiscovered, encodeDiscoveryQuery } from '@skep/wire/tracker/discovery.ts'
+import { ProxyHeader, SPP_BYTES, writeSpp } from '@skep/wire/net/proxy-header.ts'
+import { decodeRequest, decodeUdpResponse, encodeRequest, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
+import { newCounts } from './common/counters.ts'
+import type { Facts } from './common/replica-state.ts'
+import { sealingKey } from './common/encryption.ts'
 
 const native = await import('./relay.ts').catch((error: Error) => error)
 const skip = native instanceof Error && `ffi: ${native.message}`
@@ -39,9 +39,9 @@ async function open(address: string): Promise<Socket> {
 /** Creates a relay and a loopback client. `replica` handles each forwarded request. */
 async function world(replica: (forwarded: ForwardedRequest) => void) {
   const { Relay } = native as typeof import('./relay.ts')
-  const { Pump } = await import('./pump.ts')
+  const { Pump } = await import('./event-loop.ts')
   const { Presence } = await import('./presence.ts')
-  const { Clocks } = await import('./sockets.ts')
+  const { Clocks } = await import('./common/sockets.ts')
   const port = await open('127.0.0.1')
   port.on('message', (bytes, from) => {
     const header = new ProxyHeader()

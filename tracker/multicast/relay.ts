@@ -2,26 +2,26 @@
 // unicast. The replica decides whether to respond, so that at most one replica does. Datagrams from off-link
 // senders are dropped. The request path does not allocate.
 
-import type { Endpoint } from '@skep/cli/values.ts'
+import type { Endpoint } from '@skep/cli/options/values.ts'
 import {
   DISCOVERY_QUERY,
   DISCOVERY_QUERY_BYTES,
   HEAD_BYTES,
   kindOf,
   NEIGHBOUR,
-} from '@skep/wire/discovery.ts'
-import { isMapped, mappedAddress } from '@skep/wire/proxy-header.ts'
-import { CONNECT, CONNECT_BYTES, encodeRequest } from '@skep/wire/udp-tracker.ts'
-import type { BatchSocket } from '../udp/mmsg.ts'
-import { Networks } from '../udp/networks.ts'
-import { ADDRESS_WORDS, AF_INET, AF_INET6 } from '../udp/slots.ts'
-import { looksLikeRequest } from '../udp/waiting.ts'
-import { Allowance } from './allowance.ts'
-import type { Counts } from './counters.ts'
-import type { Link } from './links.ts'
+} from '@skep/wire/tracker/discovery.ts'
+import { isMapped, mappedAddress } from '@skep/wire/net/proxy-header.ts'
+import { CONNECT, CONNECT_BYTES, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
+import type { BatchSocket } from '../frontend/udp/socket/mmsg.ts'
+import { Networks } from '../frontend/udp/filter/networks.ts'
+import { ADDRESS_WORDS, AF_INET, AF_INET6 } from '../frontend/udp/socket/slots.ts'
+import { looksLikeRequest } from '../frontend/udp/protocol/request-queue.ts'
+import { Allowance } from './common/rate-limit.ts'
+import type { Counts } from './common/counters.ts'
+import type { Link } from './common/links.ts'
 import type { Presence } from './presence.ts'
-import { ageMs, type Clocks, openGroup, putEndpoint, SocketError } from './sockets.ts'
-import { MAX_RESPONSE_BYTES, ReplicaUpstream } from './way.ts'
+import { ageMs, type Clocks, openGroup, putEndpoint, SocketError } from './common/sockets.ts'
+import { MAX_RESPONSE_BYTES, ReplicaUpstream } from './common/replica-connection.ts'
 
 /** Destination port that marks a connect request sent on behalf of a discovery query. */
 const DISCOVERY_MARKER_PORT = 0

@@ -6,7 +6,7 @@ import { createECDH, createHash, hkdfSync } from 'node:crypto'
 import { readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type PushKeys, type PushOptions, type PushSubscriptionInfo, push } from '@skep/cli/push.ts'
-import type { Notice } from '@skep/wire/notice.ts'
+import type { Notice } from '@skep/wire/agent/notification.ts'
 import { DYING_MS, Dying } from './dying.ts'
 
 const MAX_BROWSERS = 500

@@ -1,10 +1,10 @@
 // Runs the notifications for a replica, checking the seeder counts in the swarm table every 30 seconds.
 
 import type { Logger } from '@skep/cli/log.ts'
-import { pushRefusal } from '@skep/wire/push.ts'
-import type { WatchedKeys } from '../keys/network-key.ts'
+import { pushRefusal } from '@skep/wire/agent/push.ts'
+import type { WatchedKeys } from '../admin/keys/network-key.ts'
 import { Announcer } from '../swarm/announce.ts'
-import type { Store } from '../swarm/store.ts'
+import type { Store } from '../swarm/table/store.ts'
 import { type Control, monotonicMs } from '../threads/state.ts'
 import { Notices } from './notices.ts'
 

@@ -4,7 +4,7 @@
 import type { Core } from '@skep/raft'
 import { loadCore } from '@skep/raft'
 import type { Source } from './batches/source.ts'
-import { begin } from './log/begin.ts'
+import { begin } from './log/initialize.ts'
 import type { LogStore } from './log/log.ts'
 import type { Machine, MachineSnapshot } from './machine.ts'
 import type { ReplicaOptions } from './replica.ts'

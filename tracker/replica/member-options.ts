@@ -13,7 +13,7 @@ export type MemberTransport = Pick<
 >
 
 /**
- * Transfers snapshots outside Raft messages (see transfer/transfer.ts). Messages are views, which must be
+ * Transfers snapshots outside Raft messages (see snapshot/transfer.ts). Messages are views, which must be
  * copied before the call returns.
  */
 export interface SnapshotTransport {

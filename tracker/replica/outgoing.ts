@@ -4,7 +4,7 @@
 
 import { MSG_APP, MSG_SNAP, MSG_TIMEOUT_NOW, MSG_VOTE_RESP, messageInfo } from '@skep/raft/message.ts'
 import type { Linger } from './batches/linger.ts'
-import { raftType } from './transport/echo.ts'
+import { raftType } from './transport/frames/echo.ts'
 
 /** An append without entries is shorter than this, so longer ones need not be parsed. */
 export const EMPTY_APPEND_BYTES = 96

@@ -1,7 +1,7 @@
 // Per-member state derived from received frames: last contact, disk readiness, term and supported cluster
 // version.
 
-import type { Frame } from './transport/frame.ts'
+import type { Frame } from './transport/frames/frame.ts'
 
 export type MemberContact = {
   readonly id: number

@@ -24,7 +24,7 @@ import type {
 import { ENTRY_NORMAL } from '@skep/raft'
 import { type Outcome, Proposals } from './batches/proposals.ts'
 import type { Source } from './batches/source.ts'
-import { newestEntries } from './log/begin.ts'
+import { newestEntries } from './log/initialize.ts'
 import type { LogStore, SnapshotRecord } from './log/log.ts'
 import type { Machine } from './machine.ts'
 import { restoreSnapshot, Snapshots } from './snapshots.ts'

@@ -4,9 +4,9 @@
 
 import type { MemberClock } from '@skep/testing/sim/clock.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { AWAY, COMPLETED, LEAVE, PUT, SEEDER } from '../swarm/change.ts'
-import { WEB_FROM } from '../swarm/homes.ts'
-import type { Store } from '../swarm/store.ts'
+import { AWAY, COMPLETED, LEAVE, PUT, SEEDER } from '../swarm/table/change.ts'
+import { WEB_FROM } from '../swarm/peers/socket-owners.ts'
+import type { Store } from '../swarm/table/store.ts'
 import { webRecord } from '../swarm/web-announce.ts'
 import { producerBuffers } from '../threads/producer.ts'
 import { ChangeRing, RECORD_WORDS } from '../threads/ring.ts'

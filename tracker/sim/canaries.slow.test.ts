@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Fault } from './faults.ts'
-import { CANARIES, type Canary } from './place.ts'
+import { CANARIES, type Canary } from './env/host.ts'
 import { runSeed } from './run.ts'
 
 const MAX_SEEDS = 100

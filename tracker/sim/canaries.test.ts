@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { CANARIES, type Canary } from './place.ts'
+import { CANARIES, type Canary } from './env/host.ts'
 import { runSeed } from './run.ts'
 
 const MAX_SEEDS = 100

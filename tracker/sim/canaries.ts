@@ -5,11 +5,11 @@ import type { Random } from '@skep/testing/sim/random.ts'
 import type { LogDisk } from '../replica/log/disk.ts'
 import type { LogBatch, LogStore } from '../replica/log/log.ts'
 import type { Machine } from '../replica/machine.ts'
-import type { Rejection } from '../replica/transport/frame-body.ts'
+import type { Rejection } from '../replica/transport/frames/frame-body.ts'
 import { Announcer, CHANGE, NONE } from '../swarm/announce.ts'
-import { COMPLETED, KIND_MASK, LEAVE, PUT, SEEDER, STARTED, WORD_HASH } from '../swarm/change.ts'
-import type { Store } from '../swarm/store.ts'
-import type { Canary } from './place.ts'
+import { COMPLETED, KIND_MASK, LEAVE, PUT, SEEDER, STARTED, WORD_HASH } from '../swarm/table/change.ts'
+import type { Store } from '../swarm/table/store.ts'
+import type { Canary } from './env/host.ts'
 
 /** skip-fsync: the store acknowledges writes without syncing them. */
 export const canaryDisk = (canary: Canary | null, disk: LogDisk): LogDisk => {

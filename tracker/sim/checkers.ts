@@ -3,15 +3,15 @@
 // The first violation is recorded, and the caller decides when to stop.
 
 import { Announcer } from '../swarm/announce.ts'
-import { LEAVE, PUT, SEEDER } from '../swarm/change.ts'
-import { digest, usedBytes } from '../swarm/snapshot.ts'
-import { BUFFER_NAMES, type Store } from '../swarm/store.ts'
+import { LEAVE, PUT, SEEDER } from '../swarm/table/change.ts'
+import { digest, usedBytes } from '../swarm/snapshot/snapshot.ts'
+import { BUFFER_NAMES, type Store } from '../swarm/table/store.ts'
 import type { ChangeRing } from '../threads/ring.ts'
 import { type Change, decode, peerName, type Recorded, ReferenceModel, type Section } from './history.ts'
 import type { ByteTotals } from './passkeys.ts'
-import type { Witness } from './place.ts'
-import type { Trace } from './trace.ts'
-import { ROLES } from './trace.ts'
+import type { Witness } from './env/host.ts'
+import type { Trace } from './env/trace.ts'
+import { ROLES } from './env/trace.ts'
 
 /** One logical client request, across all its retransmissions and recipients. */
 export type Operation = {

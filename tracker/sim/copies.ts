@@ -6,7 +6,7 @@
 import type { VirtualDisk } from '@skep/testing/sim/disk.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import type { Cluster } from './cluster.ts'
-import type { SimulatedNode } from './seat.ts'
+import type { SimulatedNode } from './env/node.ts'
 
 /** Mean interval between disk copies, and the number of copies kept per node. */
 const COPY_MS = 1500

@@ -12,7 +12,7 @@ import {
   EVENT_STARTED,
   encodeRequest,
   type Request,
-} from '@skep/wire/udp-tracker.ts'
+} from '@skep/wire/tracker/udp-tracker.ts'
 import { Cluster } from './cluster.ts'
 import type { Endpoint } from './front-end.ts'
 import { peerName } from './history.ts'

@@ -3,7 +3,7 @@
 // code.
 
 import { crc32 } from 'node:zlib'
-import { tagIn } from '../swarm/accounts.ts'
+import { tagIn } from '../swarm/credentials/accounts.ts'
 import {
   AWAY,
   COMPLETED,
@@ -15,7 +15,7 @@ import {
   SEEDER,
   STARTED,
   WEB,
-} from '../swarm/change.ts'
+} from '../swarm/table/change.ts'
 import {
   BATCH,
   BOOTSTRAP,
@@ -27,8 +27,8 @@ import {
   RESTORE_CHUNK,
   SECTION_WORDS,
 } from '../swarm/entry.ts'
-import { BUCKET_MS } from '../swarm/layout.ts'
-import { Model, type ModelSwarm } from '../swarm/model.ts'
+import { BUCKET_MS } from '../swarm/table/layout.ts'
+import { Model, type ModelSwarm } from '../swarm/reference-model.ts'
 import { Account, type ReportedTotals } from './passkeys.ts'
 
 /** A staged restore is dropped after this much cluster time without a new chunk. */

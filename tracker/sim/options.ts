@@ -3,9 +3,9 @@
 import { availableParallelism } from 'node:os'
 import { parseArgs } from 'node:util'
 import { FAULT_KINDS, type Fault } from './faults.ts'
-import { CANARIES, type Canary } from './place.ts'
+import { CANARIES, type Canary } from './env/host.ts'
 import type { Outcome, RunOptions } from './run.ts'
-import type { EventKind } from './trace.ts'
+import type { EventKind } from './env/trace.ts'
 
 const folded = (names: readonly string[]): string =>
   [names.slice(0, 11), names.slice(11)].map((some) => `\n                   ${some.join(' ')}`).join('')

@@ -3,20 +3,20 @@
 // independently of swarm/accounting.ts.
 
 import type { Random } from '@skep/testing/sim/random.ts'
-import { EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/udp-tracker.ts'
-import { encodePasskey } from '../credentials/passkey.ts'
+import { EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
+import { encodePasskey } from '../frontend/auth/passkey.ts'
 import type { Member } from '../replica/member.ts'
-import { addEntry } from '../swarm/credential-entry.ts'
+import { addEntry } from '../swarm/credentials/credential-entry.ts'
 import {
   CREDENTIALS_FROM,
   credentialKeys,
   credentialNamed,
   PASSKEYS_OFF,
   passkeyMode,
-} from '../swarm/credentials.ts'
+} from '../swarm/credentials/credentials.ts'
 import { settingsEntry } from '../swarm/entry.ts'
-import type { Store } from '../swarm/store.ts'
-import type { NodeEnvironment } from './place.ts'
+import type { Store } from '../swarm/table/store.ts'
+import type { NodeEnvironment } from './env/host.ts'
 
 const NAME = 'crowd'
 /** Time after which every serving member has applied a new setting. */

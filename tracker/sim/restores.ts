@@ -3,11 +3,11 @@
 // restore. Each record is sent as its own chunk, so that a restore has many.
 
 import type { Member } from '../replica/member.ts'
-import type { Directory } from '../replica/membership/directory.ts'
+import type { Directory } from '../replica/directory/directory.ts'
 import { replaceEntry, restoreChunkEntry } from '../swarm/entry.ts'
-import { REPLACED_FROM } from '../swarm/replace.ts'
-import { recordWords, restoreChunksOf } from '../swarm/sheets.ts'
-import type { NodeEnvironment } from './place.ts'
+import { REPLACED_FROM } from '../swarm/snapshot/replace.ts'
+import { recordWords, restoreChunksOf } from '../swarm/snapshot/restore-chunks.ts'
+import type { NodeEnvironment } from './env/host.ts'
 import { raiseClusterVersion } from './upgrade.ts'
 
 type Leader = Pick<Member<unknown>, 'peers' | 'others' | 'propose'>

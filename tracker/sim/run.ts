@@ -6,8 +6,8 @@ import { Random } from '@skep/testing/sim/random.ts'
 import { Cluster } from './cluster.ts'
 import { describePlan, drawPlan, type Fault, Faults } from './faults.ts'
 import { startMember } from './member.ts'
-import type { Canary } from './place.ts'
-import type { EventKind } from './trace.ts'
+import type { Canary } from './env/host.ts'
+import type { EventKind } from './env/trace.ts'
 
 export type RunOptions = {
   readonly seed: number

@@ -8,10 +8,10 @@ import {
   STREAM_BEGIN,
   STREAM_CHUNK,
   STREAM_END,
-} from '../replica/transport/frame.ts'
-import type { Rejection } from '../replica/transport/frame-body.ts'
-import { FrameDecoder } from '../replica/transport/frame-decoder.ts'
-import type { FrameWriter } from '../replica/transport/pen.ts'
+} from '../replica/transport/frames/frame.ts'
+import type { Rejection } from '../replica/transport/frames/frame-body.ts'
+import { FrameDecoder } from '../replica/transport/frames/frame-decoder.ts'
+import type { FrameWriter } from '../replica/transport/frame-writer.ts'
 import { IncomingStreams, OutgoingStreams, type StreamWire } from '../replica/transport/stream.ts'
 import type { StreamBegin, StreamOut, StreamSink } from '../replica/transport/transport.ts'
 

@@ -4,11 +4,11 @@
 
 import type { Random } from '@skep/testing/sim/random.ts'
 import type { Member } from '../replica/member.ts'
-import type { Directory } from '../replica/membership/directory.ts'
-import { nextVersionUpgrade } from '../replica/membership/level.ts'
+import type { Directory } from '../replica/directory/directory.ts'
+import { nextVersionUpgrade } from '../replica/membership/cluster-version.ts'
 import { clusterVersionEntry } from '../swarm/entry.ts'
-import { MAX_CLUSTER_VERSION } from '../swarm/level.ts'
-import type { NodeEnvironment } from './place.ts'
+import { MAX_CLUSTER_VERSION } from '../swarm/table/cluster-version.ts'
+import type { NodeEnvironment } from './env/host.ts'
 
 /** Time by which all replicas are upgraded. */
 const UPGRADED_BY_MS = 7000

@@ -13,7 +13,7 @@ import {
   EVENT_STOPPED,
   encodeRequest,
   type Request,
-} from '@skep/wire/udp-tracker.ts'
+} from '@skep/wire/tracker/udp-tracker.ts'
 import type { Checkers, Operation } from './checkers.ts'
 import type { Endpoint } from './front-end.ts'
 import { peerName } from './history.ts'

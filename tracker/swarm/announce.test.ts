@@ -7,12 +7,12 @@ import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { Announcer, CHANGE, NONE, REFRESH } from './announce.ts'
 import { Apply } from './apply.ts'
-import { COMPLETED, DETAILS, IPV6, LEAVE, PUT, SEEDER, STARTED, WORD_DETAILS, WORD_TAG } from './change.ts'
+import { COMPLETED, DETAILS, IPV6, LEAVE, PUT, SEEDER, STARTED, WORD_DETAILS, WORD_TAG } from './table/change.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from './entry.ts'
-import { allocate, BUCKET_MS, limitsFor } from './layout.ts'
-import { Model } from './model.ts'
-import { DEFAULT_SETTINGS } from './settings.ts'
-import { Store } from './store.ts'
+import { allocate, BUCKET_MS, limitsFor } from './table/layout.ts'
+import { Model } from './reference-model.ts'
+import { DEFAULT_SETTINGS } from './table/settings.ts'
+import { Store } from './table/store.ts'
 
 const RECORD = 24
 const INTERVAL_SECONDS = 120

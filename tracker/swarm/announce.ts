@@ -3,17 +3,17 @@
 // that it has no effect. Readers run concurrently with the writer under a per-swarm seqlock: a read is valid
 // only if the swarm's sequence number was even and did not change.
 
-import { allowed, onAllowList } from './access.ts'
-import { Accounts } from './accounts.ts'
-import { addressClass4, addressClass6, PUBLIC } from './address.ts'
-import * as change from './change.ts'
-import { type Family, sizeOf } from './family.ts'
-import * as layout from './layout.ts'
+import { allowed, onAllowList } from './table/access.ts'
+import { Accounts } from './credentials/accounts.ts'
+import { addressClass4, addressClass6, PUBLIC } from './table/address.ts'
+import * as change from './table/change.ts'
+import { type Family, sizeOf } from './peers/family.ts'
+import * as layout from './table/layout.ts'
 import { OPEN, publicationKind, UNPUBLISHED } from './publications.ts'
-import { lock, type Store } from './store.ts'
-import { refreshWordOf } from './touches.ts'
-import { tagOf } from './twins.ts'
-import { PeerSelector } from './window.ts'
+import { lock, type Store } from './table/store.ts'
+import { refreshWordOf } from './refreshes.ts'
+import { tagOf } from './peers/dual-stack.ts'
+import { PeerSelector } from './peer-selection.ts'
 
 const {
   hasEvent: bearsEvent,
@@ -80,7 +80,7 @@ export class Announcer {
   }
 
   /**
-   * Classifies an announce and builds its response. `words[at..]` is a change record (change.ts). Peers are
+   * Classifies an announce and builds its response. `words[at..]` is a change record (table/change.ts). Peers are
    * written to `out` from 16-bit index `o`: `count4` entries of 3 elements, then `count6` entries of 9.
    * `families` is 1 for IPv4, 2 for IPv6 and 3 for both. The response is valid only if the result is NONE or
    * REFRESH.

@@ -5,9 +5,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Apply } from './apply.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from './entry.ts'
-import { allocate, C_BATCHES, limitsFor } from './layout.ts'
-import { DEFAULT_SETTINGS } from './settings.ts'
-import { Store } from './store.ts'
+import { allocate, C_BATCHES, limitsFor } from './table/layout.ts'
+import { DEFAULT_SETTINGS } from './table/settings.ts'
+import { Store } from './table/store.ts'
 
 const MEMBER = 2 ** 40 + 5
 

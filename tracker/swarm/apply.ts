@@ -2,10 +2,10 @@
 // it is deterministic, so the same entries produce the same bytes on every member. Peers expire here too,
 // based on the time in the entries.
 
-import { type AccessList, changeAccess } from './access.ts'
-import { AWAY, IPV6, KIND_MASK, LEAVE, loggedWords } from './change.ts'
-import { WINDOW_MS } from './connection-id.ts'
-import type { CredentialChange } from './credential-entry.ts'
+import { type AccessList, changeAccess } from './table/access.ts'
+import { AWAY, IPV6, KIND_MASK, LEAVE, loggedWords } from './table/change.ts'
+import { WINDOW_MS } from './credentials/connection-id.ts'
+import type { CredentialChange } from './credentials/credential-entry.ts'
 import {
   ACCESS,
   BATCH,
@@ -32,9 +32,9 @@ import {
   settingsOf,
 } from './entry.ts'
 import { sweep } from './expiry.ts'
-import { KEYED_FROM } from './hashing.ts'
-import { closeSocketOwner, removeSocketOwners, renewSocketOwner } from './homes.ts'
-import { Issuing } from './issuing.ts'
+import { KEYED_FROM } from './table/hashing.ts'
+import { closeSocketOwner, removeSocketOwners, renewSocketOwner } from './peers/socket-owners.ts'
+import { Issuing } from './credentials/issuing.ts'
 import {
   BATCH_MEMBERS,
   BUCKET_MS,
@@ -49,13 +49,13 @@ import {
   C_RESTORED,
   C_TIME,
   MAGIC,
-} from './layout.ts'
-import { MAX_CLUSTER_VERSION as KNOWN_LEVEL, LevelUnknown } from './level.ts'
-import { changeNetworks } from './networks.ts'
+} from './table/layout.ts'
+import { MAX_CLUSTER_VERSION as KNOWN_LEVEL, LevelUnknown } from './table/cluster-version.ts'
+import { changeNetworks } from './table/networks.ts'
 import { publicationWords } from './publications.ts'
-import { MAX_PREFETCH_BATCH, ReadAhead } from './read-ahead.ts'
-import { rehash } from './rehash.ts'
-import { replaceSwarms } from './replace.ts'
+import { MAX_PREFETCH_BATCH, ReadAhead } from './prefetch.ts'
+import { rehash } from './snapshot/rehash.ts'
+import { replaceSwarms } from './snapshot/replace.ts'
 import {
   DEFAULT_SETTINGS,
   readSettings,
@@ -63,12 +63,12 @@ import {
   settingsAt,
   validateSettings,
   writeSettings,
-} from './settings.ts'
-import { Staging } from './staging.ts'
-import type { Store } from './store.ts'
+} from './table/settings.ts'
+import { Staging } from './snapshot/staging.ts'
+import type { Store } from './table/store.ts'
 import { Table } from './table.ts'
-import { FIRST_LEVEL } from './torrent-index.ts'
-import { unpackRefreshes } from './touches.ts'
+import { FIRST_LEVEL } from './peers/torrent-index.ts'
+import { unpackRefreshes } from './refreshes.ts'
 
 /** Maximum advance of cluster time per entry, in milliseconds. */
 export const MAX_STEP_MS = 2000

@@ -24,8 +24,8 @@
 
 import { test } from 'node:test'
 import { type Case, integerOption, runCases } from '@skep/testing/datadriven.ts'
-import { parseIPv4, parseIPv6 } from '@skep/wire/ip.ts'
-import { type AccessOperation, ALLOW, DENY } from './access.ts'
+import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
+import { type AccessOperation, ALLOW, DENY } from './table/access.ts'
 import { Announcer } from './announce.ts'
 import { Apply } from './apply.ts'
 import {
@@ -40,15 +40,15 @@ import {
   STARTED,
   WORD_DETAILS,
   WORD_PASSKEY,
-} from './change.ts'
-import { addEntry, revokeEntry } from './credential-entry.ts'
-import { type Credential, credentialNamed, credentialsOf } from './credentials.ts'
+} from './table/change.ts'
+import { addEntry, revokeEntry } from './credentials/credential-entry.ts'
+import { type Credential, credentialNamed, credentialsOf } from './credentials/credentials.ts'
 import { accessEntry, BatchWriter, batchEntry, bootstrapEntry, settingsEntry } from './entry.ts'
-import { memberAt } from './homes.ts'
-import { allocate, limitsFor, PAGE } from './layout.ts'
+import { memberAt } from './peers/socket-owners.ts'
+import { allocate, limitsFor, PAGE } from './table/layout.ts'
 import { publicationRecord, readPublication } from './publications.ts'
-import { DEFAULT_SETTINGS } from './settings.ts'
-import { Store } from './store.ts'
+import { DEFAULT_SETTINGS } from './table/settings.ts'
+import { Store } from './table/store.ts'
 import { WebAnnouncer, webRecord } from './web-announce.ts'
 
 const DECISION_NAMES = ['none', 'refresh', 'change', 'denied', 'busy']

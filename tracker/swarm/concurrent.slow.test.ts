@@ -4,11 +4,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
 import { Apply } from './apply.ts'
-import { LEAVE, PUT, SEEDER } from './change.ts'
+import { LEAVE, PUT, SEEDER } from './table/change.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from './entry.ts'
-import { allocate, limitsFor, type StoreBuffers } from './layout.ts'
-import { DEFAULT_SETTINGS } from './settings.ts'
-import { Store } from './store.ts'
+import { allocate, limitsFor, type StoreBuffers } from './table/layout.ts'
+import { DEFAULT_SETTINGS } from './table/settings.ts'
+import { Store } from './table/store.ts'
 
 /**
  * Source of the reader thread. Peer n has address 1.(low byte of n).(high byte of n).0 and port n, so a torn

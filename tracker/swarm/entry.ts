@@ -6,23 +6,23 @@
 //   BATCH          word 3: number of sections, then the sections
 //     section      member ID (low, high), incarnation, batch number, total words, number of parts
 //     part         producer | type << 16, first sequence, count, payload words, then the payload
-//     payload      type 0: change records (change.ts)
-//                  type 1: packed refreshes (touches.ts)
+//     payload      type 0: change records (table/change.ts)
+//                  type 1: packed refreshes (refreshes.ts)
 //                  type 2: publications (publications.ts), from cluster version 3
-//   RESTORE_CHUNK  word 3: chunk number from 0; words 4-5: restore ID; then the chunk (sheets.ts)
+//   RESTORE_CHUNK  word 3: chunk number from 0; words 4-5: restore ID; then the chunk (snapshot/restore-chunks.ts)
 //   REPLACE        word 3: number of chunks; words 4-5: restore ID
 //                  word 6: 1 to replace only an empty table
 //   ACCESS         word 3: list | operation << 8; word 4: revision; then five words per info_hash
 //   NETWORKS       word 3: operation; word 4: revision; then five words per network
 //   other kinds    word 3: length in bytes, then JSON (these are rare, and JSON is easy to extend)
 //
-// RESTORE_CHUNK and REPLACE require cluster version 3. Credential entries are built in credential-entry.ts.
+// RESTORE_CHUNK and REPLACE require cluster version 3. Credential entries are built in credentials/credential-entry.ts.
 
-import type { AccessList, AccessOperation } from './access.ts'
-import { compact, loggedWords } from './change.ts'
-import type { Limits } from './layout.ts'
-import type { Settings } from './settings.ts'
-import { MAX_REFRESH_BYTES, PADDING, packRefreshes } from './touches.ts'
+import type { AccessList, AccessOperation } from './table/access.ts'
+import { compact, loggedWords } from './table/change.ts'
+import type { Limits } from './table/layout.ts'
+import type { Settings } from './table/settings.ts'
+import { MAX_REFRESH_BYTES, PADDING, packRefreshes } from './refreshes.ts'
 
 export const BATCH = 1
 export const SETTINGS = 2
@@ -252,7 +252,7 @@ export function accessEntry(
   return bytes
 }
 
-/** Like `accessEntry`, for the denied networks. Each network has 20 bytes (wire/network.ts). */
+/** Like `accessEntry`, for the denied networks. Each network has 20 bytes (wire/net/network.ts). */
 export function networksEntry(
   operation: AccessOperation,
   revision: number,

@@ -1,12 +1,12 @@
 // Expires inactive peers. For each second of cluster time, the state machine checks a bounded share of the
 // torrents, so every member removes the same peers at the same log entry.
 
-import { allowed } from './access.ts'
-import { type Family, formOf, sizeOf } from './family.ts'
-import { expireSocketOwners, sweptRound } from './homes.ts'
-import { BUCKET_MS, C_BUCKET, C_SETTINGS, C_SWEEP, C_TORRENT_TOP, PAGE, RECORD, T_STATE } from './layout.ts'
-import { WHOLE } from './pages.ts'
-import type { Store } from './store.ts'
+import { allowed } from './table/access.ts'
+import { type Family, formOf, sizeOf } from './peers/family.ts'
+import { expireSocketOwners, sweptRound } from './peers/socket-owners.ts'
+import { BUCKET_MS, C_BUCKET, C_SETTINGS, C_SWEEP, C_TORRENT_TOP, PAGE, RECORD, T_STATE } from './table/layout.ts'
+import { WHOLE } from './peers/pages.ts'
+import type { Store } from './table/store.ts'
 import type { Table } from './table.ts'
 import { hasWeb, isOrphaned, removeWeb, webSetAt } from './web-peers.ts'
 

@@ -3,11 +3,11 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { bootstrappedTable } from './born.case.ts'
-import { PUT, WORD_ADDRESS, WORD_HASH, WORD_TAG } from './change.ts'
-import { mixInto } from './hashing.ts'
-import { limitsFor } from './layout.ts'
-import { filledParts } from './snapshot.ts'
+import { bootstrappedTable } from './bootstrap.case.ts'
+import { PUT, WORD_ADDRESS, WORD_HASH, WORD_TAG } from './table/change.ts'
+import { mixInto } from './table/hashing.ts'
+import { limitsFor } from './table/layout.ts'
+import { filledParts } from './snapshot/snapshot.ts'
 import { Table } from './table.ts'
 
 const PAGE_BYTES = 4096

@@ -2,9 +2,9 @@
 // that replica/ expects structurally, so neither imports the other.
 
 import { Apply, type ApplyEvents } from './apply.ts'
-import { isStaged, Restorer, takeSnapshot } from './snapshot.ts'
-import { type ReadLog, Staging } from './staging.ts'
-import type { Store } from './store.ts'
+import { isStaged, Restorer, takeSnapshot } from './snapshot/snapshot.ts'
+import { type ReadLog, Staging } from './snapshot/staging.ts'
+import type { Store } from './table/store.ts'
 
 export class SwarmMachine {
   private readonly store: Store

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { Apply } from './apply.ts'
-import { LEAVE, PUT } from './change.ts'
+import { LEAVE, PUT } from './table/change.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from './entry.ts'
 import {
   allocate,
@@ -14,7 +14,7 @@ import {
   type Limits,
   limitsFor,
   RECORD,
-} from './layout.ts'
+} from './table/layout.ts'
 import {
   MAX_PUBLICATION_NAME_BYTES,
   type Publication,
@@ -22,10 +22,10 @@ import {
   publicationWords,
   readPublication,
 } from './publications.ts'
-import { DEFAULT_SETTINGS } from './settings.ts'
-import { digest, Restorer, takeSnapshot } from './snapshot.ts'
-import { rehashSnapshot } from './snapshot-keys.ts'
-import { Store } from './store.ts'
+import { DEFAULT_SETTINGS } from './table/settings.ts'
+import { digest, Restorer, takeSnapshot } from './snapshot/snapshot.ts'
+import { rehashSnapshot } from './snapshot/snapshot-keys.ts'
+import { Store } from './table/store.ts'
 
 const LIMITS = { ...limitsFor(8 << 20, false), publications: 40 }
 

@@ -22,8 +22,8 @@ import {
   publicationBlocks,
   RECORD,
   T_PUBLICATION,
-} from './layout.ts'
-import { bufferNumber, type Store } from './store.ts'
+} from './table/layout.ts'
+import { bufferNumber, type Store } from './table/store.ts'
 
 /** First cluster version that supports publications. */
 export const PUBLICATIONS_FROM = 3
@@ -184,7 +184,7 @@ export function publicationKind(store: Store, k: number): number {
   return word === undefined ? UNPUBLISHED : (word & PRIVATE) === 0 ? OPEN : CLOSED
 }
 
-/** Copies a publication into a table that has no readers yet (copy.ts). */
+/** Copies a publication into a table that has no readers yet (snapshot/copy.ts). */
 export function copyPublication(from: Store, k: number, to: Store, at: number): void {
   const read = readPublication(from, k)
   if (read === null) return

@@ -1,9 +1,9 @@
 // Reads a torrent's counts and publication for listings, concurrently with the writer. A read is either
 // consistent or fails, and allocates nothing inside the seqlock.
 
-import { RECORD, T_COMPLETED, T_SEQUENCE, T_STATE } from './layout.ts'
+import { RECORD, T_COMPLETED, T_SEQUENCE, T_STATE } from './table/layout.ts'
 import { READ_WORDS, readWords } from './publications.ts'
-import { lock, type Store } from './store.ts'
+import { lock, type Store } from './table/store.ts'
 
 /** Maximum number of read attempts on a swarm that keeps changing. */
 const MAX_READ_TRIES = 64

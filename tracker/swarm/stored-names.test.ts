@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { addEntry, revokeEntry } from './credential-entry.ts'
+import { addEntry, revokeEntry } from './credentials/credential-entry.ts'
 import { bootstrapEntry, readBootstrapRecord, settingsEntry } from './entry.ts'
-import { limitsFor } from './layout.ts'
-import { DEFAULT_SETTINGS } from './settings.ts'
+import { limitsFor } from './table/layout.ts'
+import { DEFAULT_SETTINGS } from './table/settings.ts'
 
 const payload = (entry: Uint8Array): string => /\{".*\}/.exec(Buffer.from(entry).toString('latin1'))![0]
 

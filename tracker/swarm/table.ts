@@ -3,20 +3,20 @@
 // modification of a swarm happens under that swarm's seqlock. announce.ts classifies requests before they are
 // logged.
 
-import { allowed } from './access.ts'
-import { Accounting } from './accounting.ts'
-import { tagIn } from './accounts.ts'
-import { addressClass4, addressClass6, PUBLIC } from './address.ts'
-import * as change from './change.ts'
-import { PASSKEYS_OFF, passkeyMode } from './credentials.ts'
-import { type Family, sizeOf } from './family.ts'
-import { openSocketOwner, socketOwnerBit } from './homes.ts'
-import * as layout from './layout.ts'
+import { allowed } from './table/access.ts'
+import { Accounting } from './credentials/accounting.ts'
+import { tagIn } from './credentials/accounts.ts'
+import { addressClass4, addressClass6, PUBLIC } from './table/address.ts'
+import * as change from './table/change.ts'
+import { PASSKEYS_OFF, passkeyMode } from './credentials/credentials.ts'
+import { type Family, sizeOf } from './peers/family.ts'
+import { openSocketOwner, socketOwnerBit } from './peers/socket-owners.ts'
+import * as layout from './table/layout.ts'
 import { freePublication, isByToken, mayPublish, writePublication } from './publications.ts'
-import { bufferNumber, lock, type Store } from './store.ts'
-import { insertIndex, removeIndex } from './torrent-index.ts'
-import { REFRESH_IPV6, refreshedUnit, refreshWordOf } from './touches.ts'
-import { type Found, findTagged, forgetTag, rememberTag, tagOf } from './twins.ts'
+import { bufferNumber, lock, type Store } from './table/store.ts'
+import { insertIndex, removeIndex } from './peers/torrent-index.ts'
+import { REFRESH_IPV6, refreshedUnit, refreshWordOf } from './refreshes.ts'
+import { type Found, findTagged, forgetTag, rememberTag, tagOf } from './peers/dual-stack.ts'
 import { clearWeb, hasWeb, putWeb, releaseOwner, removeWeb } from './web-peers.ts'
 
 const { COMPLETED, DETAIL_WORDS, DETAILS, IPV6, SEEDER, WEB } = change
@@ -69,7 +69,7 @@ export class Table {
   }
 
   /**
-   * Stores or updates the peer of the logged record at words[at..] (change.ts). Does nothing if it may not be
+   * Stores or updates the peer of the logged record at words[at..] (table/change.ts). Does nothing if it may not be
    * stored. `guess` is a hint for `Store.torrent`.
    */
   put(words: Int32Array, at: number, guess = -1): void {
@@ -306,7 +306,7 @@ export class Table {
   }
 
   /**
-   * Applies a refresh word (touches.ts). A stale one is dropped. The peer's next announce makes up for it,
+   * Applies a refresh word (refreshes.ts). A stale one is dropped. The peer's next announce makes up for it,
    * because a peer lives for at least two intervals.
    */
   touch(word: number): void {

@@ -4,12 +4,12 @@
 // periodically (`touchOf`).
 
 import { Announcer, CHANGE, NONE } from './announce.ts'
-import { IPV6, KIND_MASK, LEAVE, type PUT, SEEDER, WEB, WORD_HASH, WORD_TAG } from './change.ts'
-import { sizeOf } from './family.ts'
-import { socketOwnerBit } from './homes.ts'
-import { BUCKET_MS, C_BUCKET, E_WEB_LEECHERS } from './layout.ts'
-import type { Store } from './store.ts'
-import { refreshWordOf } from './touches.ts'
+import { IPV6, KIND_MASK, LEAVE, type PUT, SEEDER, WEB, WORD_HASH, WORD_TAG } from './table/change.ts'
+import { sizeOf } from './peers/family.ts'
+import { socketOwnerBit } from './peers/socket-owners.ts'
+import { BUCKET_MS, C_BUCKET, E_WEB_LEECHERS } from './table/layout.ts'
+import type { Store } from './table/store.ts'
+import { refreshWordOf } from './refreshes.ts'
 import { firstBytesOf, isOtherPeer, ownersOf, webSetAt } from './web-peers.ts'
 
 /** Maximum number of peers in one result. */
@@ -35,7 +35,7 @@ export class WebAnnouncer extends Announcer {
   found = 0
   /** Their peer_ids, 20 bytes each. */
   readonly peerIds = new Uint8Array(MAX_OFFER_PEERS * 20)
-  /** For each peer, the bit mask of the replicas that own a socket of it (homes.ts). */
+  /** For each peer, the bit mask of the replicas that own a socket of it (peers/socket-owners.ts). */
   readonly homes = new Uint16Array(MAX_OFFER_PEERS)
   private readonly handles = new Int32Array(MAX_OFFER_PEERS)
   private readonly keys = new Uint16Array(MAX_OFFER_PEERS * 9)

@@ -1,10 +1,10 @@
 // Write side of WebSocket (WebRTC) peers in the swarm table. They are keyed by peer_id and stored in two sets
 // of their own, which share the pages of the IPv6 peers. A browser is one peer even if it is connected to
-// several replicas. It has one owner bit per replica (homes.ts) and is removed with the last one. UDP and
+// several replicas. It has one owner bit per replica (peers/socket-owners.ts) and is removed with the last one. UDP and
 // HTTP responses never contain these peers, but include them in the counts.
 
-import { COMPLETED, DETAIL_WORDS, DETAILS, SEEDER } from './change.ts'
-import { type Family, sizeOf } from './family.ts'
+import { COMPLETED, DETAIL_WORDS, DETAILS, SEEDER } from './table/change.ts'
+import { type Family, sizeOf } from './peers/family.ts'
 import {
   C_BUCKET,
   C_LIVE_OWNERS,
@@ -13,8 +13,8 @@ import {
   E_WEB_SEEDERS,
   T_COMPLETED,
   T_EMPTY_SINCE,
-} from './layout.ts'
-import type { Store } from './store.ts'
+} from './table/layout.ts'
+import type { Store } from './table/store.ts'
 
 /** Offsets in a unit, in 16-bit elements, of the fields after the key and the timestamp. */
 const FIRST_BYTES = 10

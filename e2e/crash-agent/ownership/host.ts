@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { Remote } from '@skep/testing/harness/agent-client.ts'
 import { freePorts, logTail, type Program, startProgram } from '@skep/testing/harness/processes.ts'
 import { environment } from '@skep/testing/harness/tracker.ts'
-import type { TorrentRow } from '@skep/wire/control.ts'
+import type { TorrentRow } from '@skep/wire/agent/control.ts'
 
 const COMPILE_CACHE = join(import.meta.dirname, '../../../node_modules/.cache/compiled')
 /** The agent accepts 64 concurrent commands per connection. */

@@ -14,8 +14,8 @@ import {
   testTorrent,
 } from '@skep/agent/seeder.case.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { type Bencode, decode } from '@skep/wire/bencode.ts'
-import type { TorrentRow } from '@skep/wire/control.ts'
+import { type Bencode, decode } from '@skep/wire/bittorrent/bencode.ts'
+import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { type Directories, type Host, Interrupted, Rejected, TIMEOUT_MS } from './host.ts'
 import { lstat, UserFiles } from './user-files.ts'
 

@@ -2,9 +2,9 @@
 // receives mutated queries and responses must send only valid bencode within the datagram size limit.
 
 import { isDeepStrictEqual } from 'node:util'
-import { Node } from '@skep/agent/finding/dht/node.ts'
+import { Node } from '@skep/agent/discovery/dht/node.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
-import { decode } from '@skep/wire/bencode.ts'
+import { decode } from '@skep/wire/bittorrent/bencode.ts'
 import {
   type DhtQuery,
   decodeDht,
@@ -14,7 +14,7 @@ import {
   encodeQuery,
   MAX_DHT_DATAGRAM_BYTES,
   type NodeInfo,
-} from '@skep/wire/dht.ts'
+} from '@skep/wire/bittorrent/dht.ts'
 import { mutateBytes, pooled, randomBytes } from './mutate.ts'
 import { type FuzzTarget, target } from './parsers.ts'
 

@@ -2,10 +2,10 @@
 // Accepted messages must be well formed, and the mDNS responder's output must be encodable.
 
 import type { Random } from '@skep/testing/sim/random.ts'
-import { Findings } from '@skep/tracker/multicast/dns-sd/findings.ts'
+import { Findings } from '@skep/tracker/multicast/dns-sd/resolver.ts'
 import { Responder } from '@skep/tracker/multicast/dns-sd/responder.ts'
-import { type DnsMessage, decodeDns, encodeDns, labelsOf, MDNS_PORT } from '@skep/wire/dns.ts'
-import { decodeLocalAnnounce, encodeLocalAnnounce, MAX_LSD_BYTES } from '@skep/wire/lsd.ts'
+import { type DnsMessage, decodeDns, encodeDns, labelsOf, MDNS_PORT } from '@skep/wire/net/dns.ts'
+import { decodeLocalAnnounce, encodeLocalAnnounce, MAX_LSD_BYTES } from '@skep/wire/bittorrent/lsd.ts'
 import { mutateBytes } from './mutate.ts'
 import { type FuzzTarget, target } from './parsers.ts'
 

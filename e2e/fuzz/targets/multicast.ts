@@ -2,8 +2,8 @@
 // and a decoded neighbor message must survive an encode/decode round trip.
 
 import type { Random } from '@skep/testing/sim/random.ts'
-import { DISCOVERY_QUERY_BYTES, decodeDiscovered, encodeDiscovered } from '@skep/wire/discovery.ts'
-import { decodeNeighbour, encodeNeighbour, type SealingKey } from '@skep/wire/neighbour.ts'
+import { DISCOVERY_QUERY_BYTES, decodeDiscovered, encodeDiscovered } from '@skep/wire/tracker/discovery.ts'
+import { decodeNeighbour, encodeNeighbour, type SealingKey } from '@skep/wire/tracker/neighbor.ts'
 import { mutateBytes, randomBytes } from './mutate.ts'
 import { type FuzzTarget, target } from './parsers.ts'
 

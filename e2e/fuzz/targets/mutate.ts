@@ -1,7 +1,7 @@
 // Seeded mutators for bytes and text, and generators of valid inputs, for the fuzz targets.
 
 import type { Random } from '@skep/testing/sim/random.ts'
-import { encodeRequest, encodeUrlData } from '@skep/wire/udp-tracker.ts'
+import { encodeRequest, encodeUrlData } from '@skep/wire/tracker/udp-tracker.ts'
 
 /** Boundary values that tend to break arithmetic on lengths and counts. */
 const EDGES = [0, 1, 0x7f, 0x80, 0xff, 0x7fff, 0x8000, 0xffff, 0x7fffffff, 0x80000000, 0xffffffff]

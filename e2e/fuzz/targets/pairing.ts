@@ -1,11 +1,11 @@
 // Fuzz targets for the agent's control port: pairing requests, pairing codes, commands and a hand-edited
 // device list. Pairing must succeed only with the correct code.
 
-import { Pairing } from '@skep/agent/control/pairing.ts'
-import { readDevices } from '@skep/agent/devices.ts'
+import { Pairing } from '@skep/agent/api/auth/pairing.ts'
+import { readDevices } from '@skep/agent/startup/devices.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
-import { readCommand } from '@skep/wire/control.ts'
-import { formatPairingCode, pairingCode, readPairingCode, readPairingRequest } from '@skep/wire/pairing.ts'
+import { readCommand } from '@skep/wire/agent/control.ts'
+import { formatPairingCode, pairingCode, readPairingCode, readPairingRequest } from '@skep/wire/agent/pairing.ts'
 import { mutateText, randomBytes } from './mutate.ts'
 import { type FuzzTarget, target } from './parsers.ts'
 

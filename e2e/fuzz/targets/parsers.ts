@@ -3,30 +3,30 @@
 
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
-import { layer } from '@skep/cli/layers.ts'
+import { layer } from '@skep/cli/options/layers.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
-import { readInfoHashes } from '@skep/tracker/access/info-hash-list.ts'
+import { readInfoHashes } from '@skep/tracker/admin/access/info-hash-list.ts'
 import { TABLE } from '@skep/tracker/config/table.ts'
-import { AnnounceQuery, ScrapeQuery } from '@skep/tracker/http/query.ts'
-import { readPeers } from '@skep/tracker/opening/peers-file.ts'
-import { fuzzBench, fuzzDatagram } from '@skep/tracker/udp/fuzz.ts'
-import { type Bencode, decode, type Encodable, encode } from '@skep/wire/bencode.ts'
-import { decodePeers } from '@skep/wire/compact.ts'
+import { AnnounceQuery, ScrapeQuery } from '@skep/tracker/frontend/http/query.ts'
+import { readPeers } from '@skep/tracker/server/startup/peers-file.ts'
+import { fuzzBench, fuzzDatagram } from '@skep/tracker/frontend/udp/fuzz.ts'
+import { type Bencode, decode, type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
+import { decodePeers } from '@skep/wire/bittorrent/compact.ts'
 import {
   announceQuery,
   decodeAnnounceReply,
   decodeScrapeReply,
   encodeAnnounceReply,
   encodeScrapeReply,
-} from '@skep/wire/http-tracker.ts'
-import { readMetainfo } from '@skep/wire/metainfo.ts'
-import { mappedAddress, ProxyHeader, writeProxyV2, writeSpp } from '@skep/wire/proxy-header.ts'
+} from '@skep/wire/tracker/http-tracker.ts'
+import { readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
+import { mappedAddress, ProxyHeader, writeProxyV2, writeSpp } from '@skep/wire/net/proxy-header.ts'
 import {
   decodeRequest,
   decodeUdpResponse,
   encodeUdpResponse,
   type UdpResponse,
-} from '@skep/wire/udp-tracker.ts'
+} from '@skep/wire/tracker/udp-tracker.ts'
 import { mutateBytes, mutateText, randomBytes, validRequests } from './mutate.ts'
 
 /** Maximum size of a generated datagram. */

@@ -1,9 +1,9 @@
 // Fuzz targets for peer connections: the message stream, handshakes, extension messages (BEP 10) and the MSE
 // handshake. The stream decoder must produce the same events however the bytes are split into chunks.
 
-import { MseInitiator, MseReceiver } from '@skep/agent/net/encryption/agreeing.ts'
-import { KeyPair, type Keys } from '@skep/agent/net/encryption/keys.ts'
-import type { PeerTransport } from '@skep/agent/net/messenger.ts'
+import { MseInitiator, MseReceiver } from '@skep/agent/peer/encryption/mse-handshake.ts'
+import { KeyPair, type Keys } from '@skep/agent/peer/encryption/keys.ts'
+import type { PeerTransport } from '@skep/agent/peer/transport.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import {
   decodeExtendedHandshake,
@@ -12,7 +12,7 @@ import {
   encodeExtendedHandshake,
   encodeMetadata,
   encodePex,
-} from '@skep/wire/extensions.ts'
+} from '@skep/wire/bittorrent/extensions.ts'
 import {
   decodeHandshake,
   encodeBlockHead,
@@ -21,7 +21,7 @@ import {
   encodeShort,
   MESSAGE,
   PeerDecoder,
-} from '@skep/wire/peer-wire.ts'
+} from '@skep/wire/bittorrent/peer-wire.ts'
 import { mutateBytes, pooled, randomBytes } from './mutate.ts'
 import { type FuzzTarget, target } from './parsers.ts'
 

@@ -2,12 +2,12 @@
 // a table whose own chunks are valid.
 
 import type { Random } from '@skep/testing/sim/random.ts'
-import { bootstrappedTable } from '@skep/tracker/swarm/born.case.ts'
-import { IPV6, PUT, SEEDER } from '@skep/tracker/swarm/change.ts'
+import { bootstrappedTable } from '@skep/tracker/swarm/bootstrap.case.ts'
+import { IPV6, PUT, SEEDER } from '@skep/tracker/swarm/table/change.ts'
 import { BatchWriter, batchEntry, replaceEntry, restoreChunkEntry } from '@skep/tracker/swarm/entry.ts'
-import { limitsFor } from '@skep/tracker/swarm/layout.ts'
+import { limitsFor } from '@skep/tracker/swarm/table/layout.ts'
 import { publicationRecord } from '@skep/tracker/swarm/publications.ts'
-import { RestoreChunkValidator, restoreChunksOf } from '@skep/tracker/swarm/sheets.ts'
+import { RestoreChunkValidator, restoreChunksOf } from '@skep/tracker/swarm/snapshot/restore-chunks.ts'
 import { mutateBytes } from './mutate.ts'
 import { type FuzzTarget, target } from './parsers.ts'
 

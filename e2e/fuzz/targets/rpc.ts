@@ -4,11 +4,11 @@
 import { create, fromBinary, fromJsonString, toBinary } from '@bufbuild/protobuf'
 import { createValidator } from '@bufbuild/protovalidate'
 import type { Random } from '@skep/testing/sim/random.ts'
-import { bodyOf } from '@skep/tracker/http/body.ts'
-import { endOfHead, readHead } from '@skep/tracker/http/head.ts'
-import { MAX_CALL_BYTES } from '@skep/tracker/http/service.ts'
-import { BadToken, Pages } from '@skep/tracker/listing/pages.ts'
-import { rowText, World } from '@skep/tracker/listing/world.case.ts'
+import { bodyOf } from '@skep/tracker/frontend/http/body.ts'
+import { endOfHead, readHead } from '@skep/tracker/frontend/http/head.ts'
+import { MAX_CALL_BYTES } from '@skep/tracker/frontend/http/service.ts'
+import { BadToken, Pages } from '@skep/tracker/frontend/listing/pages.ts'
+import { rowText, World } from '@skep/tracker/frontend/listing/world.case.ts'
 import {
   AnnounceRequestSchema,
   ListSwarmsRequestSchema,

@@ -2,17 +2,17 @@
 // must wait at least 10 seconds before announcing again, complete each request exactly once, and show users
 // only one line of printable text.
 
-import { hostPortOf } from '@skep/agent/finding/reach.ts'
-import { httpReply } from '@skep/agent/finding/trackers/announce.ts'
-import { Hosts } from '@skep/agent/finding/trackers/hosts.ts'
-import { Tiers } from '@skep/agent/finding/trackers/tiers.ts'
-import { type Outcome, UdpRequests } from '@skep/agent/finding/trackers/udp-requests.ts'
+import { hostPortOf } from '@skep/agent/discovery/address-policy.ts'
+import { httpReply } from '@skep/agent/discovery/trackers/announce.ts'
+import { Hosts } from '@skep/agent/discovery/trackers/hosts.ts'
+import { Tiers } from '@skep/agent/discovery/trackers/tiers.ts'
+import { type Outcome, UdpRequests } from '@skep/agent/discovery/trackers/udp-requests.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
-import { publicUrl, skepPasskeyOf } from '@skep/wire/announce-url.ts'
-import { decode, type Encodable, encode } from '@skep/wire/bencode.ts'
-import { encodeAnnounceReply, encodeFailureReply } from '@skep/wire/http-tracker.ts'
-import { applyTrackerRecord, readTrackerRecord } from '@skep/wire/tracker-records.ts'
-import { decodeRequest, encodeUdpResponse, type UdpResponse } from '@skep/wire/udp-tracker.ts'
+import { publicUrl, skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
+import { decode, type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
+import { encodeAnnounceReply, encodeFailureReply } from '@skep/wire/tracker/http-tracker.ts'
+import { applyTrackerRecord, readTrackerRecord } from '@skep/wire/tracker/tracker-records.ts'
+import { decodeRequest, encodeUdpResponse, type UdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { mutateBytes, mutateText } from './mutate.ts'
 import { type FuzzTarget, target } from './parsers.ts'
 

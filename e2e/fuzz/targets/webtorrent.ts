@@ -2,11 +2,11 @@
 // replicas through the tracker logic and a real peer table. The WebSocket library is not involved.
 
 import type { Random } from '@skep/testing/sim/random.ts'
-import { PresentedCredential } from '@skep/tracker/credentials/shown.ts'
-import { LocalReplica, MEMBER } from '@skep/tracker/http/local.case.ts'
-import { webCounts } from '@skep/tracker/ws/counters.ts'
-import { type Browser, BrowserRegistry, type Client } from '@skep/tracker/ws/roll.ts'
-import { WebTracker } from '@skep/tracker/ws/tracker.ts'
+import { PresentedCredential } from '@skep/tracker/frontend/auth/presented-credential.ts'
+import { LocalReplica, MEMBER } from '@skep/tracker/frontend/http/local.case.ts'
+import { webCounts } from '@skep/tracker/frontend/ws/counters.ts'
+import { type Browser, BrowserRegistry, type Client } from '@skep/tracker/frontend/ws/peer-registry.ts'
+import { WebTracker } from '@skep/tracker/frontend/ws/tracker.ts'
 import { mutateBytes, mutateText } from './mutate.ts'
 import { type FuzzTarget, target } from './parsers.ts'
 

@@ -2,7 +2,7 @@
 // info hash alone. The first agent must still seed after its pod is replaced. Both agents find the tracker
 // through its Service.
 
-import type { TrackerRow } from '@skep/wire/control.ts'
+import type { TrackerRow } from '@skep/wire/agent/control.ts'
 import { ctl } from './certificates.ts'
 import {
   NAMESPACE,

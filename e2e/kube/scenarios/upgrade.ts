@@ -3,7 +3,7 @@
 // from what the replicas report.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { MAX_CLUSTER_VERSION } from '../../../tracker/swarm/level.ts'
+import { MAX_CLUSTER_VERSION } from '../../../tracker/swarm/table/cluster-version.ts'
 import type { Outside } from '../clients/external-process.ts'
 import {
   CLUSTER,

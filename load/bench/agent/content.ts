@@ -3,7 +3,7 @@
 import { createHash, hash as hashOnce, randomFillSync } from 'node:crypto'
 import { closeSync, openSync, rmSync, statfsSync, writeFileSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
-import { encode } from '@skep/wire/bencode.ts'
+import { encode } from '@skep/wire/bittorrent/bencode.ts'
 
 export type Content = {
   readonly name: string

@@ -4,8 +4,8 @@
 
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { encode } from '@skep/wire/bencode.ts'
-import { encodePeers, type Peer } from '@skep/wire/compact.ts'
+import { encode } from '@skep/wire/bittorrent/bencode.ts'
+import { encodePeers, type Peer } from '@skep/wire/bittorrent/compact.ts'
 
 const INTERVAL_SECONDS = 1800
 /** Maximum number of peers in a response. It must cover the largest simulated swarm. */

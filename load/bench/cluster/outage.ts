@@ -5,7 +5,7 @@
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { decodeUdpResponse, EVENT_STARTED, encodeRequest } from '@skep/wire/udp-tracker.ts'
+import { decodeUdpResponse, EVENT_STARTED, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 import { median } from '../../stats/table.ts'
 import type { ClusterSettings } from './measurements.ts'
 import {

@@ -5,8 +5,8 @@
 
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
-import { parseIPv4 } from '@skep/wire/ip.ts'
-import { CONNECT } from '@skep/wire/udp-tracker.ts'
+import { parseIPv4 } from '@skep/wire/net/ip.ts'
+import { CONNECT } from '@skep/wire/tracker/udp-tracker.ts'
 import { type Model, sizeOf } from '../../generator/model.ts'
 import { type Random, seeded } from '../../generator/random.ts'
 import { writeAnnounce, writeConnect } from '../../generator/requests.ts'

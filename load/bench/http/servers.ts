@@ -5,7 +5,7 @@ import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { connect as connectTls } from 'node:tls'
 import { fileURLToPath } from 'node:url'
-import type { KeyPair } from '@skep/cli/authority.ts'
+import type { KeyPair } from '@skep/cli/tls/certificate-authority.ts'
 import { freePort, type Server, startServer } from '../common/processes.ts'
 
 export const CONNECTIONS = 32

@@ -3,7 +3,7 @@
 
 import { renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { CertificateAuthority } from '@skep/cli/authority.ts'
+import type { CertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
 
 export class ReplicaCertificates {
   private readonly folder: string

@@ -10,7 +10,7 @@ import {
   decodeUdpResponse,
   encodeRequest,
   type Request,
-} from '@skep/wire/udp-tracker.ts'
+} from '@skep/wire/tracker/udp-tracker.ts'
 import type { ClientRequest, ClientResponse, History } from './history.ts'
 import { agentFrom, announceByHttp } from './http.ts'
 

@@ -3,7 +3,7 @@
 // request may take effect at any later time, or never. The module does no I/O: times are passed in as
 // milliseconds of one clock.
 
-import { EVENT_COMPLETED, EVENT_STOPPED } from '@skep/wire/udp-tracker.ts'
+import { EVENT_COMPLETED, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
 
 /** Maximum number of peers in a swarm, small enough for one response to list them all. */
 export const MAX_SWARM_SIZE = 150

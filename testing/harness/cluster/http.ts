@@ -1,7 +1,7 @@
 // HTTP announces for the cluster test client, sent from a chosen source address and never retried.
 
 import { Agent, request } from 'node:http'
-import { type AnnounceRequest, announceQuery, strictAnnounceReply } from '@skep/wire/http-tracker.ts'
+import { type AnnounceRequest, announceQuery, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import type { ClientResponse } from './history.ts'
 
 const OK = 200

@@ -2,7 +2,7 @@
 // rate to all replicas, over UDP and HTTP. Some peers "hop": as soon as one replica responds, they send their
 // next event to another replica. Hops come on top of the fixed rate.
 
-import { EVENT_COMPLETED, EVENT_NONE, EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/udp-tracker.ts'
+import { EVENT_COMPLETED, EVENT_NONE, EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
 import type { Random } from '../../sim/random.ts'
 import type { ClusterClient, ReplicaEndpoint } from './client.ts'
 import { type ClientRequest, type History, MAX_SWARM_SIZE, NUM_WANT_ALL, type Peer } from './history.ts'

@@ -3,7 +3,7 @@
 // service are measured.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { EVENT_COMPLETED, EVENT_NONE, EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/udp-tracker.ts'
+import { EVENT_COMPLETED, EVENT_NONE, EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
 import type { Random } from '../../sim/random.ts'
 import type { ClusterClient, ReplicaEndpoint } from './client.ts'
 import { type ClientResponse, type History, MAX_SWARM_SIZE, NUM_WANT_ALL, type Peer } from './history.ts'

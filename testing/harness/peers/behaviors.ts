@@ -2,7 +2,7 @@
 // corrupt, or to crash the client. target.ts restricts the addresses that they may use.
 
 import { randomBytes } from 'node:crypto'
-import { encode } from '@skep/wire/bencode.ts'
+import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import {
   BITFIELD,
   CHOKE,

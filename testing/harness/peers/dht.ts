@@ -4,8 +4,8 @@
 
 import { randomBytes } from 'node:crypto'
 import { createSocket } from 'node:dgram'
-import { encode } from '@skep/wire/bencode.ts'
-import { decodeDht, encodeQuery } from '@skep/wire/dht.ts'
+import { encode } from '@skep/wire/bittorrent/bencode.ts'
+import { decodeDht, encodeQuery } from '@skep/wire/bittorrent/dht.ts'
 
 const NODES = 24
 const PEERS = 80

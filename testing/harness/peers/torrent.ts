@@ -4,7 +4,7 @@ import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { BlockList, isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
-import { readMetainfo } from '@skep/wire/metainfo.ts'
+import { readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
 
 export type Target = {
   /** 20 bytes. */

@@ -3,12 +3,12 @@
 // retries without blocking the rest of the sidecar.
 
 import type { Socket } from 'node:dgram'
-import type { Endpoint } from '@skep/cli/values.ts'
-import { decodeDns, encodeDns } from '@skep/wire/dns.ts'
-import type { Counts } from '../counters.ts'
-import type { Facts } from '../facts.ts'
-import { groupsOn, type Link } from '../links.ts'
-import { openLocal } from '../local-socket.ts'
+import type { Endpoint } from '@skep/cli/options/values.ts'
+import { decodeDns, encodeDns } from '@skep/wire/net/dns.ts'
+import type { Counts } from '../common/counters.ts'
+import type { Facts } from '../common/replica-state.ts'
+import { groupsOn, type Link } from '../common/links.ts'
+import { openLocal } from '../common/local-socket.ts'
 import { type Advertised, advertisedOf, GROUPS } from './records.ts'
 import { type MdnsOutput, Responder } from './responder.ts'
 

@@ -5,11 +5,11 @@
 
 import { randomInt } from 'node:crypto'
 import { setTimeout as wait } from 'node:timers/promises'
-import { isAnnounceUrl, isClusterId, isName } from '@skep/wire/discovery.ts'
-import { decodeDns, encodeDns, type Question } from '@skep/wire/dns.ts'
-import { type Found, openQuerySocket } from '../asking.ts'
-import { groupsOn, type Link } from '../links.ts'
-import { Findings, type NamedService } from './findings.ts'
+import { isAnnounceUrl, isClusterId, isName } from '@skep/wire/tracker/discovery.ts'
+import { decodeDns, encodeDns, type Question } from '@skep/wire/net/dns.ts'
+import { type Found, openQuerySocket } from '../discovery-client.ts'
+import { groupsOn, type Link } from '../common/links.ts'
+import { Findings, type NamedService } from './resolver.ts'
 import { GROUPS, SKEP, TRACKER } from './records.ts'
 
 /** Retransmission interval for queries. */

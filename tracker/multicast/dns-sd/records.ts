@@ -8,9 +8,9 @@ import {
   MDNS_GROUP_6,
   MDNS_PORT,
   sameName,
-} from '@skep/wire/dns.ts'
-import type { Facts } from '../facts.ts'
-import type { Link } from '../links.ts'
+} from '@skep/wire/net/dns.ts'
+import type { Facts } from '../common/replica-state.ts'
+import type { Link } from '../common/links.ts'
 import { addressesOn } from '../presence.ts'
 
 /** The multicast DNS groups. */

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { type DnsMessage, type DnsRecord, decodeDns, encodeDns, type Question } from '@skep/wire/dns.ts'
+import { type DnsMessage, type DnsRecord, decodeDns, encodeDns, type Question } from '@skep/wire/net/dns.ts'
 import type { Advertised } from './records.ts'
 import { type MdnsOutput, Responder } from './responder.ts'
 

@@ -9,7 +9,7 @@ import {
   orderOf,
   type Question,
   sameName,
-} from '@skep/wire/dns.ts'
+} from '@skep/wire/net/dns.ts'
 import {
   type Advertised,
   isServiceEnumeration,

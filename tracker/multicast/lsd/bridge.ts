@@ -6,16 +6,16 @@
 
 import { createHash, randomInt } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
-import type { Endpoint } from '@skep/cli/values.ts'
-import { decodeLocalAnnounce, LSD_GROUP_4, LSD_GROUP_6, LSD_PORT } from '@skep/wire/lsd.ts'
-import { MAX_PROXY_V2_BYTES, mappedAddress, ProxyHeader, SPP, writeProxyV2 } from '@skep/wire/proxy-header.ts'
-import { decodeUdpResponse, EVENT_NONE, EVENT_STOPPED, encodeRequest } from '@skep/wire/udp-tracker.ts'
-import type { Counts } from '../counters.ts'
-import type { Facts } from '../facts.ts'
-import { groupsOn, type Link } from '../links.ts'
-import { openLocal } from '../local-socket.ts'
-import type { Clocks } from '../sockets.ts'
-import { HeardPeers, type InSwarms } from './heard.ts'
+import type { Endpoint } from '@skep/cli/options/values.ts'
+import { decodeLocalAnnounce, LSD_GROUP_4, LSD_GROUP_6, LSD_PORT } from '@skep/wire/bittorrent/lsd.ts'
+import { MAX_PROXY_V2_BYTES, mappedAddress, ProxyHeader, SPP, writeProxyV2 } from '@skep/wire/net/proxy-header.ts'
+import { decodeUdpResponse, EVENT_NONE, EVENT_STOPPED, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
+import type { Counts } from '../common/counters.ts'
+import type { Facts } from '../common/replica-state.ts'
+import { groupsOn, type Link } from '../common/links.ts'
+import { openLocal } from '../common/local-socket.ts'
+import type { Clocks } from '../common/sockets.ts'
+import { HeardPeers, type InSwarms } from './peer-cache.ts'
 
 const GROUPS = {
   group: { host: LSD_GROUP_4, port: LSD_PORT },

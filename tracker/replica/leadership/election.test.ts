@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { integerOption, integersOption, runCases } from '@skep/testing/datadriven.ts'
 import { Election, rankOf } from './election.ts'
-import { LeadershipTransfer, successor } from './handover.ts'
+import { LeadershipTransfer, successor } from './transfer.ts'
 import { ReadyVotes } from './ready-votes.ts'
 
 test('election timing (testdata/election.txt)', async () => {

@@ -3,8 +3,8 @@
 
 import type { ConfState, Status } from '@skep/raft'
 import { MSG_APP, MSG_HEARTBEAT } from '@skep/raft/message.ts'
-import { Echoes, raftType } from '../transport/echo.ts'
-import { type Frame, RAFT, type Stamp } from '../transport/frame.ts'
+import { Echoes, raftType } from '../transport/frames/echo.ts'
+import { type Frame, RAFT, type Stamp } from '../transport/frames/frame.ts'
 import { Grants } from './follower.ts'
 import { currentTenure, type LeaderTenure, leaderLeaseUntil, NO_TENURE } from './lease.ts'
 

@@ -7,7 +7,7 @@ import { open } from 'lmdb'
 import type { KeyValue, Pair } from './disk.ts'
 import type { OpenKeyValue } from './files.ts'
 import { fileDisk } from './files.ts'
-import { openLevel } from './level.ts'
+import { openLevel } from './leveldb.ts'
 import { isDiskFullError, LogDamaged } from './log.ts'
 
 /** lmdb transaction flags. */

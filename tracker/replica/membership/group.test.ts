@@ -4,8 +4,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ConfState } from '@skep/raft'
-import { decodeMembershipResponse, encodeMembershipResponse } from './birth-words.ts'
-import { admission, memberRoleOf, nameOf, peersOf } from './directory.ts'
+import { decodeMembershipResponse, encodeMembershipResponse } from './bootstrap/messages.ts'
+import { admission, memberRoleOf, nameOf, peersOf } from '../directory/directory.ts'
 import { Group, identityOf, type Node } from './group.case.ts'
 import { leaveGroup } from './leave.ts'
 

@@ -2,9 +2,9 @@
 // transferred away first, then the leader removes the member. If the cluster could not continue without it,
 // leaving fails with a reason and the data is kept.
 
-import type { Identity } from './birth.ts'
-import { decodeMembershipResponse, encodeMembershipQuery } from './birth-words.ts'
-import type { MembershipController } from './desk.ts'
+import type { Identity } from './bootstrap/decide.ts'
+import { decodeMembershipResponse, encodeMembershipQuery } from './bootstrap/messages.ts'
+import type { MembershipController } from './controller.ts'
 import type { View } from './view.ts'
 
 const ROUND_MS = 200

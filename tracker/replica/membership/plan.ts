@@ -5,7 +5,7 @@
 // A member is never removed just for being unreachable. An administrator declares it lost, by removing it or
 // by starting a new replica under the same name.
 
-import { nameOf } from './directory.ts'
+import { nameOf } from '../directory/directory.ts'
 import { renumber } from './renumber.ts'
 import {
   addressChangeStep,

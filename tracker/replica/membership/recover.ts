@@ -7,12 +7,12 @@
 // so that no entries from an old leader can follow.
 
 import { type ConfChange, type ConfState, type Core, ENTRY_CONF_CHANGE_V2, type Entry } from '@skep/raft'
-import { newestEntries } from '../log/begin.ts'
+import { newestEntries } from '../log/initialize.ts'
 import type { LogStore } from '../log/log.ts'
-import { decodeIdentity, type Identity } from './birth.ts'
-import { firstDirectory } from './birth-flow.ts'
-import { configured, type Directory, idsOf, nameOf } from './directory.ts'
-import { decodeDirectory } from './members-machine.ts'
+import { decodeIdentity, type Identity } from './bootstrap/decide.ts'
+import { firstDirectory } from './bootstrap/flow.ts'
+import { configured, type Directory, idsOf, nameOf } from '../directory/directory.ts'
+import { decodeDirectory } from '../directory/members-machine.ts'
 
 export type RecoverReport = {
   /** The reason why recovery is impossible, or null. */

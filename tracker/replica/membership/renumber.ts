@@ -1,9 +1,9 @@
-// Assigns member numbers (see numbers.ts). A member gets the number that it requests with `--id`, unless a
+// Assigns member numbers (see tracker/replica/directory/numbers.ts). A member gets the number that it requests with `--id`, unless a
 // recently active member holds it. The leader proposes the result. Differently named members never share a
 // number, and none is written while the cluster version does not support them.
 
-import { encodeContext, type Member } from './directory.ts'
-import { byNaturalName, lowestFree, numbersOf, ordinalNumber } from './numbers.ts'
+import { encodeContext, type Member } from '../directory/directory.ts'
+import { byNaturalName, lowestFree, numbersOf, ordinalNumber } from '../directory/numbers.ts'
 import { alive, isVoter, type Step, type View } from './view.ts'
 
 /** A member that has been unreachable for this long loses its number to one that requests it. */

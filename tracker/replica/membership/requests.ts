@@ -1,11 +1,11 @@
 // Turns a membership request into the next configuration change, or into a rejection that says what to do
-// instead. The logic is pure; desk.ts proposes the result. Rejects requests that would leave an even number
+// instead. The logic is pure; controller.ts proposes the result. Rejects requests that would leave an even number
 // of voters or no live quorum, reuse an ID, or remove a member before its successor is ready.
 //
 // Every new member starts as a learner. The number of voters stays odd: members are promoted, demoted or
 // swapped in pairs, in one joint consensus change. Three voters thus become five without ever being four.
 
-import { addressOf, MAX_MEMBERS, type Member, nameOf } from './directory.ts'
+import { addressOf, MAX_MEMBERS, type Member, nameOf } from '../directory/directory.ts'
 import { numberForNewMember } from './renumber.ts'
 import {
   addressChangeStep,

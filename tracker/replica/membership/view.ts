@@ -3,8 +3,8 @@
 
 import type { ConfChange, ConfChangeStep, ConfState, Progress } from '@skep/raft'
 import type { Member as Served } from '../member.ts'
-import { type Directory, encodeContext, type Member, nameOf } from './directory.ts'
-import { numbersOf } from './numbers.ts'
+import { type Directory, encodeContext, type Member, nameOf } from '../directory/directory.ts'
+import { numbersOf } from '../directory/numbers.ts'
 
 /**
  * The leader's view of the cluster. On other members, only `self`, `leader` and `directory` are meaningful.

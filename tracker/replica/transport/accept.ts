@@ -4,7 +4,7 @@
 // member's new connection closes its old one, whose frames would be stale.
 
 import type { Server, Socket } from 'node:net'
-import { type MemberName, nameMismatchMessage, namesMatchMember } from './certificates.ts'
+import { type MemberName, nameMismatchMessage, namesMatchMember } from './auth/certificates.ts'
 import { HANDSHAKE_TIMEOUT_MS } from './dial.ts'
 import {
   ANSWER,
@@ -20,16 +20,16 @@ import {
   STREAM_CHUNK,
   STREAM_END,
   WELCOME,
-} from './frame.ts'
-import { decodeHello, decodeRejection, encodeRejection, type Hello, type Rejection } from './frame-body.ts'
+} from './frames/frame.ts'
+import { decodeHello, decodeRejection, encodeRejection, type Hello, type Rejection } from './frames/frame-body.ts'
 import { listenerOf, type Opened, type PortAuth } from './listener.ts'
-import type { FrameWriter } from './pen.ts'
-import type { RejectionLog } from './refusals.ts'
-import { CA_REMOVAL_GRACE_MS, isCredentialActive, type Security } from './security.ts'
-import { KnownNetworks, networkOf } from './strangers.ts'
+import type { FrameWriter } from './frame-writer.ts'
+import type { RejectionLog } from './rejections.ts'
+import { CA_REMOVAL_GRACE_MS, isCredentialActive, type Security } from './auth/security.ts'
+import { KnownNetworks, networkOf } from './handshake-limits.ts'
 import { IncomingStreams } from './stream.ts'
 import { CHANNELS, type CompetingIncarnation, type StreamBegin, type StreamSink } from './transport.ts'
-import { type Counters, newCounters, Wire } from './wire.ts'
+import { type Counters, newCounters, Wire } from './connection.ts'
 
 /** Maximum size of the queued responses on an accepted connection. */
 const MAX_RESPONSE_BYTES = 4 * 1024 * 1024

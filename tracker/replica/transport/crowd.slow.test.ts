@@ -7,9 +7,9 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { test } from 'node:test'
 import { type TLSSocket, connect as tlsConnect } from 'node:tls'
 import { Random } from '@skep/testing/sim/random.ts'
-import { foreignCa, replicaPem } from '../../replica-thread/papers.case.ts'
-import { certifiedClient } from './certificates.ts'
-import { clientTls, pskOf, pskRing } from './psk.ts'
+import { foreignCa, replicaPem } from '../thread/papers.case.ts'
+import { certifiedClient } from './auth/certificates.ts'
+import { clientTls, pskOf, pskRing } from './auth/psk.ts'
 import { KEY, OTHER_KEY, ring, type TestMember, withMembers } from './transport.case.ts'
 
 /** Keeps a fixed number of connections open from `localAddress`, reopening each one that is closed. */

@@ -3,10 +3,10 @@
 
 import { connect, type LookupFunction, type Socket } from 'node:net'
 import { type TLSSocket, connect as tlsConnect } from 'node:tls'
-import { certifiedClient, type MemberName, rootOf, verifyPeerCertificate } from './certificates.ts'
-import { refusedFrame } from './frame-body.ts'
-import { clientTls, isWrongKey, usedPsk } from './psk.ts'
-import type { DialFailure, DialRoute, Proof, Security } from './security.ts'
+import { certifiedClient, type MemberName, rootOf, verifyPeerCertificate } from './auth/certificates.ts'
+import { refusedFrame } from './frames/frame-body.ts'
+import { clientTls, isWrongKey, usedPsk } from './auth/psk.ts'
+import type { DialFailure, DialRoute, Proof, Security } from './auth/security.ts'
 import type { Address } from './transport.ts'
 
 /** Time limit for a new connection to authenticate and identify itself. */

@@ -7,9 +7,9 @@ import { test } from 'node:test'
 import { createServer as createTlsServer, connect as tlsConnect } from 'node:tls'
 import { MSG_APP } from '@skep/raft/message.ts'
 import { backoffMs } from './backoff.ts'
-import { HELLO, PING, PONG, RAFT, REFUSED, WELCOME } from './frame.ts'
-import { encodeHello, type Hello } from './frame-body.ts'
-import { clientTls, pskOf, pskRing } from './psk.ts'
+import { HELLO, PING, PONG, RAFT, REFUSED, WELCOME } from './frames/frame.ts'
+import { encodeHello, type Hello } from './frames/frame-body.ts'
+import { clientTls, pskOf, pskRing } from './auth/psk.ts'
 import {
   CLUSTER,
   KEY,

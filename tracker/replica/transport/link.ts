@@ -9,9 +9,9 @@
 import type { LookupFunction, Socket } from 'node:net'
 import { backoffMs } from './backoff.ts'
 import { dial } from './dial.ts'
-import { type Frame, HEADER_BYTES, HELLO, MAX_FRAME_BYTES, PING, PONG, REFUSED, WELCOME } from './frame.ts'
-import { decodeRejection, encodeHello, type Rejection } from './frame-body.ts'
-import type { FrameWriter } from './pen.ts'
+import { type Frame, HEADER_BYTES, HELLO, MAX_FRAME_BYTES, PING, PONG, REFUSED, WELCOME } from './frames/frame.ts'
+import { decodeRejection, encodeHello, type Rejection } from './frames/frame-body.ts'
+import type { FrameWriter } from './frame-writer.ts'
 import {
   CA_REMOVAL_GRACE_MS,
   type DialFailure,
@@ -22,9 +22,9 @@ import {
   type Proof,
   routesTo,
   type Security,
-} from './security.ts'
+} from './auth/security.ts'
 import { type Address, BULK, type Channel, type Peer } from './transport.ts'
-import { type Counters, Wire } from './wire.ts'
+import { type Counters, Wire } from './connection.ts'
 
 /** Time limit from the DNS lookup to the WELCOME frame. */
 export const CONNECT_MS = 3000

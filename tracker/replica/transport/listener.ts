@@ -1,14 +1,14 @@
 // Creates the server for a replica port, which authenticates either by network key or by certificate, never
-// both (see security.ts). It limits the number and duration of unauthenticated connections.
+// both (see auth/security.ts). It limits the number and duration of unauthenticated connections.
 
 import { createServer, type Server, type Socket } from 'node:net'
 import { createServer as createTlsServer, type TLSSocket, type Server as TlsServer } from 'node:tls'
-import { certifiedServer, namesOf, type Pem, rootOf, verifyPeerCertificate } from './certificates.ts'
+import { certifiedServer, namesOf, type Pem, rootOf, verifyPeerCertificate } from './auth/certificates.ts'
 import { codeOf, HANDSHAKE_TIMEOUT_MS } from './dial.ts'
-import { refusedFrame } from './frame-body.ts'
-import { isWrongKey, type Psk, presentedIdentity, presentedValidKey, serverTls } from './psk.ts'
-import type { DialFailure, Proof } from './security.ts'
-import { HandshakeLimiter } from './strangers.ts'
+import { refusedFrame } from './frames/frame-body.ts'
+import { isWrongKey, type Psk, presentedIdentity, presentedValidKey, serverTls } from './auth/psk.ts'
+import type { DialFailure, Proof } from './auth/security.ts'
+import { HandshakeLimiter } from './handshake-limits.ts'
 
 /**
  * Maximum number of authenticated connections: three per member, plus queries and old connections that are

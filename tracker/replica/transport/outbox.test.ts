@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { HEADER_BYTES, newStamp, RAFT } from './frame.ts'
-import { FrameDecoder } from './frame-decoder.ts'
+import { HEADER_BYTES, newStamp, RAFT } from './frames/frame.ts'
+import { FrameDecoder } from './frames/frame-decoder.ts'
 import { Outbox } from './outbox.ts'
 
 const head = { kind: RAFT, level: 1, clusterHigh: 0, clusterLow: 0, from: 1, to: 2, group: 0, sentUs: 0 }

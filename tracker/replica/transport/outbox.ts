@@ -1,7 +1,7 @@
 // A connection's bounded send queue. Frames are coalesced in one buffer, which the connection takes and
 // writes at the end of a loop iteration. Bytes that the socket has not flushed yet count toward the limit.
 
-import { HEADER_BYTES, type Head, type Stamp, writeHeader } from './frame.ts'
+import { HEADER_BYTES, type Head, type Stamp, writeHeader } from './frames/frame.ts'
 
 const INITIAL_BYTES = 16 * 1024
 /** Maximum size of a buffer that is reused. A bulk connection regularly fills buffers of this size. */

@@ -5,12 +5,12 @@
 import type { LookupFunction } from 'node:net'
 import { MSG_APP, MSG_APP_RESP, messageInfo } from '@skep/raft/message.ts'
 import { addressText } from './dial.ts'
-import { raftType, type WireClock } from './echo.ts'
-import { BATCH, type Frame, KEEPALIVE, NOTICE, PONG, RAFT, RELAY, RELAYS_FROM, STREAM_ACK } from './frame.ts'
-import { encodeBatchHead, type Rejection } from './frame-body.ts'
+import { raftType, type WireClock } from './frames/echo.ts'
+import { BATCH, type Frame, KEEPALIVE, NOTICE, PONG, RAFT, RELAY, RELAYS_FROM, STREAM_ACK } from './frames/frame.ts'
+import { encodeBatchHead, type Rejection } from './frames/frame-body.ts'
 import { Link } from './link.ts'
-import type { FrameWriter } from './pen.ts'
-import type { DialFailure, DialRoute, Security } from './security.ts'
+import type { FrameWriter } from './frame-writer.ts'
+import type { DialFailure, DialRoute, Security } from './auth/security.ts'
 import { OutgoingStreams } from './stream.ts'
 import {
   type Address,
@@ -25,7 +25,7 @@ import {
   type PeerState,
   type PeerStatus,
 } from './transport.ts'
-import { newCounters } from './wire.ts'
+import { newCounters } from './connection.ts'
 
 /** Queue limit of each channel. Raft keeps at most 8 MiB of appends in flight to a member. */
 const QUEUE_BYTES: Record<Channel, number> = {

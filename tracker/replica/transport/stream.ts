@@ -10,7 +10,7 @@ import {
   STREAM_BEGIN,
   STREAM_CHUNK,
   STREAM_END,
-} from './frame.ts'
+} from './frames/frame.ts'
 import {
   decodeStreamAck,
   decodeStreamBegin,
@@ -23,11 +23,11 @@ import {
   STREAM_COMPLETE,
   STREAM_CONTINUE,
   STREAM_REFUSED,
-} from './frame-body.ts'
-import type { FrameSink, FrameWriter } from './pen.ts'
+} from './frames/frame-body.ts'
+import type { FrameSink, FrameWriter } from './frame-writer.ts'
 import type { StreamBegin, StreamOut, StreamSink } from './transport.ts'
 import { StreamFailed } from './transport.ts'
-import type { Wire } from './wire.ts'
+import type { Wire } from './connection.ts'
 
 /** The part of a connection that a stream uses. */
 export type StreamWire = FrameSink & Pick<Wire, 'below'>

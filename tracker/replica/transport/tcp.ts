@@ -4,13 +4,13 @@
 import type { AddressInfo, LookupFunction, Server } from 'node:net'
 import { Acceptor } from './accept.ts'
 import { addressText } from './dial.ts'
-import { WireClock } from './echo.ts'
-import { clusterDigest, type Frame } from './frame.ts'
-import type { Rejection } from './frame-body.ts'
+import { WireClock } from './frames/echo.ts'
+import { clusterDigest, type Frame } from './frames/frame.ts'
+import type { Rejection } from './frames/frame-body.ts'
 import { PeerConnections } from './peer.ts'
-import { FrameWriter } from './pen.ts'
-import { RejectionLog } from './refusals.ts'
-import type { DialFailure, DialRoute, Security } from './security.ts'
+import { FrameWriter } from './frame-writer.ts'
+import { RejectionLog } from './rejections.ts'
+import type { DialFailure, DialRoute, Security } from './auth/security.ts'
 import type {
   Address,
   ClusterTransport,
@@ -23,7 +23,7 @@ import type {
   StreamOut,
 } from './transport.ts'
 import { StreamFailed } from './transport.ts'
-import { identityResponse, isIdentityQuery } from './who.ts'
+import { identityResponse, isIdentityQuery } from './identity.ts'
 
 export type TcpOptions = {
   readonly self: Self

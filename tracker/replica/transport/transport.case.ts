@@ -3,12 +3,12 @@
 
 import { connect } from 'node:net'
 import { test } from 'node:test'
-import { replicaPem } from '../../replica-thread/papers.case.ts'
-import { clusterDigest, type Frame, HEADER_BYTES, newStamp, RAFT, type Stamp, writeHeader } from './frame.ts'
-import { decodeBatch, decodeNotice, decodeRejection, type Hello, type Rejection } from './frame-body.ts'
-import { FrameDecoder } from './frame-decoder.ts'
-import { pskRing } from './psk.ts'
-import type { Security } from './security.ts'
+import { replicaPem } from '../thread/papers.case.ts'
+import { clusterDigest, type Frame, HEADER_BYTES, newStamp, RAFT, type Stamp, writeHeader } from './frames/frame.ts'
+import { decodeBatch, decodeNotice, decodeRejection, type Hello, type Rejection } from './frames/frame-body.ts'
+import { FrameDecoder } from './frames/frame-decoder.ts'
+import { pskRing } from './auth/psk.ts'
+import type { Security } from './auth/security.ts'
 import { type TcpOptions, TcpTransport } from './tcp.ts'
 import {
   type Address,

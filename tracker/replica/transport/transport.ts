@@ -2,8 +2,8 @@
 // lost, duplicated and reordered. Batches keep their order on a connection and are never lost silently:
 // either `sendBatch` returns false or `down` is called.
 
-import type { Frame, Stamp } from './frame.ts'
-import type { Hello, IncarnationInfo, Rejection } from './frame-body.ts'
+import type { Frame, Stamp } from './frames/frame.ts'
+import type { Hello, IncarnationInfo, Rejection } from './frames/frame-body.ts'
 
 /** The minimal transport that the Raft loop needs. */
 export interface Transport {

@@ -1,0 +1,100 @@
+// Access control for the control port. Requests need a bearer token, and `Host` and `Origin` are checked to
+// block cross-site requests and DNS rebinding. Media URLs instead carry a time-limited signature for a single
+// file. Secrets are compared in constant time.
+
+import { createHmac, randomBytes } from 'node:crypto'
+import { isIP } from 'node:net'
+import { PROTOCOL, tokenProtocol } from '@skep/wire/agent/control-socket.ts'
+import type { Devices, Principal } from './devices.ts'
+import { secretsEqual } from './secrets.ts'
+
+/**
+ * Lifetime of a signed media URL, in milliseconds. It is long because a player requests further ranges when a
+ * paused video resumes.
+ */
+const MEDIA_URL_TTL_MS = 12 * 3600_000
+
+/** The local user: any program that can read the token from the agent's data directory. */
+export const LOCAL_USER: Principal = { device: null, revoked: new AbortController().signal }
+
+export type MediaFileRef = { readonly infoHash: string; readonly file: number }
+
+export class Access {
+  private readonly token: string
+  private readonly devices: Devices
+  private readonly names: readonly string[]
+  /** Generated per process, so media URLs become invalid on restart. */
+  private readonly mediaKey = randomBytes(32)
+
+  /** `names` lists the lowercase host names to accept in addition to IP addresses and `localhost`. */
+  constructor(token: string, names: readonly string[], devices: Devices) {
+    this.token = token
+    this.devices = devices
+    this.names = names
+  }
+
+  /**
+   * Checks the `Host` and `Origin` headers. Returns the reason for rejecting the request, or null if it is
+   * allowed. An unknown host name indicates DNS rebinding, which is not possible with an IP address.
+   * `Origin`, if present, must match `Host`.
+   */
+  strange(host: string | undefined, origin: string | undefined): string | null {
+    const hostUrl = URL.parse(`http://${host ?? ''}`)
+    if (hostUrl === null || !this.isAllowedHost(hostUrl.hostname))
+      return `host name "${host ?? ''}" is not allowed: use an IP address or localhost, or add the name to --control-names`
+    if (origin !== undefined && URL.parse(origin)?.host !== hostUrl.host)
+      return `cross-origin requests from ${origin} are not allowed`
+    return null
+  }
+
+  private isAllowedHost(name: string): boolean {
+    return isIP(name.replace(/^\[(.*)\]$/, '$1')) !== 0 || name === 'localhost' || this.names.includes(name)
+  }
+
+  /**
+   * Authenticates a WebSocket by its `Sec-WebSocket-Protocol` header, which must list `expectedProtocol`
+   * followed by the token. Returns null if the header is malformed or the token is unknown.
+   */
+  holder(protocols: string | undefined, expectedProtocol = PROTOCOL): Principal | null {
+    const [first, second = '', ...more] = (protocols ?? '').split(',').map((one) => one.trim())
+    const prefix = tokenProtocol('')
+    if (first !== expectedProtocol || more.length > 0 || !second.startsWith(prefix)) return null
+    return this.holderOf(second.slice(prefix.length))
+  }
+
+  /** Authenticates a request by its `Authorization: Bearer` header. Returns null if the token is unknown. */
+  bearer(authorization: string | undefined): Principal | null {
+    return this.holderOf(/^Bearer +(\S+)$/i.exec(authorization ?? '')?.[1] ?? '')
+  }
+
+  private holderOf(token: string): Principal | null {
+    return secretsEqual(token, this.token) ? LOCAL_USER : this.devices.find(token)
+  }
+
+  /** Returns the signature for a media URL and its expiry time in Unix milliseconds. */
+  signMedia(
+    { infoHash, file }: MediaFileRef,
+    holder: Principal,
+    nowMs: number,
+  ): { signature: string; expiresAt: number } {
+    const expiresAt = nowMs + MEDIA_URL_TTL_MS
+    return { signature: this.signature({ infoHash, file }, expiresAt, holder), expiresAt }
+  }
+
+  /**
+   * Verifies a media signature and returns the user or device it was issued to. Returns null if it is invalid
+   * or expired, or if the device has been revoked.
+   */
+  signedFor(fileRef: MediaFileRef, expiresAt: number, signature: string, nowMs: number): Principal | null {
+    if (nowMs >= expiresAt) return null
+    for (const holder of [LOCAL_USER, ...this.devices.holders()])
+      if (secretsEqual(signature, this.signature(fileRef, expiresAt, holder))) return holder
+    return null
+  }
+
+  private signature({ infoHash, file }: MediaFileRef, expiresAt: number, { device }: Principal): string {
+    return createHmac('sha256', this.mediaKey)
+      .update(JSON.stringify([infoHash, file, expiresAt, device]))
+      .digest('base64url')
+  }
+}

@@ -1,0 +1,195 @@
+// Registry of the paired devices (browsers and phones) that may control this agent. Each device has a unique
+// name and its own token, of which only the hash is stored. Revoking a device takes effect immediately and
+// also revokes the devices paired through it, because a stolen device could have paired others.
+
+import { randomBytes } from 'node:crypto'
+import type { DeviceRow } from '@skep/wire/agent/control.ts'
+import type { PairingRefusal, PairingReply, PairingRequest } from '@skep/wire/agent/pairing.ts'
+import { Pairing } from './pairing.ts'
+import { CommandError } from '../command-error.ts'
+import { secretHash } from './secrets.ts'
+
+const MAX_DEVICES = 100
+/** Minimum interval between writes of a device's last-seen time, in milliseconds. Phones reconnect often. */
+const LAST_SEEN_SAVE_INTERVAL_MS = 10 * 60_000
+
+export type StoredDevice = {
+  readonly name: string
+  /** SHA-256 of the token, in base64url. */
+  readonly tokenHash: string
+  /** Name of the device that issued the pairing code, or null if the local user issued it. */
+  readonly pairedBy: string | null
+  /** Unix time in milliseconds. */
+  readonly pairedAt: number
+  readonly seenAt: number
+}
+
+/** An authenticated identity: a paired device or the local user. */
+export type Principal = {
+  /** Device name, or null for the local user. */
+  readonly device: string | null
+  /** Aborted when access is revoked. */
+  readonly revoked: AbortSignal
+}
+
+export type DevicesOptions = {
+  readonly known: readonly StoredDevice[]
+  /** Persists the devices. Resolves once they are on disk, or rejects with a command error. */
+  readonly save: (devices: readonly StoredDevice[]) => Promise<void>
+  /** Logs a pairing or revocation. */
+  readonly note: (device: string, what: 'paired' | 'revoked') => void
+}
+
+class Device implements Principal {
+  kept: StoredDevice
+  connections = 0
+  savedAt: number
+  readonly ending = new AbortController()
+
+  constructor(kept: StoredDevice) {
+    this.kept = kept
+    this.savedAt = kept.seenAt
+  }
+
+  get device(): string {
+    return this.kept.name
+  }
+
+  get revoked(): AbortSignal {
+    return this.ending.signal
+  }
+}
+
+export class Devices {
+  private readonly o: DevicesOptions
+  private readonly pairing = new Pairing()
+  /** Keyed by device name. */
+  private readonly devices: Map<string, Device>
+
+  constructor(options: DevicesOptions) {
+    this.o = options
+    this.devices = new Map(options.known.map((kept) => [kept.name, new Device(kept)]))
+  }
+
+  /** Returns the device that has this token, or null if there is none. */
+  find(token: string): Principal | null {
+    return this.findByToken(token)
+  }
+
+  *holders(): Iterable<Principal> {
+    yield* this.devices.values()
+  }
+
+  /** Issues a pairing code on behalf of the given user or device. */
+  begin({ device }: Principal, nowMs: number): { readonly code: string; readonly expiresAt: number } {
+    const { code, expiresAt } = this.pairing.begin(device, nowMs)
+    return { code, expiresAt }
+  }
+
+  /** See `Pairing.offered`. */
+  offered(nowMs: number): { readonly code: string } | { readonly refused: PairingRefusal } {
+    return this.pairing.offered(nowMs)
+  }
+
+  /** Counts a failed pairing attempt and returns the reason to report. */
+  missed(nowMs: number): PairingRefusal {
+    const result = this.pairing.redeem('', nowMs)
+    return typeof result === 'string' ? result : 'wrong'
+  }
+
+  /**
+   * Redeems a pairing code and registers the device. Rejects with a command error if the device limit is
+   * reached or saving fails.
+   */
+  async pair({ code, name, token }: PairingRequest, nowMs: number): Promise<PairingReply> {
+    const redeemed = this.pairing.redeem(code, nowMs)
+    if (typeof redeemed === 'string') return { refused: redeemed }
+    const known = token === null ? null : this.findByToken(token)
+    if (known !== null) return { token: token!, name: known.device }
+    if (this.devices.size >= MAX_DEVICES)
+      throw new CommandError(
+        'busy',
+        `${MAX_DEVICES} devices are paired, which is the limit; revoke one first`,
+      )
+    const newToken = randomBytes(32).toString('base64url')
+    const free = this.freeName(name || 'Device')
+    const device = new Device({
+      ...{
+        name: free,
+        tokenHash: secretHash(newToken),
+        pairedBy: redeemed.by,
+        pairedAt: nowMs,
+        seenAt: nowMs,
+      },
+    })
+    this.devices.set(free, device)
+    try {
+      await this.save()
+    } catch (error) {
+      this.devices.delete(free)
+      throw error
+    }
+    this.o.note(free, 'paired')
+    return { token: newToken, name: free }
+  }
+
+  /** Records a new connection. Returns a function to call when the connection closes. */
+  connected(principal: Principal, now: () => number): () => void {
+    if (!(principal instanceof Device)) return () => {}
+    const seen = (change: number): void => {
+      principal.connections += change
+      principal.kept = { ...principal.kept, seenAt: now() }
+      if (principal.kept.seenAt - principal.savedAt < LAST_SEEN_SAVE_INTERVAL_MS || principal.revoked.aborted)
+        return
+      principal.savedAt = principal.kept.seenAt
+      // On failure the time stays in memory and is written by the next save.
+      this.save().catch(() => {})
+    }
+    seen(1)
+    return () => seen(-1)
+  }
+
+  rows(caller: Principal): DeviceRow[] {
+    return [...this.devices.values()].map((device) => {
+      const { name, pairedBy, pairedAt, seenAt } = device.kept
+      return { name, pairedBy, pairedAt, seenAt, connected: device.connections > 0, own: device === caller }
+    })
+  }
+
+  /**
+   * Revokes a device and all devices paired through it, and returns their names. Rejects if the device is
+   * unknown or saving fails. In the latter case the devices are still revoked in memory.
+   */
+  async revoke(name: string): Promise<string[]> {
+    if (!this.devices.has(name)) throw new CommandError('unknown', `unknown device ${name}`)
+    const revokedNames = [name]
+    for (const each of revokedNames) {
+      for (const { kept } of this.devices.values()) if (kept.pairedBy === each) revokedNames.push(kept.name)
+      this.pairing.forget(each)
+    }
+    for (const each of revokedNames) {
+      const device = this.devices.get(each)!
+      this.devices.delete(each)
+      device.ending.abort()
+      this.o.note(each, 'revoked')
+    }
+    await this.save()
+    return revokedNames
+  }
+
+  private findByToken(token: string): Device | null {
+    const hash = secretHash(token)
+    return [...this.devices.values()].find(({ kept }) => kept.tokenHash === hash) ?? null
+  }
+
+  private save(): Promise<void> {
+    return this.o.save([...this.devices.values()].map(({ kept }) => kept))
+  }
+
+  private freeName(wanted: string): string {
+    for (let number = 1; ; number++) {
+      const name = number === 1 ? wanted : `${wanted} ${number}`
+      if (!this.devices.has(name)) return name
+    }
+  }
+}

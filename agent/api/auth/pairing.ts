@@ -1,0 +1,63 @@
+// Holds the current pairing code. A code can be used once, expires after two minutes and is disabled after
+// five wrong attempts. Only a client that presents the correct code learns that it is used or expired.
+
+import { randomBytes } from 'node:crypto'
+import { CODE_CHARACTERS, type PairingRefusal, pairingCode, readPairingCode } from '@skep/wire/agent/pairing.ts'
+import { secretsEqual } from './secrets.ts'
+
+/** Lifetime of a pairing code, in milliseconds. */
+export const PAIRING_CODE_TTL_MS = 2 * 60_000
+/** A code has 40 bits of entropy, so five guesses succeed with a probability of about 2^-37. */
+const MAX_ATTEMPTS = 5
+
+/** `by` is the device that requested the code, or null for the local user. */
+type Offer = { readonly code: string; readonly by: string | null; readonly expiresAt: number }
+
+export class Pairing {
+  private offer: Offer | null = null
+  private tries = 0
+  private used = false
+
+  /** Issues a new code and invalidates the previous one. `expiresAt` is in Unix milliseconds. */
+  begin(by: string | null, nowMs: number): Offer {
+    this.offer = {
+      code: pairingCode(randomBytes(CODE_CHARACTERS)),
+      by,
+      expiresAt: nowMs + PAIRING_CODE_TTL_MS,
+    }
+    this.tries = 0
+    this.used = false
+    return this.offer
+  }
+
+  redeem(input: string, nowMs: number): { readonly by: string | null } | PairingRefusal {
+    const { offer } = this
+    if (offer === null) return 'wrong'
+    if (this.tries >= MAX_ATTEMPTS) return 'tries'
+    if (!secretsEqual(readPairingCode(input) ?? '', offer.code)) {
+      this.tries++
+      return 'wrong'
+    }
+    if (this.used) return 'used'
+    if (nowMs >= offer.expiresAt) return 'late'
+    this.used = true
+    return { by: offer.by }
+  }
+
+  /**
+   * Returns the currently valid code, or the reason why there is none. Used for CPace, where the client
+   * proves that it knows the code without sending it.
+   */
+  offered(nowMs: number): { readonly code: string } | { readonly refused: PairingRefusal } {
+    const { offer } = this
+    if (offer === null) return { refused: 'wrong' }
+    if (this.tries >= MAX_ATTEMPTS) return { refused: 'tries' }
+    if (this.used) return { refused: 'used' }
+    return nowMs >= offer.expiresAt ? { refused: 'late' } : { code: offer.code }
+  }
+
+  /** Invalidates the current code if the given device issued it. Called when that device is revoked. */
+  forget(by: string): void {
+    if (this.offer?.by === by) this.offer = null
+  }
+}

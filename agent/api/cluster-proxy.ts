@@ -1,0 +1,159 @@
+// Proxies the web UI's cluster API calls to the tracker cluster that runs alongside this agent, adding the
+// agent's cluster token. A call is retried on the next replica only if the connection was refused, because a
+// replica that received the call may already have executed it.
+
+import { request as ask, type ClientRequest, type IncomingMessage, type ServerResponse } from 'node:http'
+import type { Duplex } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import { WEB_UI_PROTOCOL } from '@skep/wire/agent/agent-relay.ts'
+import { RELAY_PATH } from '@skep/wire/agent/control-socket.ts'
+import { MEMBER_HEADER } from '@skep/wire/tracker/relay-headers.ts'
+import { readRequestBody } from './body.ts'
+
+/**
+ * Paths that are proxied: the Cluster service and the swarm listings. `AddToken` is excluded, because a
+ * device could use a cluster token to keep its access after being revoked here.
+ */
+const PROXIED_PATHS =
+  /^\/skep\.(cluster\.v1\.Cluster\/(?!AddToken$)\w+|tracker\.v1\.Tracker\/(List|Watch)Swarms)$/
+const MAX_REQUEST_BYTES = 16 * 1024
+const FORWARDED_HEADERS = [
+  'content-type',
+  'accept',
+  'connect-protocol-version',
+  'connect-timeout-ms',
+  MEMBER_HEADER,
+]
+/** Response timeout in milliseconds. A suspended replica accepts connections but never responds. */
+const RESPONSE_TIMEOUT_MS = 15_000
+
+export const isProxiedCall = (path: string): boolean => PROXIED_PATHS.test(path)
+
+export class ClusterRelay {
+  private readonly origins: readonly string[]
+  private readonly token: string
+  /** Index of the replica to try first, normally the last one that responded. */
+  private first = 0
+
+  /** `origins` are the replicas' HTTP origins, such as `http://127.0.0.1:8168`. */
+  constructor(origins: readonly string[], token: string) {
+    this.origins = origins
+    this.token = token
+  }
+
+  async answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+    const body = await readRequestBody(request, MAX_REQUEST_BYTES)
+    if (body === null)
+      return sendConnectError(response, 413, 'resource_exhausted', 'the request is too large')
+    const gone = new AbortController()
+    response.once('close', () => gone.abort())
+    const { origins, first } = this
+    for (let tried = 0; tried < origins.length; tried++) {
+      const at = (first + tried) % origins.length
+      const answer = await this.ask(origins[at]!, request, body, gone.signal)
+      if (answer === null) continue
+      // After a timeout, start with the next replica, even if the client has already disconnected.
+      this.first = answer === 'silent' ? (at + 1) % origins.length : at
+      if (gone.signal.aborted) return
+      if (answer === 'silent')
+        return sendConnectError(response, 504, 'deadline_exceeded', 'the tracker did not respond in time')
+      const { 'content-type': type = 'application/json' } = answer.headers
+      response.writeHead(answer.statusCode ?? 502, { 'content-type': type, 'cache-control': 'no-store' })
+      await pipeline(answer, response).catch(() => response.destroy())
+      return
+    }
+    sendConnectError(response, 503, 'unavailable', 'the local tracker cluster is unreachable')
+  }
+
+  /**
+   * Proxies a web UI WebSocket to a replica's relay endpoint, to reach another agent that is connected to
+   * this cluster. Headers meant for this agent, such as its token, are not forwarded. `head` holds the bytes
+   * already read after the upgrade request. If no replica accepts, the socket is closed and the web UI
+   * reconnects.
+   */
+  handOn({ headers }: IncomingMessage, socket: Duplex, head: Buffer, tried = 0): void {
+    const { origins, first } = this
+    const names = ['sec-websocket-key', 'sec-websocket-version'] as const
+    const handshakeHeaders = Object.fromEntries(names.map((name) => [name, headers[name] ?? '']))
+    const upstreamRequest = ask(`${origins[(first + tried) % origins.length]}${RELAY_PATH}`, {
+      headers: {
+        ...handshakeHeaders,
+        connection: 'upgrade',
+        upgrade: 'websocket',
+        'sec-websocket-protocol': WEB_UI_PROTOCOL,
+      },
+      timeout: RESPONSE_TIMEOUT_MS,
+    })
+    const gone = (): void => void upstreamRequest.destroy()
+    socket.once('close', gone)
+    upstreamRequest.on('upgrade', ({ headers: answer }, upstream, upstreamHead) => {
+      upstreamRequest.setTimeout(0)
+      upstream.setTimeout(0)
+      const fields = ['upgrade', 'connection', 'sec-websocket-accept', 'sec-websocket-protocol']
+      const lines = fields.map((name) => `${name}: ${String(answer[name])}\r\n`)
+      socket.write(`HTTP/1.1 101 Switching Protocols\r\n${lines.join('')}\r\n`)
+      socket.write(upstreamHead)
+      upstream.write(head)
+      for (const [from, to] of [[socket, upstream] as const, [upstream, socket] as const]) {
+        from.pipe(to)
+        from.once('error', () => to.destroy())
+        from.once('close', () => to.destroy())
+      }
+    })
+    upstreamRequest.on('timeout', gone)
+    upstreamRequest.on('response', () => socket.destroy())
+    upstreamRequest.on('error', () => {
+      socket.off('close', gone)
+      if (tried + 1 < origins.length && !socket.destroyed)
+        this.handOn({ headers } as IncomingMessage, socket, head, tried + 1)
+      else socket.destroy()
+    })
+    upstreamRequest.end()
+  }
+
+  /**
+   * Sends the call to one replica. Resolves to null if the connection was refused, and to `'silent'` on a
+   * timeout or any other error.
+   */
+  private ask(
+    origin: string,
+    { url, headers }: IncomingMessage,
+    body: Buffer,
+    signal: AbortSignal,
+  ): Promise<IncomingMessage | 'silent' | null> {
+    const forwarded = Object.fromEntries(
+      FORWARDED_HEADERS.flatMap((name) => (headers[name] === undefined ? [] : [[name, headers[name]]])),
+    )
+    const authorization = `Bearer ${this.token}`
+    return new Promise((resolve) => {
+      const upstreamRequest: ClientRequest = ask(
+        `${origin}${url}`,
+        // Use a new connection: the replica could close a pooled one just as it is reused.
+        { method: 'POST', headers: { ...forwarded, authorization }, signal, agent: false },
+        (answer) => {
+          upstreamRequest.setTimeout(0)
+          resolve(answer)
+        },
+      )
+      upstreamRequest.setTimeout(RESPONSE_TIMEOUT_MS, () => {
+        resolve('silent')
+        upstreamRequest.destroy()
+      })
+      upstreamRequest.on('error', ({ code }: NodeJS.ErrnoException) =>
+        resolve(code === 'ECONNREFUSED' ? null : 'silent'),
+      )
+      upstreamRequest.end(body)
+    })
+  }
+}
+
+/** Sends an error in the Connect protocol's JSON format, so that the web UI handles only one error format. */
+export function sendConnectError(
+  response: ServerResponse,
+  status: number,
+  code: string,
+  message: string,
+): void {
+  response.writeHead(status, { 'content-type': 'application/json', 'cache-control': 'no-store' })
+  response.end(JSON.stringify({ code, message }))
+}

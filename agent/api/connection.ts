@@ -1,0 +1,267 @@
+// One control connection from the CLI or the web UI. It runs commands, sends replies and manages
+// subscriptions. It rejects malformed commands, limits concurrent commands and withholds updates from a
+// client that is not reading.
+
+import {
+  type Command,
+  type Details,
+  type DetailsPart,
+  type DeviceRow,
+  type FileChunk,
+  type FileRow,
+  type FromAgent,
+  type Media,
+  type PairingOffer,
+  type Reply,
+  type Results,
+  readCommand,
+} from '@skep/wire/agent/control.ts'
+import { CLOSE } from '@skep/wire/agent/control-socket.ts'
+import type { ControlledAgent, PushApi } from './agent.ts'
+import type { IdempotencyCache } from './result-cache.ts'
+import { DATA_SAVER_INTERVAL_MS, type Feed, type FeedSubscriber } from './feed.ts'
+import type { MediaReadRequest } from './media.ts'
+import { CommandError } from './command-error.ts'
+
+/** Maximum number of commands in flight per connection. */
+const MAX_COMMANDS_IN_FLIGHT = 64
+/** Patches are withheld while more than this many bytes are buffered for the client. */
+const BACKPRESSURE_BYTES = 1024 * 1024
+/** Polling interval for the watched torrent's details, in milliseconds. */
+const WATCH_MS = 1000
+/** RFC 6455, section 7.4.1. */
+const CLOSE_INTERNAL_ERROR = 1011
+
+const DATA_SAVER_PARTS: readonly DetailsPart[] = ['files', 'peers', 'trackers', 'log']
+const ALL_PARTS: readonly DetailsPart[] = [...DATA_SAVER_PARTS, 'pieces']
+
+/** Commands that bypass the idempotency cache. Repeating them is harmless and returns current data. */
+const READ_ONLY_COMMANDS: readonly Command['command'][] = [
+  ...(['subscribe', 'unsubscribe', 'watch', 'media', 'read'] as const),
+  ...(['list', 'show', 'export', 'browse', 'devices', 'push-key'] as const),
+]
+
+export type Result = Results[keyof Results] | null
+
+export type Socket = {
+  send(text: string): void
+  /** Number of buffered bytes that the client has not read yet. */
+  readonly unread: number
+  close(code: number, reason: string): void
+}
+
+export type DeviceApi = {
+  offer(): PairingOffer
+  rows(): readonly DeviceRow[]
+  /** Returns the names of the revoked devices, or rejects with a command error. */
+  revoke(device: string): Promise<readonly string[]>
+}
+
+export type ControlConnectionOptions = {
+  readonly socket: Socket
+  readonly agent: ControlledAgent
+  readonly feed: Feed
+  /** Slower feed for clients in data-saver mode. */
+  readonly sparingFeed: Feed
+  readonly answers: IdempotencyCache<Result>
+  readonly media: (infoHash: string, file: number) => Media
+  readonly read: (wanted: MediaReadRequest, signal: AbortSignal) => Promise<FileChunk>
+  /** Device management on behalf of this connection. Its own device is marked in the rows. */
+  readonly devices: DeviceApi
+  readonly push: PushApi
+  /** The connection's device name, or null for the local user. */
+  readonly device: string | null
+  readonly now: () => number
+  /** Reports an unexpected exception thrown by a command. */
+  readonly bug: (error: unknown, command: string) => void
+}
+
+export class ControlConnection implements FeedSubscriber {
+  private readonly o: ControlConnectionOptions
+  private running = 0
+  private watched: Watched | null = null
+  private isClosed = false
+  private readonly ending = new AbortController()
+
+  constructor(options: ControlConnectionOptions) {
+    this.o = options
+    this.sendMessage({ kind: 'welcome', agent: options.agent.agentRow() })
+  }
+
+  /** Never throws: a bug in parsing a command or in sending its reply closes only this connection. */
+  hear(text: string): void {
+    this.handle(text).catch((error: unknown) => this.abort(error, 'message'))
+  }
+
+  private abort(error: unknown, operation: string): void {
+    this.o.bug(error, operation)
+    this.o.socket.close(CLOSE_INTERNAL_ERROR, 'internal error; see the agent log')
+  }
+
+  private async handle(text: string): Promise<void> {
+    const read = readCommand(text)
+    if (read.ok) await this.respond(read.command)
+    else if (read.id !== null)
+      this.sendMessage({ kind: 'reply', id: read.id, error: { code: 'malformed', message: read.reason } })
+    else this.o.socket.close(CLOSE.malformed, read.reason)
+  }
+
+  send(message: string): void {
+    if (!this.isClosed) this.o.socket.send(message)
+  }
+
+  isBehind(): boolean {
+    return this.o.socket.unread > BACKPRESSURE_BYTES
+  }
+
+  closed(): void {
+    this.isClosed = true
+    this.ending.abort()
+    this.leave()
+    this.watch(null, [], false)
+  }
+
+  private sendMessage(message: FromAgent): void {
+    this.send(JSON.stringify(message))
+  }
+
+  private async respond(command: Command): Promise<void> {
+    const { id } = command
+    let reply: Reply
+    this.running++
+    try {
+      if (this.running > MAX_COMMANDS_IN_FLIGHT)
+        throw new CommandError(
+          'busy',
+          `${MAX_COMMANDS_IN_FLIGHT} commands are in progress, which is the limit; wait for a response`,
+        )
+      reply = { kind: 'reply', id, result: await this.once(command) }
+    } catch (error) {
+      if (!(error instanceof CommandError)) this.o.bug(error, command.command)
+      reply = {
+        kind: 'reply',
+        id,
+        error:
+          error instanceof CommandError
+            ? { code: error.code, message: error.message }
+            : { code: 'internal', message: 'internal error; see the agent log' },
+      }
+    } finally {
+      this.running--
+    }
+    this.sendMessage(reply)
+    // Send the first snapshot after the reply, so that the client can associate it with this subscription.
+    if (command.command !== 'subscribe' || this.isClosed) return
+    this.leave()
+    const { feed, sparingFeed } = this.o
+    const followed = command.sparing ? sparingFeed : feed
+    followed.follow(this)
+  }
+
+  private leave(): void {
+    this.o.feed.leave(this)
+    this.o.sparingFeed.leave(this)
+  }
+
+  private once(command: Command): Promise<Result> {
+    const { id, key, ...request } = command
+    if (key === undefined || READ_ONLY_COMMANDS.includes(command.command)) return this.run(command)
+    const { answers, now } = this.o
+    return answers.once(key, JSON.stringify(request), now(), () => this.run(command))
+  }
+
+  private async run(command: Command): Promise<Result> {
+    const { agent, media, read, devices, push, device } = this.o
+    switch (command.command) {
+      case 'subscribe':
+        return null
+      case 'unsubscribe':
+        this.leave()
+        return null
+      case 'watch':
+        this.watch(
+          command.torrent,
+          command.parts ?? (command.sparing ? DATA_SAVER_PARTS : ALL_PARTS),
+          command.sparing,
+        )
+        return null
+      case 'media':
+        return media(command.torrent, command.file)
+      case 'read':
+        return await read(command, this.ending.signal)
+      case 'pair':
+        return devices.offer()
+      case 'devices':
+        return { devices: devices.rows() }
+      case 'revoke':
+        return { revoked: await devices.revoke(command.device) }
+      case 'push-key':
+        return { publicKey: await push.key() }
+      case 'push':
+        await push.begin(command.subscription, device)
+        return null
+      case 'push-end':
+        await push.end(command.endpoint)
+        return null
+      case 'push-test':
+        await push.test(command.endpoint)
+        return null
+      default:
+        return await agent.run(command, (progress) =>
+          this.sendMessage({ kind: 'progress', id: command.id, progress }),
+        )
+    }
+  }
+
+  private watch(infoHash: string | null, parts: readonly DetailsPart[], sparing: boolean): void {
+    clearInterval(this.watched?.timer)
+    this.watched = null
+    if (infoHash === null || this.isClosed) return
+    if (this.o.agent.details(infoHash, []) === null)
+      throw new CommandError('unknown', `unknown torrent ${infoHash}`)
+    const watched: Watched = { infoHash, parts, files: [], told: new Map(), timer: undefined }
+    this.watched = watched
+    this.pollDetails(watched)
+    watched.timer = setInterval(
+      () => {
+        try {
+          this.pollDetails(watched)
+        } catch (error) {
+          this.abort(error, 'watch')
+        }
+      },
+      sparing ? DATA_SAVER_INTERVAL_MS : WATCH_MS,
+    )
+  }
+
+  /** Sends the details that have changed since the last poll. */
+  private pollDetails(watched: Watched): void {
+    if (this.isBehind()) return
+    const found = this.o.agent.details(watched.infoHash, watched.parts)
+    if (found === null) return
+    const { infoHash, files, ...others } = found
+    const changed: Record<string, unknown> = {}
+    for (const [part, value] of Object.entries(others)) {
+      const text = JSON.stringify(value)
+      if (watched.told.get(part) === text) continue
+      watched.told.set(part, text)
+      changed[part] = value
+    }
+    if (files !== undefined) {
+      const rows = files.filter((row, i) => row !== watched.files[i])
+      watched.files = files
+      if (rows.length > 0) changed.files = rows
+    }
+    if (Object.keys(changed).length > 0)
+      this.sendMessage({ kind: 'details', infoHash, ...(changed as Omit<Details, 'infoHash'>) })
+  }
+}
+
+type Watched = {
+  readonly infoHash: string
+  readonly parts: readonly DetailsPart[]
+  /** The file rows that were last sent. */
+  files: readonly FileRow[]
+  readonly told: Map<string, string>
+  timer: NodeJS.Timeout | undefined
+}

@@ -1,0 +1,65 @@
+// Tests that applying patches in order reproduces the current state, including for slow subscribers.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { AgentRow, Patch, State, TorrentRow } from '@skep/wire/agent/control.ts'
+import { Feed, type FeedSubscriber } from './feed.ts'
+
+class FakeSubscriber implements FeedSubscriber {
+  readonly torrents = new Map<string, TorrentRow>()
+  number = 0
+  behind = false
+  wholes = 0
+
+  send(message: string): void {
+    const parsed = JSON.parse(message) as State | Patch
+    if (parsed.kind === 'state') {
+      this.wholes++
+      this.torrents.clear()
+      for (const row of parsed.torrents) this.torrents.set(row.infoHash, row)
+    } else {
+      assert.equal(parsed.number, this.number + 1, 'a patch is missing')
+      for (const row of parsed.torrents ?? [])
+        this.torrents.set(row.infoHash, { ...this.torrents.get(row.infoHash), ...row } as TorrentRow)
+      for (const infoHash of parsed.removed ?? []) this.torrents.delete(infoHash)
+    }
+    this.number = parsed.number
+  }
+
+  isBehind(): boolean {
+    return this.behind
+  }
+}
+
+const row = (infoHash: string, peers: number): TorrentRow =>
+  ({ infoHash, name: infoHash, peers }) as TorrentRow
+
+test('subscribers converge on the current state even after missing patches', (t) => {
+  t.mock.timers.enable({ apis: ['setInterval'] })
+  const rows = new Map([['a', row('a', 0)]])
+  const feed = new Feed({ agentRow: () => ({}) as AgentRow, torrentRows: () => rows.values() })
+  const [quick, slow] = [new FakeSubscriber(), new FakeSubscriber()]
+  feed.follow(quick)
+  feed.follow(slow)
+  slow.behind = true
+  rows.set('a', row('a', 1)).set('b', row('b', 2))
+  feed.tick()
+  assert.equal(slow.torrents.get('a')?.peers, 0)
+  rows.delete('a')
+  feed.tick()
+  slow.behind = false
+  feed.tick()
+  // Remove one torrent and add another, so that the count is unchanged.
+  rows.delete('b')
+  rows.set('c', row('c', 3))
+  feed.tick()
+  for (const page of [quick, slow]) assert.deepEqual([...page.torrents.values()], [row('c', 3)])
+  assert.deepEqual([quick.wholes, slow.wholes], [1, 2])
+  // The feed does not poll without subscribers. The next subscriber must still get the current state.
+  feed.leave(quick)
+  feed.leave(slow)
+  rows.clear()
+  feed.follow(quick)
+  assert.equal(quick.torrents.size, 0)
+  feed.leave(quick)
+})

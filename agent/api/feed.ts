@@ -1,0 +1,120 @@
+// Streams the agent's state to subscribers. The feed compares all torrent rows with the previous snapshot
+// four times per second and serializes one patch for all subscribers. It polls only while there are
+// subscribers. Nothing is queued per subscriber: one that falls behind gets a full snapshot later.
+
+import type { AgentRow, Patch, State, TorrentRow } from '@skep/wire/agent/control.ts'
+import type { ControlledAgent } from './agent.ts'
+
+/** Interval between patches, in milliseconds. */
+const TICK_MS = 250
+/** Interval between patches in data-saver mode, in milliseconds. */
+export const DATA_SAVER_INTERVAL_MS = 5000
+
+export type FeedSubscriber = {
+  send(message: string): void
+  /** True if the subscriber's send buffer is too full for further messages. */
+  isBehind(): boolean
+}
+
+export class Feed {
+  private readonly agent: Pick<ControlledAgent, 'agentRow' | 'torrentRows'>
+  private readonly subscribers = new Set<FeedSubscriber>()
+  /** Subscribers that missed a patch. They get a full snapshot once their buffer has drained. */
+  private readonly missed = new Set<FeedSubscriber>()
+  private readonly torrents = new Map<string, TorrentRow>()
+  private row: AgentRow | null = null
+  private number = 0
+  private timer: NodeJS.Timeout | undefined
+  private readonly tickMs: number
+
+  constructor(agent: Pick<ControlledAgent, 'agentRow' | 'torrentRows'>, tickMs = TICK_MS) {
+    this.agent = agent
+    this.tickMs = tickMs
+  }
+
+  /** Adds a subscriber. It receives a full snapshot, followed by patches. */
+  follow(subscriber: FeedSubscriber): void {
+    if (this.subscribers.size === 0) {
+      this.torrents.clear()
+      this.row = null
+      this.computePatch()
+      this.timer = setInterval(() => this.tick(), this.tickMs)
+    }
+    this.subscribers.add(subscriber)
+    if (subscriber.isBehind()) this.missed.add(subscriber)
+    else this.sendSnapshot(subscriber)
+  }
+
+  leave(subscriber: FeedSubscriber): void {
+    this.subscribers.delete(subscriber)
+    this.missed.delete(subscriber)
+    if (this.subscribers.size === 0) clearInterval(this.timer)
+  }
+
+  /** Sends the changes since the last tick to all subscribers. */
+  tick(): void {
+    const patch = this.computePatch()
+    const message = patch === null ? '' : JSON.stringify(patch)
+    for (const subscriber of this.subscribers)
+      if (subscriber.isBehind()) {
+        if (patch !== null) this.missed.add(subscriber)
+      } else if (this.missed.has(subscriber)) this.sendSnapshot(subscriber)
+      else if (patch !== null) subscriber.send(message)
+  }
+
+  private sendSnapshot(subscriber: FeedSubscriber): void {
+    this.missed.delete(subscriber)
+    const state: State = {
+      kind: 'state',
+      number: this.number,
+      agent: this.row!,
+      torrents: [...this.torrents.values()],
+    }
+    subscriber.send(JSON.stringify(state))
+  }
+
+  private computePatch(): Patch | null {
+    const changed: NonNullable<Patch['torrents']>[number][] = []
+    let seen = 0
+    for (const row of this.agent.torrentRows()) {
+      seen++
+      const before = this.torrents.get(row.infoHash)
+      if (before === row) continue
+      this.torrents.set(row.infoHash, row)
+      const difference = before === undefined ? row : changes(before, row)
+      if (difference !== null) changed.push({ ...difference, infoHash: row.infoHash })
+    }
+    const removed = this.torrents.size === seen ? [] : this.pruneRemoved()
+    const agentRow = this.agent.agentRow()
+    const agent = this.row === null ? agentRow : changes(this.row, agentRow)
+    this.row = agentRow
+    if (agent === null && changed.length === 0 && removed.length === 0) return null
+    return {
+      kind: 'patch',
+      number: ++this.number,
+      ...(agent !== null && { agent }),
+      ...(changed.length > 0 && { torrents: changed }),
+      ...(removed.length > 0 && { removed }),
+    }
+  }
+
+  private pruneRemoved(): string[] {
+    const here = new Set<string>()
+    for (const { infoHash } of this.agent.torrentRows()) here.add(infoHash)
+    const gone = [...this.torrents.keys()].filter((infoHash) => !here.has(infoHash))
+    for (const infoHash of gone) this.torrents.delete(infoHash)
+    return gone
+  }
+}
+
+/** Returns the properties of `after` that differ from `before`, or null if none do. */
+function changes<T extends object>(before: T, after: T): Partial<T> | null {
+  const found: Partial<T> = {}
+  let any = false
+  for (const key in after)
+    if (before[key] !== after[key]) {
+      found[key] = after[key]
+      any = true
+    }
+  return any ? found : null
+}

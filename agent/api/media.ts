@@ -1,0 +1,210 @@
+// Serves torrent files to players and browsers while they download, with range requests (RFC 9110, section
+// 14). Torrent content is untrusted: only audio, video and raster images with an allowlisted extension are
+// served inline, and everything else as an attachment. Each URL must carry a signature for its file.
+
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import { Readable } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import type { FileChunk, Media as MediaUrl } from '@skep/wire/agent/control.ts'
+import type { Access } from './auth/access.ts'
+import type { ControlledAgent, MediaFile } from './agent.ts'
+import type { Principal } from './auth/devices.ts'
+import { CommandError } from './command-error.ts'
+
+/** Media types by file extension. SVG, HTML and PDF are excluded because they can contain scripts. */
+const TYPES: Readonly<Record<string, string>> = {
+  avif: 'image/avif',
+  bmp: 'image/bmp',
+  gif: 'image/gif',
+  jpeg: 'image/jpeg',
+  jpg: 'image/jpeg',
+  png: 'image/png',
+  webp: 'image/webp',
+  aac: 'audio/aac',
+  flac: 'audio/flac',
+  m4a: 'audio/mp4',
+  mp3: 'audio/mpeg',
+  oga: 'audio/ogg',
+  ogg: 'audio/ogg',
+  opus: 'audio/ogg',
+  wav: 'audio/wav',
+  avi: 'video/x-msvideo',
+  m4v: 'video/mp4',
+  mkv: 'video/x-matroska',
+  mov: 'video/quicktime',
+  mp4: 'video/mp4',
+  mpeg: 'video/mpeg',
+  mpg: 'video/mpeg',
+  ogv: 'video/ogg',
+  ts: 'video/mp2t',
+  webm: 'video/webm',
+}
+/**
+ * Maximum bytes returned by one `read` command. It is small because several reads share the connection with
+ * patches.
+ */
+const READ_CHUNK_BYTES = 128 * 1024
+const ATTACHMENT_TYPE = 'application/octet-stream'
+/** Content Security Policy for attachments: no scripts and no subresources. */
+const ATTACHMENT_CSP = "sandbox; default-src 'none'"
+/**
+ * Content Security Policy for inline media. It allows the same origin, because the browser's built-in player
+ * fetches the file again.
+ */
+const INLINE_CSP = "sandbox allow-same-origin; default-src 'none'; img-src 'self'; media-src 'self'"
+/** Maximum number of concurrent file streams. A player opens two or three. */
+const MAX_CONCURRENT_READS = 32
+const PATH = /^\/media\/([0-9a-f]{40})\/(\d{1,9})\/(\d{1,16})\/([\w-]{43})\/[^/]*$/
+
+export type MediaReadRequest = { readonly torrent: string; readonly file: number; readonly from: number }
+
+export class Media {
+  private readonly agent: ControlledAgent
+  private readonly access: Access
+  private readonly now: () => number
+  private readonly stopping = new AbortController()
+  private reads = 0
+
+  constructor(agent: ControlledAgent, access: Access, now: () => number) {
+    this.agent = agent
+    this.access = access
+    this.now = now
+  }
+
+  /**
+   * Returns a signed URL, which is valid until it expires or `holder` is revoked. Throws a command error if
+   * the file is unknown or unreadable.
+   */
+  urlOf(infoHash: string, file: number, holder: Principal): MediaUrl {
+    const found = this.agent.mediaFile(infoHash, file)
+    if (found === null) throw new CommandError('unknown', `file ${file} not found in torrent ${infoHash}`)
+    const { signature, expiresAt } = this.access.signMedia({ infoHash, file }, holder, this.now())
+    const name = encodeURIComponent(found.name.toWellFormed())
+    return {
+      path: `/media/${infoHash}/${file}/${expiresAt}/${signature}/${name}`,
+      type: typeOf(found.name) ?? ATTACHMENT_TYPE,
+      expiresAt,
+    }
+  }
+
+  /**
+   * Reads one chunk of a file. Rejects with a command error if the file is unknown or the torrent is paused.
+   */
+  async read({ torrent, file, from }: MediaReadRequest, signal: AbortSignal): Promise<FileChunk> {
+    const found = this.agent.mediaFile(torrent, file)
+    if (found === null) throw new CommandError('unknown', `file ${file} not found in torrent ${torrent}`)
+    const { name, sizeBytes } = found
+    const to = Math.min(sizeBytes, from + READ_CHUNK_BYTES)
+    const parts: Uint8Array[] = []
+    if (from < to)
+      for await (const part of found.read(from, to, AbortSignal.any([signal, this.stopping.signal])))
+        parts.push(part)
+    const bytes = Buffer.concat(parts)
+    if (from + bytes.length < to)
+      throw new CommandError('impossible', 'the torrent is paused; resume it first')
+    return { bytes: bytes.toString('base64'), sizeBytes, type: typeOf(name) ?? ATTACHMENT_TYPE }
+  }
+
+  /** Handles a request under `/media/`. Returns false for any other path. */
+  async answer(request: IncomingMessage, response: ServerResponse): Promise<boolean> {
+    const path = request.url ?? ''
+    if (!path.startsWith('/media/')) return false
+    const [, infoHash = '', file = '', expiresAt = '', signature = ''] = PATH.exec(path) ?? []
+    const fileRef = { infoHash, file: Number(file) }
+    const holder = this.access.signedFor(fileRef, Number(expiresAt), signature, this.now())
+    if (holder === null)
+      return sendError(
+        response,
+        403,
+        'the signature of this URL is invalid or has expired; request a new URL',
+      )
+    const found = this.find(infoHash, Number(file))
+    if (found instanceof CommandError) return sendError(response, 409, found.message)
+    if (found === null) return sendError(response, 404, 'the torrent was removed')
+    const range = parseRange(request.headers.range, found.sizeBytes)
+    const type = typeOf(found.name)
+    response.setHeader('accept-ranges', 'bytes')
+    response.setHeader('cache-control', 'private, no-store')
+    response.setHeader('content-security-policy', type === null ? ATTACHMENT_CSP : INLINE_CSP)
+    response.setHeader('cross-origin-resource-policy', 'same-site')
+    if (type === null)
+      response.setHeader(
+        'content-disposition',
+        `attachment; filename*=UTF-8''${encodeURIComponent(found.name.toWellFormed())}`,
+      )
+    if (range === null) {
+      response.setHeader('content-range', `bytes */${found.sizeBytes}`)
+      return sendError(response, 416, 'range not satisfiable')
+    }
+    const { from, to } = range
+    if (range.partial) response.setHeader('content-range', `bytes ${from}-${to - 1}/${found.sizeBytes}`)
+    response.setHeader('content-length', to - from)
+    response.writeHead(range.partial ? 206 : 200, { 'content-type': type ?? ATTACHMENT_TYPE })
+    if (request.method === 'HEAD' || from === to) response.end()
+    else if (this.reads >= MAX_CONCURRENT_READS) response.destroy()
+    else await this.send(found.read(from, to, this.signalOf(response, holder)), response)
+    return true
+  }
+
+  private find(infoHash: string, file: number): MediaFile | CommandError | null {
+    try {
+      return this.agent.mediaFile(infoHash, file)
+    } catch (error) {
+      if (error instanceof CommandError) return error
+      throw error
+    }
+  }
+
+  stop(): void {
+    this.stopping.abort()
+  }
+
+  private signalOf(response: ServerResponse, { revoked }: Principal): AbortSignal {
+    const gone = new AbortController()
+    response.once('close', () => gone.abort())
+    return AbortSignal.any([gone.signal, this.stopping.signal, revoked])
+  }
+
+  private async send(bytes: AsyncIterable<Uint8Array>, response: ServerResponse): Promise<void> {
+    this.reads++
+    try {
+      await pipeline(Readable.from(bytes, { objectMode: false }), response)
+    } catch {
+      // The player disconnected or the torrent was removed. The client detects the truncation from
+      // `Content-Length`.
+      response.destroy()
+    } finally {
+      this.reads--
+    }
+  }
+}
+
+const typeOf = (name: string): string | null => {
+  const end = name.slice(name.lastIndexOf('.') + 1).toLowerCase()
+  return Object.hasOwn(TYPES, end) ? TYPES[end]! : null
+}
+
+function sendError(response: ServerResponse, code: number, text: string): true {
+  response.writeHead(code, { 'content-type': 'text/plain; charset=utf-8' })
+  response.end(`${text}\n`)
+  return true
+}
+
+type Range = { readonly from: number; readonly to: number; readonly partial: boolean }
+
+/**
+ * Parses a `Range` header into [from, to). Returns null if the range is unsatisfiable. A missing, invalid or
+ * multi-range header selects the whole file.
+ */
+function parseRange(header: string | undefined, sizeBytes: number): Range | null {
+  const whole = { from: 0, to: sizeBytes, partial: false }
+  const [, first = '', last = ''] = /^bytes=(\d{0,15})-(\d{0,15})$/.exec(header ?? '') ?? []
+  if (first === '' && last === '') return whole
+  if (first === '') {
+    const from = Math.max(0, sizeBytes - Number(last))
+    return Number(last) === 0 || sizeBytes === 0 ? null : { from, to: sizeBytes, partial: true }
+  }
+  if (last !== '' && Number(last) < Number(first)) return whole
+  const to = last === '' ? sizeBytes : Math.min(sizeBytes, Number(last) + 1)
+  return Number(first) >= sizeBytes ? null : { from: Number(first), to, partial: true }
+}

@@ -1,0 +1,157 @@
+// The agent's outbound connection to a tracker cluster's relay, through which paired devices can reach the
+// agent from anywhere. If the replica fails, the agent connects to the next one immediately. The replica is
+// trusted only to forward bytes, and the number of relayed sessions is limited.
+
+import {
+  AGENT_PROTOCOL,
+  decodeFrame,
+  encodeFrame,
+  FRAME,
+  NAMEPLATE_LENGTH,
+  REGISTER_PROLOGUE,
+  RELAY_HEARTBEAT_MS,
+} from '@skep/wire/agent/agent-relay.ts'
+import { CLOSE } from '@skep/wire/agent/control-socket.ts'
+import { noiseRespond, publicOf } from '@skep/wire/crypto/noise.ts'
+import { PAIRING_CODE_TTL_MS } from './auth/pairing.ts'
+import { RelaySession, type RelaySessionOptions } from './relayed-session.ts'
+
+/** Maximum number of concurrent relayed sessions. */
+const MAX_SESSIONS = 64
+/** Initial reconnect delay in milliseconds. It doubles after each failed attempt. */
+const MIN_RETRY_MS = 500
+const MAX_RETRY_MS = 30_000
+/** The replica is considered dead if no heartbeat or other message arrives for this long. */
+const HEARTBEAT_TIMEOUT_MS = 2.5 * RELAY_HEARTBEAT_MS
+
+export type RelayOptions = {
+  readonly calls: RelaySessionOptions
+  /**
+   * URLs of replicas or load balancers, as `wss://HOST:PORT/relay`. They are functions because a signed URL
+   * must be regenerated for each attempt.
+   */
+  readonly urls: readonly (() => string)[]
+  /**
+   * Logs a connection attempt's outcome or a disconnect. The callee suppresses repeats of the same reason.
+   */
+  readonly note: (reached: boolean, reason: string) => void
+}
+
+export class RelayClient {
+  private readonly o: RelayOptions
+  private socket: WebSocket | null = null
+  private readonly sessions = new Map<number, RelaySession>()
+  /** Public prefix (nameplate) of the current pairing code, or empty if there is none. */
+  private nameplate = ''
+  private nameplateTimer: NodeJS.Timeout | undefined
+  private next = 0
+  private retryMs = 0
+  private timer: NodeJS.Timeout | undefined
+  private reached = false
+  private ended = false
+
+  constructor(options: RelayOptions) {
+    this.o = options
+    this.dial()
+  }
+
+  /** Registers the code's prefix with the relay, so that clients with the code can reach this agent. */
+  offer(code: string): void {
+    this.nameplate = code.slice(0, NAMEPLATE_LENGTH)
+    this.sendNameplate()
+    // Clear the prefix on expiry. A stale one could collide with another agent's code.
+    clearTimeout(this.nameplateTimer)
+    this.nameplateTimer = setTimeout(() => {
+      this.nameplate = ''
+      this.sendNameplate()
+    }, PAIRING_CODE_TTL_MS).unref()
+  }
+
+  private sendNameplate(): void {
+    if (this.reached) this.sendFrame(FRAME.plate, 0, new TextEncoder().encode(this.nameplate))
+  }
+
+  private sendFrame(kind: number, channel: number, body: Uint8Array): void {
+    if (this.socket?.readyState === WebSocket.OPEN) this.socket.send(encodeFrame(kind, channel, body))
+  }
+
+  private dial(): void {
+    const { urls, calls } = this.o
+    const socket = new WebSocket(urls[this.next++ % urls.length]!(), AGENT_PROTOCOL)
+    this.socket = socket
+    socket.binaryType = 'arraybuffer'
+    this.resetHeartbeatTimeout(socket)
+    socket.onopen = () => socket.send(Uint8Array.from(publicOf(calls.secret)))
+    let proven = false
+    socket.onmessage = ({ data }) => {
+      if (socket !== this.socket || typeof data === 'string') return
+      this.resetHeartbeatTimeout(socket)
+      const bytes = new Uint8Array(data as ArrayBuffer)
+      if (proven) return this.onFrame(bytes)
+      const proof = noiseRespond(calls.secret, REGISTER_PROLOGUE, bytes)
+      if (proof === null) return socket.close()
+      proven = true
+      socket.send(Uint8Array.from(proof.message))
+    }
+    socket.onclose = ({ code, reason }) => this.onDisconnect(socket, code, reason)
+    // The error event has no details, and a close event always follows.
+    socket.onerror = () => {}
+  }
+
+  /** Restarts the heartbeat timeout. */
+  private resetHeartbeatTimeout(socket: WebSocket): void {
+    clearTimeout(this.timer)
+    this.timer = setTimeout(() => {
+      this.onDisconnect(socket, 0, 'the relay timed out')
+      socket.close()
+    }, HEARTBEAT_TIMEOUT_MS)
+  }
+
+  private onFrame(bytes: Uint8Array): void {
+    const frame = decodeFrame(bytes)
+    if (frame === null) return
+    const { kind, channel, body } = frame
+    if (kind === FRAME.beat && !this.reached) {
+      this.reached = true
+      this.retryMs = 0
+      this.o.note(true, '')
+      this.sendNameplate()
+    }
+    const session = this.sessions.get(channel)
+    if (kind === FRAME.open && session === undefined && this.sessions.size < MAX_SESSIONS)
+      this.open(channel, body)
+    else session?.take(kind, body)
+    if (kind === FRAME.end) this.sessions.delete(channel)
+  }
+
+  private open(channel: number, first: Uint8Array): void {
+    const sendFrame = (kind: number, body: Uint8Array): void => {
+      this.sendFrame(kind, channel, body)
+      if (kind === FRAME.end) this.sessions.delete(channel)
+    }
+    const session = new RelaySession(first, this.o.calls, sendFrame)
+    if (!session.isOver) this.sessions.set(channel, session)
+  }
+
+  private onDisconnect(socket: WebSocket, code: number, reason: string): void {
+    if (socket !== this.socket || this.ended) return
+    this.socket = null
+    clearTimeout(this.timer)
+    clearTimeout(this.nameplateTimer)
+    for (const session of this.sessions.values()) session.gone()
+    this.sessions.clear()
+    // Reconnect immediately the first time, then back off. An authorization failure waits the maximum delay.
+    const wait = code === CLOSE.unauthorized ? MAX_RETRY_MS : this.retryMs
+    this.retryMs = Math.min(Math.max(this.retryMs * 2, MIN_RETRY_MS), MAX_RETRY_MS)
+    this.reached = false
+    this.o.note(false, reason || 'the relay is unreachable')
+    this.timer = setTimeout(() => this.dial(), wait * (0.75 + Math.random() / 2))
+  }
+
+  stop(): void {
+    this.ended = true
+    clearTimeout(this.timer)
+    for (const session of this.sessions.values()) session.gone()
+    this.socket?.close()
+  }
+}

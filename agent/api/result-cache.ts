@@ -1,0 +1,41 @@
+// Caches command results by idempotency key, so that a command runs only once even if a client resends it
+// after reconnecting. The cache is bounded by age and size.
+
+import { createHash } from 'node:crypto'
+import { CommandError } from './command-error.ts'
+
+/** Time for which a result is cached after the command arrived, in milliseconds. */
+const TTL_MS = 3600_000
+const MAX_ENTRIES = 10_000
+
+type CacheEntry<T> = { readonly sum: string; readonly atMs: number; readonly answer: Promise<T> }
+
+export class IdempotencyCache<T> {
+  private readonly entries = new Map<string, CacheEntry<T>>()
+
+  get size(): number {
+    return this.entries.size
+  }
+
+  /**
+   * Returns the cached result for `key`, or calls `execute` and caches its result. Rejects if the key was
+   * used before with a different `request`.
+   */
+  once(key: string, request: string, nowMs: number, execute: () => Promise<T>): Promise<T> {
+    const sum = createHash('sha256').update(request).digest('base64')
+    const known = this.entries.get(key)
+    if (known !== undefined && nowMs - known.atMs < TTL_MS) {
+      if (known.sum === sum) return known.answer
+      return Promise.reject(new CommandError('malformed', 'key: already used for a different command'))
+    }
+    this.entries.delete(key)
+    // The map iterates in insertion order, so the oldest entries are evicted first.
+    for (const [old, { atMs }] of this.entries) {
+      if (this.entries.size < MAX_ENTRIES && nowMs - atMs < TTL_MS) break
+      this.entries.delete(old)
+    }
+    const answer = execute()
+    this.entries.set(key, { sum, atMs: nowMs, answer })
+    return answer
+  }
+}

@@ -1,0 +1,338 @@
+// Tests the control port over real sockets: authentication, commands, pairing and safe serving of torrent
+// files.
+
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { request } from 'node:http'
+import { type TestContext, test } from 'node:test'
+import type { DeviceRow, FromAgent, Media, PairingOffer, Reply } from '@skep/wire/agent/control.ts'
+import { CLOSE, CONTROL_PATH, PROTOCOL, tokenProtocol } from '@skep/wire/agent/control-socket.ts'
+import { formatPairingCode, PAIRING_PATH, type PairingReply } from '@skep/wire/agent/pairing.ts'
+import { Access } from './auth/access.ts'
+import type { ControlledAgent } from './agent.ts'
+import { Devices, type StoredDevice } from './auth/devices.ts'
+import { CommandError } from './command-error.ts'
+import { type ControlOptions, ControlServer } from './server.ts'
+
+const TOKEN = 'a-token-of-more-than-32-characters-0'
+const HASH = 'a'.repeat(40)
+const AGENT = {
+  ...{
+    name: 'a',
+    version: '1',
+    listenPort: 1,
+    freeBytes: null,
+    dhtNodes: null,
+    cluster: false,
+    trackers: [],
+  },
+  ...{ downBytesPerSecond: 0, upBytesPerSecond: 0, downLimit: null, upLimit: null, alternative: false },
+}
+const FILES: Readonly<Record<number, string>> = { 0: 'film.mp4', 1: 'page.html', 2: 'draw.svg' }
+
+/** Returns a fake agent that has one torrent with three files and records the commands it runs. */
+function fakeAgent(): ControlledAgent & { runs: string[] } {
+  const runs: string[] = []
+  return {
+    runs,
+    agentRow: () => AGENT,
+    torrentRows: () => [],
+    details: (infoHash) => (infoHash === HASH ? { infoHash } : null),
+    async run({ command }) {
+      runs.push(command)
+      if (command === 'verify') throw new CommandError('unknown', 'there is no such torrent')
+      if (command === 'move') throw new Error('a bug')
+      return null
+    },
+    mediaFile(infoHash, file) {
+      const name = infoHash === HASH ? FILES[file] : undefined
+      if (name === undefined) return null
+      const bytes = Buffer.from('0123456789')
+      async function* read(from: number, to: number): AsyncGenerator<Uint8Array> {
+        yield bytes.subarray(from, to)
+      }
+      return { name, sizeBytes: bytes.length, read }
+    },
+  }
+}
+
+async function open(t: TestContext, secure: ControlOptions['secure'] = null) {
+  const agent = fakeAgent()
+  const bugs: string[] = []
+  const clock = { now: 1000 }
+  const kept: (readonly StoredDevice[])[] = []
+  const devices = new Devices({
+    known: [],
+    save: async (all) => void kept.push(all),
+    note: () => {},
+  })
+  const server = new ControlServer({
+    cluster: null,
+    devices,
+    reached: () => ({ origins: ['http://192.0.2.1:5550'], local: false, relay: null }),
+    offered: () => {},
+    push: { key: async () => 'key', begin: async () => {}, end: async () => {}, test: async () => {} },
+    ...{ agent, access: new Access(TOKEN, [], devices), now: () => clock.now, secure },
+    get: async (path) => (path === '/livez' ? { code: 200, text: 'ok\n' } : null),
+    bug: (_error, command) => bugs.push(command),
+  })
+  const port = await server.listen('127.0.0.1', 0)
+  t.after(() => server.stop())
+  return { agent, bugs, clock, kept, port }
+}
+
+const connect = (port: number, token = TOKEN): WebSocket =>
+  new WebSocket(`ws://127.0.0.1:${port}${CONTROL_PATH}`, [PROTOCOL, tokenProtocol(token)])
+
+/** Returns a function that resolves to the socket's next message on each call. */
+function messageReader(socket: WebSocket): () => Promise<FromAgent> {
+  const received: FromAgent[] = []
+  let wake = (): void => {}
+  socket.addEventListener('message', ({ data }) => {
+    received.push(JSON.parse(data))
+    wake()
+  })
+  return async () => {
+    while (received.length === 0)
+      await new Promise<void>((resolve) => {
+        wake = resolve
+      })
+    return received.shift()!
+  }
+}
+
+type Got = { code: number; headers: Record<string, string | string[] | undefined>; text: string }
+
+async function get(port: number, path: string, headers: Record<string, string> = {}): Promise<Got> {
+  const asked = request({ host: '127.0.0.1', port, path, headers })
+  asked.end()
+  const [response] = await once(asked, 'response')
+  let text = ''
+  for await (const bytes of response) text += bytes
+  return { code: response.statusCode, headers: response.headers, text }
+}
+
+test('closes a connection with a wrong token as unauthorized and runs no commands', async (t) => {
+  const { port, agent } = await open(t)
+  const socket = connect(port, TOKEN.replace('0', '1'))
+  socket.onopen = () => socket.send(JSON.stringify({ id: 1, command: 'list' }))
+  const [{ code }] = await once(socket, 'close')
+  assert.equal(code, CLOSE.unauthorized)
+  assert.deepEqual(agent.runs, [])
+})
+
+test('rejects requests with an unknown Host or a foreign Origin', async (t) => {
+  const { port } = await open(t)
+  const ask = async (headers: Record<string, string>): Promise<number> =>
+    (await get(port, '/livez', headers)).code
+  assert.equal(await ask({}), 200)
+  assert.equal(await ask({ host: `localhost:${port}` }), 200)
+  assert.equal(await ask({ host: `evil.example:${port}` }), 403)
+  assert.equal(await ask({ origin: 'http://evil.example' }), 403)
+  assert.equal(await ask({ origin: 'null' }), 403)
+  assert.equal(await ask({ origin: `http://127.0.0.1:${port}` }), 200)
+  // Another port on the same machine is a different origin.
+  assert.equal(await ask({ origin: 'http://127.0.0.1:1' }), 403)
+})
+
+test('replies by command id for success, failure, a malformed command and an internal error', async (t) => {
+  const { port, bugs } = await open(t)
+  const socket = connect(port)
+  const next = messageReader(socket)
+  assert.equal((await next()).kind, 'welcome')
+  const send = async (command: object): Promise<Reply> => {
+    socket.send(JSON.stringify(command))
+    return (await next()) as Reply
+  }
+  assert.deepEqual(await send({ id: 7, command: 'pause', torrents: [HASH] }), {
+    ...{ kind: 'reply', id: 7, result: null },
+  })
+  const refused = await send({ id: 8, command: 'verify', torrents: [HASH] })
+  assert.deepEqual('error' in refused && refused.error, {
+    ...{ code: 'unknown', message: 'there is no such torrent' },
+  })
+  const malformed = await send({ id: 9, command: 'pause', torrents: [] })
+  assert.equal('error' in malformed && malformed.error.code, 'malformed')
+  const bug = await send({ id: 10, command: 'move', torrent: HASH, folder: '/x' })
+  assert.ok('error' in bug && bug.error.code === 'internal' && !bug.error.message.includes('a bug'))
+  assert.deepEqual(bugs, ['move'])
+  socket.send('no command')
+  const [{ code }] = await once(socket, 'close')
+  assert.equal(code, CLOSE.malformed)
+})
+
+test('truncates a long non-ASCII malformed message to fit the close reason', async (t) => {
+  const { port } = await open(t)
+  const socket = connect(port)
+  await once(socket, 'open')
+  socket.send(JSON.stringify('何'.repeat(300)))
+  const [{ code, reason }] = await once(socket, 'close')
+  assert.equal(code, CLOSE.malformed)
+  assert.match(reason, /何$/)
+})
+
+test('runs a command once when it is resent with the same key on another connection', async (t) => {
+  const { port, agent } = await open(t)
+  const remove = { command: 'remove', torrents: [HASH], key: 'a-random-key' }
+  for (const id of [1, 2]) {
+    const socket = connect(port)
+    const next = messageReader(socket)
+    await next()
+    socket.send(JSON.stringify({ id, ...remove }))
+    assert.deepEqual(await next(), { kind: 'reply', id, result: null })
+    // Reusing the key for a different command is an error.
+    socket.send(JSON.stringify({ id, ...remove, data: true }))
+    assert.ok('error' in (await next()))
+    socket.close()
+  }
+  assert.deepEqual(agent.runs, ['remove'])
+})
+
+async function runTorrentCommand(port: number, asked: object, token = TOKEN): Promise<unknown> {
+  const socket = connect(port, token)
+  const next = messageReader(socket)
+  await next()
+  socket.send(JSON.stringify({ id: 1, torrent: HASH, ...asked }))
+  const reply = (await next()) as Extract<Reply, { result: unknown }>
+  socket.close()
+  return reply.result
+}
+
+const mediaOf = async (port: number, file: number, token = TOKEN): Promise<Media> =>
+  (await runTorrentCommand(port, { command: 'media', file }, token)) as Media
+
+test('reads a file over the control connection', async (t) => {
+  const { port } = await open(t)
+  const read = (from: number): Promise<unknown> => runTorrentCommand(port, { command: 'read', file: 0, from })
+  assert.deepEqual(await read(4), { bytes: btoa('456789'), sizeBytes: 10, type: 'video/mp4' })
+  assert.deepEqual(await read(10), { bytes: '', sizeBytes: 10, type: 'video/mp4' })
+})
+
+test('serves byte ranges for a signed media URL until it expires', async (t) => {
+  const { port, clock } = await open(t)
+  const { path, type, expiresAt } = await mediaOf(port, 0)
+  assert.equal(type, 'video/mp4')
+  assert.equal((await get(port, path)).text, '0123456789')
+  const part = await get(port, path, { range: 'bytes=2-4' })
+  assert.deepEqual([part.code, part.text, part.headers['content-range']], [206, '234', 'bytes 2-4/10'])
+  assert.equal((await get(port, path, { range: 'bytes=-3' })).text, '789')
+  assert.equal((await get(port, path, { range: 'bytes=10-' })).code, 416)
+  // A signature is valid for one file only.
+  assert.equal((await get(port, path.replace(`${HASH}/0`, `${HASH}/1`))).code, 403)
+  clock.now = expiresAt
+  assert.equal((await get(port, path)).code, 403)
+})
+
+test('serves HTML and SVG as sandboxed attachments', async (t) => {
+  const { port } = await open(t)
+  for (const file of [1, 2]) {
+    const { headers } = await get(port, (await mediaOf(port, file)).path)
+    assert.equal(headers['content-type'], 'application/octet-stream')
+    assert.match(String(headers['content-disposition']), /^attachment; /)
+    assert.equal(headers['x-content-type-options'], 'nosniff')
+    assert.match(String(headers['content-security-policy']), /^sandbox;/)
+  }
+})
+
+test('with a certificate, redirects remote clients to HTTPS and rejects their plaintext WebSockets', async (t) => {
+  const { port } = await open(t, (server) => {
+    // Simulate a remote client.
+    server.prependListener('connection', (socket) =>
+      Object.defineProperty(socket, 'remoteAddress', { value: '192.0.2.1' }),
+    )
+    return () => server.closeAllConnections()
+  })
+  const answer = await fetch(`http://127.0.0.1:${port}/a?b`, { redirect: 'manual' })
+  assert.equal(answer.status, 308)
+  assert.equal(answer.headers.get('location'), `https://127.0.0.1:${port}/a?b`)
+  const socket = connect(port)
+  await once(socket, 'error')
+})
+
+/** Sends a command with the given token and returns its result. */
+async function ask<T>(port: number, command: object, token = TOKEN): Promise<T> {
+  const socket = connect(port, token)
+  const next = messageReader(socket)
+  await next()
+  socket.send(JSON.stringify({ id: 1, ...command }))
+  const reply = (await next()) as Extract<Reply, { result: unknown }>
+  socket.close()
+  return reply.result as T
+}
+
+const offered = async (port: number, token = TOKEN): Promise<string> =>
+  (await ask<PairingOffer>(port, { command: 'pair' }, token)).code
+
+async function redeem(port: number, code: string, more: object = {}): Promise<PairingReply> {
+  const body = JSON.stringify({ code, name: 'Phone', ...more })
+  const answer = await fetch(`http://127.0.0.1:${port}${PAIRING_PATH}`, { method: 'POST', body })
+  return (await answer.json()) as PairingReply
+}
+
+const paired = async (port: number, by = TOKEN): Promise<{ token: string; name: string }> =>
+  (await redeem(port, await offered(port, by))) as { token: string; name: string }
+
+test('a pairing code pairs one device once, and the token is not stored', async (t) => {
+  const { port, kept } = await open(t)
+  const code = await offered(port)
+  // Enter the code as a user might type it: grouped and in lowercase.
+  const phone = (await redeem(port, formatPairingCode(code).toLowerCase())) as { token: string; name: string }
+  assert.equal(phone.name, 'Phone')
+  assert.deepEqual(await redeem(port, code), { refused: 'used' })
+  const { devices } = await ask<{ devices: DeviceRow[] }>(port, { command: 'devices' }, phone.token)
+  assert.deepEqual(
+    devices.map(({ name, own, connected }) => ({ name, own, connected })),
+    [{ name: 'Phone', own: true, connected: true }],
+  )
+  assert.ok(!JSON.stringify(kept).includes(phone.token))
+  // Pairing again with an existing token keeps the same device.
+  assert.deepEqual(await redeem(port, await offered(port), { token: phone.token }), phone)
+  assert.equal((await paired(port)).name, 'Phone 2')
+})
+
+test('a pairing code expires after two minutes or five wrong attempts', async (t) => {
+  const { port, clock } = await open(t)
+  assert.deepEqual(await redeem(port, '00000000'), { refused: 'wrong' })
+  const late = await offered(port)
+  clock.now += 2 * 60_000
+  assert.deepEqual(await redeem(port, late), { refused: 'late' })
+  const code = await offered(port)
+  for (let i = 0; i < 5; i++) assert.deepEqual(await redeem(port, 'WRONGWRONG'), { refused: 'wrong' })
+  assert.deepEqual(await redeem(port, code), { refused: 'tries' })
+  assert.ok('token' in (await redeem(port, await offered(port))))
+})
+
+test('revoking a device immediately ends its connections, media URLs and the devices it paired', async (t) => {
+  const { port, kept } = await open(t)
+  const phone = await paired(port)
+  const thief = await paired(port, phone.token)
+  const other = await paired(port)
+  const left = await offered(port, thief.token)
+  const media = await mediaOf(port, 0, thief.token)
+  assert.equal((await get(port, media.path)).code, 200)
+  const sockets = [phone, thief].map(({ token }) => connect(port, token))
+  await Promise.all(sockets.map((socket) => once(socket, 'open')))
+  const closed = Promise.all(sockets.map((socket) => once(socket, 'close')))
+  const { revoked } = await ask<{ revoked: string[] }>(port, { command: 'revoke', device: 'Phone' })
+  assert.deepEqual(revoked, ['Phone', 'Phone 2'])
+  for (const [{ code }] of await closed) assert.equal(code, CLOSE.unauthorized)
+  assert.equal((await get(port, media.path)).code, 403)
+  assert.deepEqual(await redeem(port, left), { refused: 'wrong' })
+  const [{ code }] = await once(connect(port, thief.token), 'close')
+  assert.equal(code, CLOSE.unauthorized)
+  assert.deepEqual(
+    kept.at(-1)!.map(({ name }) => name),
+    [other.name],
+  )
+})
+
+test('rejects cross-origin pairing requests without consuming the code', async (t) => {
+  const { port } = await open(t)
+  const code = await offered(port)
+  const answer = await fetch(`http://127.0.0.1:${port}${PAIRING_PATH}`, {
+    ...{ method: 'POST', headers: { origin: 'http://evil.example' } },
+    body: JSON.stringify({ code, name: '' }),
+  })
+  assert.equal(answer.status, 403)
+  assert.ok('token' in (await redeem(port, code)))
+})

@@ -1,0 +1,95 @@
+// `skep agent add` with several sources, and `export` onto existing files.
+
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
+import { test } from 'node:test'
+import { fileURLToPath } from 'node:url'
+import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
+import { agent, folder } from '../whole.case.ts'
+import { ADDING_CALLS } from './add.ts'
+import type { Link } from './connection.ts'
+
+const SKEP = fileURLToPath(new URL('../../skep.ts', import.meta.url))
+const magnet = (digit: string): string => `magnet:?xt=urn:btih:${digit.repeat(40)}`
+
+async function run(link: Link, name: string, options: Record<string, unknown>, ...words: string[]) {
+  const [out, errors]: [string[], string[]] = [[], []]
+  const { signal } = new AbortController()
+  const print = (line: string): void => void out.push(line)
+  const note = (line: string): void => void errors.push(line)
+  const asked = { link, json: options.json === true, options, print, note, signal }
+  const code = await ADDING_CALLS.find((call) => call.name === name)!.run(asked, ...words)
+  return { code, out, errors }
+}
+
+test('add continues after an invalid source and reports every result', async (t) => {
+  const home = await folder(t)
+  const { link } = await agent(home)
+  const [missing, broken, list] = [join(home, 'missing'), join(home, 'b.torrent'), join(home, 'c.magnet')]
+  await writeFile(broken, 'junk')
+  await writeFile(list, `${magnet('4')}\n`)
+  const pasted = `${magnet('2')}\nmagnet:?dn=x\n${'3'.repeat(40)}`
+  const words = [magnet('1'), missing, pasted, broken, 'http://127.0.0.1:1/a?key=secret', list]
+  const { code, out, errors } = await run(link, 'add', { json: true }, ...words)
+  const results = out.map((line) => JSON.parse(line)).map((one) => one.infoHash?.[0] ?? one.source)
+  assert.deepEqual(results, ['1', missing, '2', 'magnet:?dn=x', '3', broken, 'http://127.0.0.1:1/a', '4'])
+  assert.deepEqual([code, errors.length], [USAGE, 4])
+  assert.equal((await link.ask({ command: 'list' })).torrents.length, 4)
+})
+
+test('add --wait waits for the valid sources, also for duplicates, and keeps the exit code', async (t) => {
+  const home = await folder(t)
+  const { link } = await agent(home)
+  const path = join(home, 'files/film')
+  await writeFile(path, 'film')
+  const { torrent } = await link.ask({ command: 'publish', path })
+  assert.equal((await run(link, 'add', { wait: true }, torrent, torrent)).code, OK)
+  const { code, out } = await run(link, 'add', { wait: true }, 'http://127.0.0.1:1/', torrent)
+  assert.equal(code, FAILURE)
+  assert.match(out.at(-1)!, /seeding/)
+})
+
+test('add - reads links from standard input', async (t) => {
+  const home = await folder(t)
+  await agent(home)
+  const child = spawn(process.execPath, [SKEP, 'agent', 'add', '-', '--data-dir', join(home, 'data')])
+  child.stdin.end(`${magnet('1')}\n${magnet('2')}\n`)
+  const [out, [code]] = await Promise.all([text(child.stdout), once(child, 'exit')])
+  assert.deepEqual([code, out], [OK, `${'1'.repeat(40)}\n${'2'.repeat(40)}\n`])
+})
+
+test('--with-passkeys exports the passkey, and so does --with-tickets, with a warning', async (t) => {
+  const home = await folder(t)
+  const { link } = await agent(home)
+  const path = join(home, 'files/film')
+  await writeFile(path, 'film')
+  const trackers = ['http://127.0.0.1:1/SECRET/announce']
+  const { infoHash } = await link.ask({ command: 'publish', path, trackers })
+  const exportWith = (flag: string): Promise<string[]> => {
+    const args = ['agent', 'export', infoHash, '-', flag, '--data-dir', join(home, 'data')]
+    const child = spawn(process.execPath, [SKEP, ...args])
+    return Promise.all([text(child.stdout), text(child.stderr)])
+  }
+  const [current, deprecated] = await Promise.all(['--with-passkeys', '--with-tickets'].map(exportWith))
+  assert.match(current![0]!, /SECRET/)
+  assert.equal(current![1], '')
+  assert.equal(deprecated![0], current![0])
+  assert.match(deprecated![1]!, /--with-tickets is deprecated.*use --with-passkeys/)
+})
+
+test('export overwrites a different file only with --force', async (t) => {
+  const home = await folder(t)
+  const { link } = await agent(home)
+  const path = join(home, 'files/film')
+  await writeFile(path, 'film')
+  const { infoHash, torrent } = await link.ask({ command: 'publish', path })
+  await assert.rejects(run(link, 'export', {}, infoHash, path), /a different file has this name.*--force/)
+  assert.equal(await readFile(path, 'utf8'), 'film')
+  for (const options of [{ force: true }, {}])
+    assert.equal((await run(link, 'export', options, infoHash, path)).code, OK)
+  assert.deepEqual(await readFile(path), await readFile(torrent))
+})

@@ -1,0 +1,281 @@
+// The `skep agent add`, `publish` and `export` commands. The CLI passes .torrent files to the agent without
+// parsing them.
+
+import { createReadStream } from 'node:fs'
+import { readFile, stat, writeFile } from 'node:fs/promises'
+import { resolve } from 'node:path'
+import type { Readable } from 'node:stream'
+import { UsageError } from '@skep/cli/command.ts'
+import { describeFileError } from '@skep/cli/errors.ts'
+import { FAILURE, IO, OK, USAGE } from '@skep/cli/exit-codes.ts'
+import { usersUmask } from '@skep/cli/process-setup.ts'
+import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import { parseBytes } from '@skep/cli/options/values.ts'
+import type { Added, CommandInput, Exported, Published } from '@skep/wire/agent/control.ts'
+import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
+import { isLink, linkLabel, splitLinks } from '@skep/wire/bittorrent/source-list.ts'
+import { counted } from '@skep/wire/format.ts'
+import { type Call, type CallContext, pathFor, printJson } from './subcommand.ts'
+import { AgentError } from './connection.ts'
+import { namedTorrent } from './selectors.ts'
+import { waitFor } from './watch.ts'
+
+/** Delay before hashing progress is first printed, in milliseconds. */
+const PROGRESS_DELAY_MS = 1500
+/** Matches the agent's limit in `METAINFO_LIMITS`. */
+const MAX_TORRENT_FILE_BYTES = 32 * 1024 * 1024
+
+const WITH_PASSKEYS = [
+  '--with-passkeys',
+  'Include all tracker URLs, web seeds and comments. Anyone who gets them can use your passkey.',
+] as const
+
+export const ADDING_CALLS: readonly Call[] = [
+  {
+    name: 'add',
+    summary: 'Download torrents, then seed them.',
+    words: [
+      [
+        '<magnet|file|url...>',
+        'magnet links, info-hashes, URLs, .torrent or .magnet files; - is standard input',
+      ],
+    ],
+    options: [
+      ['--folder <folder>', "Download directory, on the agent's machine."],
+      ['--tracker <url...>', 'Additional tracker.'],
+      ['--label <label...>', 'Label to assign.'],
+      ['--paused', 'Add the torrent without starting it.'],
+      ['--choose', 'Download only the file list; continue with prioritize and resume.'],
+      ['--sequential', 'Download pieces in order, for streaming.'],
+      ['--overwrite', 'Overwrite existing files that differ. Default: keep them and use a numbered name.'],
+      ['--wait', 'Show progress and exit when the download is complete.'],
+    ],
+    help:
+      'An argument or standard input can list several sources, one per line. A source that fails does not\n' +
+      'stop the others; the exit code is that of the first failure. --json prints one line per source.',
+    run: add,
+  },
+  {
+    name: 'publish',
+    summary: 'Create a torrent from a file or directory, and seed it.',
+    words: [['<path>', "on the agent's machine, inside --download-dir or a --share-dir"]],
+    options: [
+      ['--name <name>', 'Torrent name. Default: the name of the file or directory.'],
+      ['--tracker <url...>', "Tracker to use instead of the agent's trackers."],
+      ['--private', 'Create a private torrent: no DHT, PEX or LSD (BEP 27).'],
+      ['--version <version>', 'v1 (default), v2 or hybrid. Transmission 3, aria2 and rtorrent need v1.'],
+      ['--comment <text>', 'Comment to store in the .torrent file.'],
+      ['--piece-length <size>', 'Piece size, such as 1MiB. Default: automatic.'],
+      WITH_PASSKEYS,
+    ],
+    run: publish,
+  },
+  {
+    name: 'export',
+    summary: 'Write a .torrent file and print the magnet link.',
+    words: [
+      ['<torrent>', 'info-hash, info-hash prefix or name'],
+      ['[file]', 'output file (default: NAME.torrent); - is standard output'],
+    ],
+    options: [WITH_PASSKEYS, ['--force', 'Overwrite a different file that has the same name.']],
+    run: exportTorrent,
+  },
+]
+
+type Source = Extract<CommandInput, { command: 'add' }>['source']
+
+/** One thing to add. `label` names it in errors. `source` is an error if the input cannot be read. */
+type Input = { readonly label: string; readonly source: Source | AgentError }
+
+const invalid = (label: string, reason: string): Input => ({ label, source: new AgentError(reason, USAGE) })
+
+/** The inputs that one argument stands for. Files are read one at a time, when they are needed. */
+async function* inputsOf(arg: string): AsyncIterable<Input> {
+  if (arg === '-') yield* readInputs('standard input', process.stdin, true)
+  else if (/[\r\n]/.test(arg) || isLink(arg.trim().split(/\s/)[0]!)) yield* listedInputs('argument', arg)
+  else yield* inputsOfEntry(arg)
+}
+
+async function* listedInputs(label: string, text: string): AsyncIterable<Input> {
+  const entries = splitLinks(text)
+  if (entries.length === 0) yield invalid(label, 'it contains no link')
+  for (const entry of entries) yield* inputsOfEntry(entry)
+}
+
+async function* inputsOfEntry(entry: string): AsyncIterable<Input> {
+  if (/^(magnet:|https?:\/\/)/i.test(entry)) {
+    yield linkInput(entry)
+    return
+  }
+  const missing = await stat(entry).then(() => null, describeFileError)
+  if (missing === null) yield* readInputs(entry, createReadStream(entry), false)
+  else if (readInfoHash(entry) !== null) yield linkInput(entry)
+  else yield invalid(entry, `${missing}, and it is not a magnet link, info-hash or URL`)
+}
+
+function linkInput(link: string): Input {
+  const label = linkLabel(link)
+  if (/^https?:/i.test(link)) return { label, source: { kind: 'url', url: link } }
+  const infoHash = readInfoHash(link)
+  const isHash = infoHash !== null && !/^magnet:/i.test(link)
+  return { label, source: { kind: 'magnet', magnet: isHash ? `magnet:?xt=urn:btih:${infoHash}` : link } }
+}
+
+/** Reads a .torrent file, a .magnet file, or standard input, which holds a .torrent file or a list. */
+async function* readInputs(label: string, stream: Readable, isStdin: boolean): AsyncIterable<Input> {
+  const bytes = await readBounded(stream).catch(describeFileError)
+  if (typeof bytes === 'string') yield invalid(label, bytes)
+  else if (isStdin && !/^d\d+:/.test(bytes.toString('latin1', 0, 16)))
+    yield* listedInputs(label, String(bytes))
+  else if (/\.magnet$/i.test(label)) {
+    const links = splitLinks(String(bytes))
+    if (links.length === 0) yield invalid(label, 'it contains no link')
+    yield* links.map((link) => ({ ...linkInput(link), label: `${label}: ${linkLabel(link)}` }))
+  } else yield { label, source: { kind: 'torrent', torrent: bytes.toString('base64') } }
+}
+
+async function readBounded(stream: Readable): Promise<Buffer> {
+  const chunks: Buffer[] = []
+  let length = 0
+  for await (const chunk of stream as AsyncIterable<Buffer>) {
+    length += chunk.length
+    if (length > MAX_TORRENT_FILE_BYTES)
+      throw new Error(
+        `too large for a .torrent file (more than ${MAX_TORRENT_FILE_BYTES / 2 ** 20} MiB); to create a torrent from it, use skep agent publish`,
+      )
+    chunks.push(chunk)
+  }
+  return Buffer.concat(chunks)
+}
+
+/** Adds every input, also after a failure. The exit code is that of the first failure. */
+async function add(context: CallContext, ...args: string[]): Promise<number> {
+  const { json, print, note, options, signal } = context
+  const added = new Set<string>()
+  let code = OK
+  for (const arg of args)
+    for await (const { label, source } of inputsOf(arg)) {
+      if (signal.aborted) return FAILURE
+      const result = source instanceof AgentError ? source : await addSource(context, source)
+      if (result instanceof AgentError) {
+        if (code === OK) code = result.exitCode
+        note(`${sanitizeForTerminal(label)}: ${sanitizeForTerminal(result.message)}`)
+        if (json) print(JSON.stringify({ source: label, error: result.message }))
+        continue
+      }
+      const { infoHash, name, known, metadataAdded } = result
+      const remark = metadataAdded ? ' (metadata added to its magnet link)' : known ? ' (already added)' : ''
+      added.add(infoHash)
+      print(json ? JSON.stringify(result) : `${infoHash}  ${sanitizeForTerminal(name)}${remark}`.trimEnd())
+    }
+  const waited = options.wait === true && added.size > 0 ? await waitFor(context, [...added]) : OK
+  return code === OK ? waited : code
+}
+
+async function addSource(context: CallContext, source: Source): Promise<Added | AgentError> {
+  const { folder, tracker, label, paused, choose, sequential, overwrite } = context.options
+  return await context.link
+    .ask({
+      command: 'add',
+      source,
+      start: paused === true ? 'paused' : choose === true ? 'metadata' : 'now',
+      ...(folder === undefined ? {} : { folder: pathFor(context, String(folder)) }),
+      ...(tracker === undefined ? {} : { trackers: tracker as string[] }),
+      ...(label === undefined ? {} : { labels: label as string[] }),
+      sequential: sequential === true,
+      ...(overwrite === true && { overwrite }),
+    })
+    .catch((error: AgentError) => error)
+}
+
+async function publish(context: CallContext, path = ''): Promise<number> {
+  const { link, json, print, note, options } = context
+  const { name, tracker, version, comment, pieceLength } = options
+  const pieceLengthBytes = pieceLength === undefined ? undefined : parseBytes(String(pieceLength))
+  if (pieceLengthBytes === null)
+    throw new UsageError(`--piece-length ${pieceLength}: expected a size such as 1MiB`)
+  if (version !== undefined && !isVersion(version))
+    throw new UsageError(`--version ${version}: expected v1, v2 or hybrid`)
+  let lastReported = 0
+  const startedAt = performance.now()
+  const published = await link.ask(
+    {
+      command: 'publish',
+      path: pathFor(context, path),
+      private: options.private === true,
+      ...(name === undefined ? {} : { name: String(name) }),
+      ...(tracker === undefined ? {} : { trackers: tracker as string[] }),
+      ...(version === undefined ? {} : { version }),
+      ...(comment === undefined ? {} : { comment: String(comment) }),
+      ...(pieceLengthBytes === undefined ? {} : { pieceLengthBytes }),
+      tickets: options.withPasskeys === true,
+    },
+    (share) => {
+      // Report progress in steps of 10%, which suits both logs and terminals.
+      if (json || share < lastReported + 0.1 || performance.now() - startedAt < PROGRESS_DELAY_MS) return
+      lastReported = share
+      note(`hashed ${Math.floor(share * 100)} %`)
+    },
+  )
+  reportLeftOut(context, published)
+  if (json) printJson(context, published)
+  else print(`${published.infoHash}\n${published.magnet}\n${published.torrent}`)
+  return OK
+}
+
+function reportLeftOut({ note }: CallContext, { ticketsLeftOut, fieldsLeftOut }: Published | Exported): void {
+  const parts = [
+    ...(ticketsLeftOut > 0 ? [counted(ticketsLeftOut, 'tracker URL')] : []),
+    ...fieldsLeftOut.map((field) => (field === 'url-list' ? 'web seeds' : `"${sanitizeForTerminal(field)}"`)),
+  ]
+  if (parts.length === 0) return
+  note(`left out or shortened because they can contain your passkey: ${parts.join(', ')}`)
+  note('add --with-passkeys to include them, or let the recipient use their own URL with add --tracker')
+}
+
+const isVersion = (arg: unknown): arg is 'v1' | 'v2' | 'hybrid' =>
+  arg === 'v1' || arg === 'v2' || arg === 'hybrid'
+
+async function exportTorrent(context: CallContext, arg = '', file?: string): Promise<number> {
+  const { link, json, print, options } = context
+  const { infoHash } = namedTorrent(arg, (await link.ask({ command: 'list' })).torrents)
+  const tickets = options.withPasskeys === true
+  const exported = await link.ask({ command: 'export', torrent: infoHash, tickets })
+  const { name, torrent, magnet } = exported
+  reportLeftOut(context, exported)
+  const bytes = Buffer.from(torrent, 'base64')
+  if (file === '-') {
+    process.stdout.write(bytes)
+    return OK
+  }
+  const path = file ?? `${fileName(name)}.torrent`
+  try {
+    if (!tickets) process.umask(usersUmask)
+    await writeExport(path, bytes, options.force === true)
+  } catch (error) {
+    const { code } = error as NodeJS.ErrnoException
+    const why = {
+      EEXIST: 'a different file has this name; name another file, or overwrite it with --force',
+      ENOENT: 'no such directory',
+    }[code ?? '']
+    throw new AgentError(`${path}: ${why ?? describeFileError(error)}`, IO)
+  }
+  if (json) printJson(context, { ...exported, infoHash, torrent: resolve(path) })
+  else print(`${path}\n${magnet}`)
+  return OK
+}
+
+/** Rejects with `EEXIST` if a different file is at `path`, unless `force` is set. */
+async function writeExport(path: string, bytes: Buffer, force: boolean): Promise<void> {
+  const existing = await stat(path).catch(() => null)
+  if (existing?.isFile() && existing.size === bytes.length && bytes.equals(await readFile(path))) return
+  const isStream = existing !== null && (existing.isFIFO() || existing.isCharacterDevice())
+  await writeFile(path, bytes, { flag: force || isStream ? 'w' : 'wx' })
+}
+
+/** Converts an untrusted torrent name into a safe file name. */
+const fileName = (name: string): string =>
+  sanitizeForTerminal(name)
+    .replaceAll(/[/\\:*?"<>|\ufffd]/g, '_')
+    .replace(/^\.+/, '_')
+    .slice(0, 80) || 'torrent'

@@ -1,0 +1,79 @@
+// Determines the address and token of the agent to connect to, from command-line options or from the agent's
+// data directory. Error messages never include the token.
+
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { type Command, UsageError } from '@skep/cli/command.ts'
+import { describeFileError } from '@skep/cli/errors.ts'
+import { NO_PERMISSION, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
+import { trustCaFile } from '@skep/cli/tls/trust.ts'
+import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
+import { AgentError, Link } from './connection.ts'
+
+const DATA_DIR = './skep-data/agent'
+/** Files in the agent's data directory that contain the control token and the control address. */
+const TOKEN_FILE = 'control-token'
+const ADDRESS_FILE = 'control-place'
+const TOKEN = /^[\w.~+/=-]{16,256}$/
+
+export const addConnectionOptions = (command: Command): Command =>
+  command
+    .option(
+      '--agent <host:port>',
+      'Control address of the agent; https://HOST:PORT for TLS. Default: read from --data-dir.',
+    )
+    .option('--ca <file>', 'Additional CA certificates to trust (PEM).')
+    .option(
+      '--data-dir <folder>',
+      `Data directory of the agent, which contains its token. Default: ${DATA_DIR}. [SKEP_AGENT_DATA_DIR]`,
+    )
+    .option('--token-file <file>', 'Token file to use instead of the one in --data-dir. [SKEP_AGENT_TOKEN]')
+
+type ConnectionOptions = {
+  readonly agent?: string
+  readonly ca?: string
+  readonly dataDir?: string
+  readonly tokenFile?: string
+}
+
+/** Connects to the agent that the options select. Rejects with a `UsageError` or an `AgentError`. */
+export async function linkTo(command: Command, environment: NodeJS.ProcessEnv): Promise<Link> {
+  const { agent, ca, dataDir, tokenFile } = command.opts<ConnectionOptions>()
+  await trustCaFile(ca ?? null)
+  const folder = dataDir ?? (environment.SKEP_AGENT_DATA_DIR || DATA_DIR)
+  const address = agent ?? (await read(join(folder, ADDRESS_FILE)).catch(() => `127.0.0.1:${CONTROL_PORT}`))
+  return await Link.open(
+    parseAddress(address),
+    await tokenOf(folder, tokenFile, environment.SKEP_AGENT_TOKEN),
+  )
+}
+
+/** Normalizes an address to `HOST:PORT` or `https://HOST:PORT`, adding the default port if needed. */
+function parseAddress(text: string): string {
+  const [, secure = '', hostPort = ''] = /^(https:\/\/)?([^/?#@]+)\/?$/i.exec(text) ?? []
+  const url = URL.parse(`ws://${hostPort}`)
+  if (url === null || url.host === '')
+    throw new UsageError(`--agent ${text}: expected HOST:PORT, such as 127.0.0.1:${CONTROL_PORT}`)
+  return `${secure.toLowerCase()}${url.hostname}:${url.port || CONTROL_PORT}`
+}
+
+async function tokenOf(folder: string, file: string | undefined, variable = ''): Promise<string> {
+  const path = file ?? join(folder, TOKEN_FILE)
+  const named = file !== undefined || variable === ''
+  const token = named ? await read(path).catch((error: unknown) => throwTokenError(path, error)) : variable
+  if (TOKEN.test(token)) return token
+  throw new UsageError(`${named ? path : 'SKEP_AGENT_TOKEN'} contains no valid token`)
+}
+
+function throwTokenError(path: string, error: unknown): never {
+  const gone = (error as NodeJS.ErrnoException).code === 'ENOENT'
+  throw new AgentError(
+    gone
+      ? `no agent found: ${path} does not exist; ` +
+          'start one with skep agent or skep start, or select one with --data-dir'
+      : `cannot read the token: ${path}: ${describeFileError(error)}`,
+    gone ? UNAVAILABLE : NO_PERMISSION,
+  )
+}
+
+const read = async (path: string): Promise<string> => (await readFile(path, 'utf8')).trim()

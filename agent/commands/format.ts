@@ -1,0 +1,217 @@
+// Formats torrents, files and peers for the terminal. Lines are aligned and truncated to the terminal width,
+// and untrusted names are sanitized.
+
+import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
+import { showMilliseconds } from '@skep/cli/options/values.ts'
+import type {
+  AgentRow,
+  Details,
+  Listed,
+  LogRow,
+  PeerRow,
+  Settings,
+  TorrentRow,
+  WebSeedRow,
+} from '@skep/wire/agent/control.ts'
+import { isOnlySeed } from '@skep/wire/agent/seeding.ts'
+import { counted, size } from '@skep/wire/format.ts'
+
+/** Narrower terminals show only a prefix of the info-hash. All commands accept such a prefix. */
+const WIDE_COLUMNS = 120
+/** Narrower terminals omit the size and info-hash columns to leave space for names. */
+const MIDDLE_COLUMNS = 104
+const SHORT_HASH_DIGITS = 8
+
+type Column = {
+  readonly title: string
+  readonly width: number
+  /** Omitted on narrow terminals. */
+  readonly more?: true
+  readonly text: (torrent: TorrentRow) => string
+}
+
+export const rate = (bytesPerSecond: number): string =>
+  bytesPerSecond < 1 ? '-' : `${size(Math.round(bytesPerSecond))}/s`
+
+/** Formats a fraction as a percentage. Rounds down, so that 100% always means complete. */
+export const percent = (share: number): string => `${(Math.floor(share * 1000) / 10).toFixed(1)} %`
+
+const columnsOf = (digits: number): readonly Column[] => [
+  { title: 'state', width: 12, text: ({ state }) => state },
+  { title: 'done', width: 8, text: ({ progress }) => percent(progress) },
+  {
+    ...{ title: 'size', width: 11, more: true },
+    text: ({ sizeBytes }) => (sizeBytes === 0 ? '-' : size(sizeBytes)),
+  },
+  { title: 'down', width: 13, text: ({ downBytesPerSecond }) => rate(downBytesPerSecond) },
+  { title: 'up', width: 13, text: ({ upBytesPerSecond }) => rate(upBytesPerSecond) },
+  { title: 'left', width: 8, text: ({ secondsLeft }) => (secondsLeft === null ? '-' : time(secondsLeft)) },
+  { title: 'peers', width: 6, text: ({ peers }) => peers.toLocaleString('en') },
+  {
+    ...{ title: 'info-hash', width: Math.max(digits, 9) + 2, more: true },
+    text: ({ infoHash }) => infoHash.slice(0, digits),
+  },
+]
+
+/** Formats a duration with at most two units, such as `3h20m` or `45s`. */
+function time(seconds: number): string {
+  const s = Math.ceil(seconds)
+  return showMilliseconds(1000 * (s < 3600 ? s : s < 86_400 ? s - (s % 60) : s - (s % 3600)))
+}
+
+/**
+ * Returns the lines of the torrent table. `columns` is the terminal width, or Infinity to disable truncation.
+ */
+export function torrentTable(torrents: readonly TorrentRow[], columns: number): readonly string[] {
+  const shown = columnsOf(columns < WIDE_COLUMNS ? SHORT_HASH_DIGITS : 40).filter(
+    ({ more }) => more !== true || columns >= MIDDLE_COLUMNS,
+  )
+  const line = (cells: readonly string[], name: string): string =>
+    truncateToColumns(
+      `${cells.map((cell, i) => cell.padStart(shown[i]!.width)).join('')}  ${name}`.slice(1),
+      columns,
+    )
+  return [
+    line(
+      shown.map(({ title }) => title),
+      'name',
+    ),
+    ...torrents.map((torrent) =>
+      line(
+        shown.map(({ text }) => text(torrent)),
+        sanitizeForTerminal(torrent.problem === null ? torrent.name : `${torrent.name}: ${torrent.problem}`),
+      ),
+    ),
+  ]
+}
+
+/** Returns a one-line summary of the agent's totals. */
+export function agentLine({ agent, torrents }: Listed): string {
+  const { name, downBytesPerSecond, upBytesPerSecond, freeBytes, alternative, downLimit, upLimit } = agent
+  const limit = (of: number | null): string => (of === null ? '' : ` (limit ${rate(of)})`)
+  return [
+    `${sanitizeForTerminal(name) || 'agent'}: ${counted(torrents.length, 'torrent')}`,
+    `down ${rate(downBytesPerSecond)}${limit(downLimit)}, up ${rate(upBytesPerSecond)}${limit(upLimit)}`,
+    ...(alternative ? ['alternative limits'] : []),
+    ...(freeBytes === null ? [] : [`${size(freeBytes)} free`]),
+  ].join('; ')
+}
+
+/** Returns a one-line progress report. `--wait` also uses it when the output is not a terminal. */
+export function progressLine(torrent: TorrentRow): string {
+  const { name, state, progress, sizeBytes, downBytesPerSecond, secondsLeft, peers, problem } = torrent
+  return [
+    `${sanitizeForTerminal(name)}: ${state} ${percent(progress)}${sizeBytes === 0 ? '' : ` of ${size(sizeBytes)}`}`,
+    `${rate(downBytesPerSecond)} from ${counted(peers, 'peer')}`,
+    ...(secondsLeft === null ? [] : [`${time(secondsLeft)} left`]),
+    ...(problem === null ? [] : [sanitizeForTerminal(problem)]),
+  ].join(', ')
+}
+
+/** Returns the detailed, multi-line description of a torrent. */
+export function torrentText(
+  torrent: TorrentRow,
+  { files, peers, trackers, pieces, log, webSeeds }: Details,
+): string {
+  const { infoHash, folder, downloadedBytes, uploadedBytes, seeders, leechers } = torrent
+  const swarm =
+    seeders === null && leechers === null
+      ? 'swarm size unknown'
+      : `${counted(seeders ?? 0, 'seeder')} and ${counted(leechers ?? 0, 'leecher')} in the swarm`
+  return [
+    progressLine(torrent),
+    `  info-hash ${infoHash}${torrent.private ? ', private' : ''}`,
+    `  in ${sanitizeForTerminal(folder)}`,
+    `  downloaded ${size(downloadedBytes)}, uploaded ${size(uploadedBytes)}; ${swarm}`,
+    ...(isOnlySeed(torrent) ? ['  only seed: other peers need this agent to finish'] : []),
+    ...(torrent.downLimit === null && torrent.upLimit === null ? [] : [`  limits ${ratesText(torrent)}`]),
+    ...(torrent.slowed ? ['  share ratio reached, upload is limited (skep agent limit --slow-after)'] : []),
+    ...(torrent.labels.length === 0 ? [] : [`  labels ${sanitizeForTerminal(torrent.labels.join(', '))}`]),
+    ...(pieces === undefined
+      ? []
+      : [
+          `  ${counted(pieces.count, 'piece')} of ${size(pieces.lengthBytes)}, ${pieces.begun.length} in progress`,
+        ]),
+    ...(trackers ?? []).map(
+      ({ url, tier, state, problem, answeredBy }) =>
+        `  tracker ${tier + 1}  ${sanitizeForTerminal(url)}  ${problem === null ? state : `${state}: ${sanitizeForTerminal(problem)}`}` +
+        `${answeredBy === null ? '' : `, response from ${answeredBy}`}`,
+    ),
+    ...(webSeeds ?? []).flatMap(webSeedLines),
+    ...(files ?? []).map(
+      ({ file, path, sizeBytes, progress, priority, savedAs }) =>
+        `  file ${String(file).padEnd(4)} ${percent(progress).padStart(7)} ${size(sizeBytes).padStart(10)}  ` +
+        `${priority === 'normal' ? '' : `(${priority}) `}${sanitizeForTerminal(path)}` +
+        (savedAs === undefined ? '' : `, saved as ${sanitizeForTerminal(savedAs)}`),
+    ),
+    ...(peers ?? []).map(peerLine),
+    ...(log ?? []).map(logLine),
+  ].join('\n')
+}
+
+const limitText = (limit: number | null): string => (limit === null ? 'none' : rate(limit))
+
+export const ratesText = (limits: Pick<TorrentRow, 'downLimit' | 'upLimit'>): string =>
+  `down ${limitText(limits.downLimit)}, up ${limitText(limits.upLimit)}`
+
+function webSeedLines({ url, problem, failedFiles, failedFilesCount }: WebSeedRow): string[] {
+  const more = failedFilesCount - failedFiles.length
+  return [
+    `  web seed  ${sanitizeForTerminal(url)}${problem === null ? '' : `  failing: ${sanitizeForTerminal(problem)}`}`,
+    ...failedFiles.map(
+      (file) => `    failed  ${sanitizeForTerminal(file.path)}: ${sanitizeForTerminal(file.problem)}`,
+    ),
+    ...(more > 0 ? [`    and ${counted(more, 'more file')}`] : []),
+  ]
+}
+
+const peerLine = ({ peer, name, client, progress, priority, ...its }: PeerRow): string =>
+  `  peer ${peer.padEnd(22)} ${percent(progress).padStart(7)}  down ${rate(its.downBytesPerSecond)}, ` +
+  `up ${rate(its.upBytesPerSecond)}  ${sanitizeForTerminal(name === null ? client : `${name} (${client})`)}` +
+  `${priority === 'normal' ? '' : `, ${priority}`}`
+
+const EVENT_LABELS: Readonly<Record<LogRow['what'], string>> = {
+  started: 'started',
+  paused: 'paused',
+  learnt: 'metadata received',
+  complete: 'complete',
+  failed: 'failed:',
+  moved: 'moved to',
+  conflict: 'name conflict:',
+  disk: 'disk error:',
+  ready: 'disk available again',
+  wrong: 'a piece failed the hash check and will be downloaded again',
+  banned: 'peer banned:',
+  answers: 'tracker working:',
+  silent: 'tracker error:',
+  source: 'cannot get the .torrent file of the magnet link:',
+}
+
+const logLine = ({ at, what, about }: LogRow): string =>
+  `  ${new Date(at).toISOString().slice(0, 19)}Z  ${EVENT_LABELS[what]} ${sanitizeForTerminal(about)}`.trimEnd()
+
+/** Day names, indexed by the day numbers of `Settings`. */
+export const DAYS = ['sun', 'mon', 'tue', 'wed', 'thu', 'fri', 'sat']
+type Schedule = NonNullable<Settings['alternative']['schedule']>
+
+export function limitsText({ down, up, alternative, slowSeeding }: Settings, active: AgentRow): string {
+  const { schedule, on } = alternative
+  const hours = schedule === null ? 'off' : `at ${hoursText(schedule)}`
+  return [
+    `limits       ${ratesText({ downLimit: down, upLimit: up })}`,
+    `alternative  ${ratesText({ downLimit: alternative.down, upLimit: alternative.up })}; ${on ? 'on' : hours}`,
+    ...(slowSeeding === null
+      ? []
+      : [`seeding      up ${limitText(slowSeeding.up)} per torrent after ratio ${slowSeeding.ratio}`]),
+    `active       ${ratesText(active)}`,
+  ].join('\n')
+}
+
+/** Formats a schedule in the syntax of `--schedule`. */
+export function hoursText({ fromMinute, toMinute, days }: Schedule): string {
+  const hours = `${clock(fromMinute)}-${clock(toMinute)}`
+  return days.length === DAYS.length ? hours : `${hours}/${days.map((day) => DAYS[day]).join(',')}`
+}
+
+const clock = (minute: number): string =>
+  `${String(Math.floor(minute / 60)).padStart(2, '0')}:${String(minute % 60).padStart(2, '0')}`

@@ -1,0 +1,183 @@
+// The `skep agent limit` command. It shows and sets global, per-torrent and per-peer rate limits, and the
+// alternative limits with their schedule.
+
+import { UsageError } from '@skep/cli/command.ts'
+import { OK } from '@skep/cli/exit-codes.ts'
+import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import { parseBytes } from '@skep/cli/options/values.ts'
+import type { Settings, TorrentRow } from '@skep/wire/agent/control.ts'
+import { type Call, type CallContext, printJson } from './subcommand.ts'
+import { namedTorrents } from './selectors.ts'
+import { DAYS, limitsText, ratesText } from './format.ts'
+
+/** Default upload rate for slow seeding: enough to keep a swarm alive with little load on the link. */
+const DEFAULT_SLOW_RATE = '50KiB'
+
+export const LIMITING_CALLS: readonly Call[] = [
+  {
+    name: 'limit',
+    summary: 'Set or show the rate limits of the agent, torrents or a peer.',
+    words: [['[torrent...]', 'info-hashes, prefixes, names, or all; omit for the whole agent']],
+    options: [
+      ['--down <rate>', 'Download limit in bytes per second, such as 500KiB or 20MB, or none.'],
+      ['--up <rate>', 'Upload limit in bytes per second, or none.'],
+      ['--peer <address:port>', 'Apply the limits to one peer of the torrent.'],
+      ['--alternative <on|off>', 'Also apply the alternative limits; the lower limit wins.'],
+      ['--alternative-down <rate>', 'Alternative download limit.'],
+      ['--alternative-up <rate>', 'Alternative upload limit.'],
+      ['--schedule <hours>', 'Hours of the alternative limits: 08:00-18:00, 08:00-18:00/mon-fri, or off.'],
+      ['--slow-after <ratio>', 'Share ratio from which --slow-up applies, or none.'],
+      ['--slow-up <rate>', `Upload limit per torrent after that ratio. Default: ${DEFAULT_SLOW_RATE}.`],
+    ],
+    run: limit,
+  },
+]
+
+/**
+ * Parses a rate option into bytes per second. Returns null for `none` (unlimited), and undefined if the
+ * option was not given.
+ */
+function rateOf(flag: string, text: unknown): number | null | undefined {
+  if (text === undefined) return undefined
+  if (text === 'none') return null
+  const bytes = parseBytes(String(text))
+  if (bytes !== null && bytes >= 1024) return bytes
+  throw new UsageError(
+    `--${flag} ${text}: expected bytes per second, such as 500KiB (at least 1KiB), or none`,
+  )
+}
+
+async function limit(context: CallContext, ...args: string[]): Promise<number> {
+  const { link, options } = context
+  const { peer, alternative: on, schedule } = options
+  const down = rateOf('down', options.down)
+  const up = rateOf('up', options.up)
+  const rates = { ...(down === undefined ? {} : { down }), ...(up === undefined ? {} : { up }) }
+  if (args.length > 0) {
+    if (Object.keys(options).some((name) => /^(alternative|schedule|slow)/.test(name)))
+      throw new UsageError(
+        '--schedule, --alternative and --slow-after apply to the whole agent; omit the torrent',
+      )
+    const named = namedTorrents(args, (await link.ask({ command: 'list' })).torrents)
+    if (down === undefined && up === undefined) {
+      if (peer !== undefined) throw new UsageError('--peer needs --down or --up')
+      showLimits(context, named)
+      return OK
+    }
+    const torrents = named.map(({ infoHash }) => infoHash)
+    if (torrents.length > 0)
+      await link.ask({
+        command: 'limit',
+        torrents,
+        ...rates,
+        ...(peer === undefined ? {} : { peer: String(peer) }),
+      })
+    if (context.json) printJson(context, { torrents, ...rates })
+    else context.print(`limited: ${named.map(({ name }) => sanitizeForTerminal(name)).join(', ')}`)
+    return OK
+  }
+  if (peer !== undefined) throw new UsageError('--peer needs a torrent')
+  // Validate all options before changing anything.
+  let settings = await link.ask({ command: 'settings' })
+  const alternative = alternativeOf(settings, {
+    down: rateOf('alternative-down', options.alternativeDown),
+    up: rateOf('alternative-up', options.alternativeUp),
+    on,
+    schedule,
+  })
+  const slowSeeding = slowOf(settings, options.slowAfter, rateOf('slow-up', options.slowUp))
+  if (alternative !== null || slowSeeding !== undefined || down !== undefined || up !== undefined)
+    settings = await link.ask({
+      command: 'settings',
+      ...rates,
+      ...(alternative === null ? {} : { alternative }),
+      ...(slowSeeding === undefined ? {} : { slowSeeding }),
+    })
+  if (context.json) printJson(context, settings)
+  else context.print(limitsText(settings, (await link.ask({ command: 'list' })).agent))
+  return OK
+}
+
+function showLimits(context: CallContext, torrents: readonly TorrentRow[]): void {
+  const limits = torrents.map(({ infoHash, name, downLimit, upLimit }) => {
+    return { infoHash, name, downLimit, upLimit }
+  })
+  if (context.json) printJson(context, limits)
+  else for (const one of limits) context.print(`${sanitizeForTerminal(one.name)}: ${ratesText(one)}`)
+}
+
+/** Returns the new slow seeding setting: null to disable it, or undefined if neither option was given. */
+function slowOf(
+  { slowSeeding }: Settings,
+  after: unknown,
+  up: number | null | undefined,
+): Settings['slowSeeding'] | undefined {
+  if (after === undefined && up === undefined) return undefined
+  if (after === 'none' || up === null) return null
+  const ratio = after === undefined ? slowSeeding?.ratio : Number(after)
+  if (ratio === undefined) throw new UsageError('--slow-up needs --slow-after')
+  if (!(ratio >= 0.1 && ratio <= 1000))
+    throw new UsageError(`--slow-after ${after}: expected a ratio such as 2, or none`)
+  return { ratio, up: up ?? slowSeeding?.up ?? parseBytes(DEFAULT_SLOW_RATE)! }
+}
+
+type AlternativeOptions = {
+  readonly down: number | null | undefined
+  readonly up: number | null | undefined
+  readonly on: unknown
+  readonly schedule: unknown
+}
+
+/** Merges the options into the current alternative limits. Returns null if none of the options was given. */
+function alternativeOf(
+  { alternative }: Settings,
+  { down, up, on, schedule }: AlternativeOptions,
+): Settings['alternative'] | null {
+  if (on !== undefined && on !== 'on' && on !== 'off')
+    throw new UsageError(`--alternative ${on}: expected on or off`)
+  if ([down, up, on, schedule].every((one) => one === undefined)) return null
+  const changed = {
+    down: down === undefined ? alternative.down : down,
+    up: up === undefined ? alternative.up : up,
+    on: on === undefined ? alternative.on : on === 'on',
+    schedule: schedule === undefined ? alternative.schedule : scheduleOf(String(schedule)),
+  }
+  const flag =
+    on === 'on' ? '--alternative on' : schedule !== undefined && schedule !== 'off' ? '--schedule' : null
+  if (flag !== null && changed.down === null && changed.up === null)
+    throw new UsageError(
+      `${flag}: no alternative limit is set; add --alternative-up RATE or --alternative-down RATE, such as ${DEFAULT_SLOW_RATE}`,
+    )
+  return changed
+}
+
+/**
+ * Parses a schedule such as `22:00-06:00/mon-fri` or `08:00-18:00/sat,sun`. Without days, it applies every
+ * day. Returns null for `off`. Throws a `UsageError` for invalid input.
+ */
+export function scheduleOf(text: string): Settings['alternative']['schedule'] {
+  if (text === 'off') return null
+  const [, from = '', to = '', days = 'sun-sat'] =
+    /^(\d\d?:\d\d)-(\d\d?:\d\d)(?:\/([a-z,-]+))?$/i.exec(text) ?? []
+  const [fromMinute, toMinute] = [from, to].map(minuteOf)
+  const chosen = days.toLowerCase().split(',').map(daysOf)
+  if (fromMinute == null || toMinute == null || chosen.includes(null))
+    throw new UsageError(
+      `--schedule ${text}: expected hours such as 08:00-18:00, 22:00-06:00/mon-fri, or off`,
+    )
+  return { fromMinute, toMinute, days: [...new Set(chosen.flatMap((one) => one ?? []))] }
+}
+
+function minuteOf(text: string): number | null {
+  const [hours = Number.NaN, minutes = Number.NaN] = text.split(':').map(Number)
+  return hours < 24 && minutes < 60 ? hours * 60 + minutes : null
+}
+
+/** Parses a day or range such as `mon` or `fri-mon` into day numbers. Returns null if it is invalid. */
+function daysOf(text: string): number[] | null {
+  const [from = '', to = from] = text.split('-')
+  const first = DAYS.indexOf(from)
+  const last = DAYS.indexOf(to)
+  if (first < 0 || last < 0) return null
+  return Array.from({ length: ((last - first + 7) % 7) + 1 }, (_, i) => (first + i) % 7)
+}

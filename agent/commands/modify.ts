@@ -1,0 +1,259 @@
+// The `skep agent` commands that modify existing torrents: `pause`, `resume`, `remove`, `label`, `verify`,
+// `move`, `rename`, `prioritize` and `connect`. Arguments are resolved before any change is made.
+
+import { UsageError } from '@skep/cli/command.ts'
+import { OK } from '@skep/cli/exit-codes.ts'
+import { suggestion } from '@skep/cli/suggest.ts'
+import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import type {
+  FilePriority,
+  KeptFile,
+  KeptFiles,
+  PeerPriority,
+  Removed,
+  TorrentRow,
+} from '@skep/wire/agent/control.ts'
+import { counted } from '@skep/wire/format.ts'
+import { type Call, type CallContext, pathFor, printJson } from './subcommand.ts'
+import { namedFiles, namedTorrent, namedTorrents } from './selectors.ts'
+import { waitFor } from './watch.ts'
+
+const TORRENTS = ['<torrent...>', 'info-hashes, prefixes, names, or all'] as const
+const TORRENT = ['<torrent>', 'info-hash, info-hash prefix or name'] as const
+
+export const CHANGING_CALLS: readonly Call[] = [
+  { name: 'pause', summary: 'Pause torrents.', words: [TORRENTS], run: each('pause') },
+  { name: 'resume', summary: 'Resume paused torrents.', words: [TORRENTS], run: each('resume') },
+  {
+    name: 'remove',
+    summary: 'Remove torrents. Their files stay unless --data is given.',
+    words: [TORRENTS],
+    options: [
+      ['--data', 'Also delete the files that the agent downloaded, unless they were modified or are shared.'],
+      ['--adopted', 'With --data: also delete their files that the agent did not create.'],
+    ],
+    run: remove,
+  },
+  {
+    name: 'label',
+    summary: 'Add, remove or show labels.',
+    words: [TORRENTS],
+    options: [
+      ['--add <label...>', 'Label to add: up to 50 characters, no comma.'],
+      ['--remove <label...>', 'Label to remove.'],
+    ],
+    run: label,
+  },
+  {
+    name: 'verify',
+    summary: 'Recheck all files, and download missing or corrupt pieces.',
+    words: [TORRENTS],
+    options: [
+      ['--overwrite', 'Repair modified files in place. Default: keep them and continue on a copy.'],
+      ['--wait', 'Show progress and exit when all data is verified.'],
+    ],
+    run: each('verify'),
+  },
+  {
+    name: 'move',
+    summary: "Move a torrent's files to another directory.",
+    words: [TORRENT, ['<folder>', 'inside --download-dir or a --share-dir']],
+    run: move,
+  },
+  {
+    name: 'rename',
+    summary: 'Rename a file of a torrent.',
+    words: [
+      TORRENT,
+      ['<file>', 'file number or path, as listed by skep agent show'],
+      ['<name>', 'the new name; the file stays in its directory'],
+    ],
+    run: rename,
+  },
+  {
+    name: 'prioritize',
+    summary: 'Set file priorities, peer priorities and sequential mode.',
+    words: [TORRENT, ['[what=priority...]', 'FILE=skip|low|normal|high, PEER=pin|boost|normal|ban']],
+    options: [['--sequential <on|off>', 'Download pieces in order, for streaming.']],
+    help: 'FILE is a number or path from skep agent show, a directory, or all. PEER is ADDRESS:PORT.',
+    run: prioritize,
+  },
+  {
+    name: 'connect',
+    summary: 'Add peers to a torrent.',
+    words: [TORRENT, ['<peer...>', 'ADDRESS:PORT, IPv6 addresses in brackets']],
+    run: connect,
+  },
+]
+
+type Change = 'pause' | 'resume' | 'verify'
+const DONE: { readonly [change in Change]: string } = {
+  pause: 'paused',
+  resume: 'resumed',
+  verify: 'verifying',
+}
+
+function each(command: Change) {
+  return async (context: CallContext, ...args: string[]): Promise<number> => {
+    const { link, json, print, options } = context
+    const named = namedTorrents(args, (await link.ask({ command: 'list' })).torrents)
+    const torrents = named.map(({ infoHash }) => infoHash)
+    // `all` is valid even if there are no torrents.
+    if (torrents.length > 0)
+      await link.ask(
+        command === 'verify' && options.overwrite === true
+          ? { command, torrents, overwrite: true }
+          : { command, torrents },
+      )
+    if (options.wait === true && torrents.length > 0) return await waitFor(context, torrents)
+    if (json) printJson(context, torrents)
+    else print(`${DONE[command]}: ${describeTorrents(named)}`)
+    return OK
+  }
+}
+
+async function remove(context: CallContext, ...args: string[]): Promise<number> {
+  const { link, json, print, options } = context
+  const [data, adopted] = [options.data === true, options.adopted === true]
+  if (adopted && !data) throw new UsageError('--adopted deletes files, so it also needs --data')
+  const named = namedTorrents(args, (await link.ask({ command: 'list' })).torrents)
+  const torrents = named.map(({ infoHash }) => infoHash)
+  // Agents up to 0.4.0 return null.
+  const result: Removed | null =
+    torrents.length === 0
+      ? null
+      : await link.ask({ command: 'remove', torrents, data, ...(adopted && { adopted }) })
+  const deleted = data && result !== null ? `; deleted ${counted(result.deleted, 'file')}` : ''
+  if (json) printJson(context, data ? { torrents, ...result } : torrents)
+  else print(`removed: ${describeTorrents(named)}${deleted}`)
+  printKept(context, result)
+  return OK
+}
+
+const KEPT_REASONS: Readonly<Record<KeptFile['reason'], string>> = {
+  adopted: 'the agent did not create it',
+  modified: 'another program has changed it',
+  shared: 'another torrent uses it',
+  outside: 'a symbolic link leads out of the allowed directories',
+  unreachable: 'the directory is missing, so nothing in it was deleted',
+  symlink: 'it is reached through a symbolic link',
+  readonly: 'its directory is read-only',
+  duplicate: 'the target already had the same file',
+}
+
+function printKept({ json, print }: CallContext, result: KeptFiles | null): void {
+  if (json || result === null) return
+  const { kept, keptCount } = result
+  for (const { path, reason } of kept) print(`kept: ${sanitizeForTerminal(path)} (${KEPT_REASONS[reason]})`)
+  if (keptCount > kept.length) print(`kept: ${counted(keptCount - kept.length, 'more file')}`)
+}
+
+const describeTorrents = (torrents: readonly TorrentRow[]): string =>
+  torrents.length === 1 ? sanitizeForTerminal(torrents[0]!.name) : counted(torrents.length, 'torrent')
+
+async function label(context: CallContext, ...args: string[]): Promise<number> {
+  const { link, json, print, options } = context
+  const [add = [], remove = []] = [options.add, options.remove] as (string[] | undefined)[]
+  const of = async (): Promise<readonly TorrentRow[]> =>
+    namedTorrents(args, (await link.ask({ command: 'list' })).torrents)
+  const torrents = (await of()).map(({ infoHash }) => infoHash)
+  if (torrents.length > 0 && add.length + remove.length > 0)
+    await link.ask({ command: 'label', torrents, add, remove })
+  const now = await of()
+  if (json)
+    printJson(
+      context,
+      now.map(({ infoHash, labels }) => ({ infoHash, labels })),
+    )
+  else
+    for (const { name, labels } of now)
+      print(`${sanitizeForTerminal(name)}: ${sanitizeForTerminal(labels.join(', ')) || 'no label'}`)
+  return OK
+}
+
+async function move(context: CallContext, arg = '', folder = ''): Promise<number> {
+  const torrent = namedTorrent(arg, (await context.link.ask({ command: 'list' })).torrents)
+  const result = await context.link.ask({
+    command: 'move',
+    torrent: torrent.infoHash,
+    folder: pathFor(context, folder),
+  })
+  // Print the path as the agent resolved it. A remote agent resolves relative paths against its
+  // `--download-dir`.
+  const { torrents } = await context.link.ask({ command: 'list' })
+  const there = torrents.find(({ infoHash }) => infoHash === torrent.infoHash)?.folder ?? folder
+  if (context.json) printJson(context, { infoHash: torrent.infoHash, folder: there, ...result })
+  else context.print(`moved: ${sanitizeForTerminal(torrent.name)} to ${sanitizeForTerminal(there)}`)
+  printKept(context, result)
+  return OK
+}
+
+async function rename(context: CallContext, arg = '', which = '', name = ''): Promise<number> {
+  const { link, json, print } = context
+  const torrent = namedTorrent(arg, (await link.ask({ command: 'list' })).torrents).infoHash
+  const { files = [] } = await link.ask({ command: 'show', torrent, parts: ['files'] })
+  const [found, another] = namedFiles(which, files)
+  if (another !== undefined) throw new UsageError(`${sanitizeForTerminal(which)} matches more than one file`)
+  const result = await link.ask({ command: 'rename', torrent, file: found!.file, name })
+  if (json) printJson(context, { infoHash: torrent, file: found!.file, name, ...result })
+  else print(`renamed: ${sanitizeForTerminal(found!.path)} to ${sanitizeForTerminal(name)}`)
+  printKept(context, result)
+  return OK
+}
+
+const FILE_PRIORITIES: readonly FilePriority[] = ['skip', 'low', 'normal', 'high']
+const PEER_PRIORITIES: readonly PeerPriority[] = ['pin', 'boost', 'normal', 'ban']
+const PEER = /^(\[[0-9a-f:.]+\]|\d+\.\d+\.\d+\.\d+):\d{1,5}$/i
+
+async function prioritize(context: CallContext, arg = '', ...assignments: string[]): Promise<number> {
+  const { link, json, print, options } = context
+  const { sequential } = options
+  if (sequential !== undefined && sequential !== 'on' && sequential !== 'off')
+    throw new UsageError(`--sequential ${sequential}: expected on or off`)
+  if (sequential === undefined && assignments.length === 0)
+    throw new UsageError('prioritize needs FILE=high, PEER=pin or --sequential on')
+  const torrent = namedTorrent(arg, (await link.ask({ command: 'list' })).torrents).infoHash
+  const read = assignments.map(parseAssignment)
+  const ofFiles = read.filter(({ what }) => !PEER.test(what))
+  const { files: rows = [] } =
+    ofFiles.length === 0 ? {} : await link.ask({ command: 'show', torrent, parts: ['files'] })
+  const files = ofFiles.flatMap(({ what, wish }) =>
+    namedFiles(what, rows).map(({ file }) => ({ file, priority: parsePriority(wish, FILE_PRIORITIES) })),
+  )
+  const peers = read
+    .filter(({ what }) => PEER.test(what))
+    .map(({ what, wish }) => ({ peer: what, priority: parsePriority(wish, PEER_PRIORITIES) }))
+  await link.ask({
+    command: 'prioritize',
+    torrent,
+    ...(files.length === 0 ? {} : { files }),
+    ...(peers.length === 0 ? {} : { peers }),
+    ...(sequential === undefined ? {} : { sequential: sequential === 'on' }),
+  })
+  if (json) printJson(context, { infoHash: torrent, files, peers })
+  else print(`priority set for ${counted(files.length, 'file')} and ${counted(peers.length, 'peer')}`)
+  return OK
+}
+
+/** Parses `target=priority`. Splits at the last `=` because paths can contain that character. */
+function parseAssignment(arg: string): { readonly what: string; readonly wish: string } {
+  const at = arg.lastIndexOf('=')
+  if (at < 1) throw new UsageError(`${sanitizeForTerminal(arg)}: expected FILE=high or PEER=pin`)
+  return { what: arg.slice(0, at), wish: arg.slice(at + 1) }
+}
+
+function parsePriority<P extends string>(wish: string, priorities: readonly P[]): P {
+  const found = priorities.find((one) => one === wish)
+  if (found !== undefined) return found
+  throw new UsageError(
+    `priority ${wish}: expected one of ${priorities.join(', ')}${suggestion(wish, [...priorities])}`,
+  )
+}
+
+async function connect(context: CallContext, arg = '', ...peers: string[]): Promise<number> {
+  const torrent = namedTorrent(arg, (await context.link.ask({ command: 'list' })).torrents)
+  await context.link.ask({ command: 'add-peers', torrent: torrent.infoHash, peers })
+  if (context.json) printJson(context, { infoHash: torrent.infoHash, peers })
+  else context.print(`added ${counted(peers.length, 'peer')} to ${sanitizeForTerminal(torrent.name)}`)
+  return OK
+}

@@ -1,0 +1,145 @@
+// The `skep agent pair` and `devices` commands, which grant and revoke access for phones and browsers. No QR
+// code is shown if the agent is reachable only from its own machine.
+
+import { UsageError } from '@skep/cli/command.ts'
+import { OK } from '@skep/cli/exit-codes.ts'
+import { suggestion } from '@skep/cli/suggest.ts'
+import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'
+import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import { showMilliseconds } from '@skep/cli/options/values.ts'
+import type { DeviceRow, PairingOffer } from '@skep/wire/agent/control.ts'
+import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
+import { formatPairingCode, pairingAddress, relayedAddress } from '@skep/wire/agent/pairing.ts'
+import { type Call, type CallContext, printJson } from './subcommand.ts'
+import { qrLines } from './qr.ts'
+
+const MINUTE_MS = 60_000
+
+export const PAIRING_CALLS: readonly Call[] = [
+  {
+    name: 'pair',
+    summary: 'Print a one-time link that pairs a phone or browser.',
+    options: [['--url <url>', 'External URL of the web UI, if it is behind a proxy or load balancer.']],
+    run: pair,
+  },
+  {
+    name: 'devices',
+    summary: 'List or revoke paired devices.',
+    words: [
+      ['[revoke]', 'revoke a device and all devices that it paired'],
+      ['[device]', 'device name'],
+    ],
+    run: devices,
+  },
+]
+
+async function pair(context: CallContext): Promise<number> {
+  const { link, json, options, print } = context
+  const url = options.url === undefined ? null : originOf(String(options.url))
+  const offered = await link.ask({ command: 'pair' })
+  const offer = url === null ? offered : { ...offered, origins: [url], local: false }
+  const address = pairingAddress(offer.origins[0]!, offer.code)
+  const shown = { drawn: process.stdout.isTTY, hostFlag: '--control-host', again: 'run this command again' }
+  const relayUrl =
+    offer.relay === null ? null : relayedAddress(offer.relay.origin, offer.code, offer.relay.key)
+  if (json) printJson(context, { ...offer, address, relayed: relayUrl })
+  else print(invitation(offer, shown))
+  return OK
+}
+
+function originOf(text: string): string {
+  const url = URL.parse(text)
+  if (url !== null && /^https?:$/.test(url.protocol) && url.pathname === '/') return url.origin
+  throw new UsageError(`--url ${text}: expected https://HOST or https://HOST:PORT, without a path`)
+}
+
+export type InvitationOptions = {
+  /** Whether to draw a QR code. Set for terminals. */
+  readonly drawn: boolean
+  /** Name of the flag that sets the listen address in the program that runs the agent. */
+  readonly hostFlag: string
+  /** Instruction that tells the user how to get a new code. */
+  readonly again: string
+}
+
+/** Returns the text that tells the user how to open the web UI and pair a device. */
+export function invitation({ code, origins, local, relay }: PairingOffer, shown: InvitationOptions): string {
+  const [origin = ''] = origins
+  const address = pairingAddress(origin, code)
+  const relayUrl = relay === null ? null : relayedAddress(relay.origin, code, relay.key)
+  const drawn =
+    shown.drawn && (relayUrl !== null || !local)
+      ? ['', ...qrLines(relayUrl ?? address).map((line) => `    ${line}`), '']
+      : []
+  const more = local
+    ? `To connect from other devices, set ${shown.hostFlag} 0.0.0.0 and a TLS certificate`
+    : origin.startsWith('https:')
+      ? null
+      : 'Without TLS, others on this network can read the traffic'
+  return [
+    `  Web UI       ${address}`,
+    `               Or open ${origin} and enter ${formatPairingCode(code)}. The code works once, for two minutes. For a new one: ${shown.again}`,
+    ...(relayUrl === null
+      ? []
+      : [
+          `  Via relay    ${relayUrl}`,
+          `               Or open ${relay!.origin}${AGENTS_PATH} and enter the code there.`,
+        ]),
+    ...(more === null || relayUrl !== null ? [] : [`               ${more} (docs/agent/remote-access.md).`]),
+    ...drawn,
+  ].join('\n')
+}
+
+async function devices(context: CallContext, word?: string, name?: string): Promise<number> {
+  const { link, json, print } = context
+  const { devices: known } = await link.ask({ command: 'devices' })
+  if (word === undefined) {
+    if (json) printJson(context, known)
+    else
+      print(
+        known.length === 0 ? `no paired devices; pair one with ${skepCommand()} agent pair` : table(known),
+      )
+    return OK
+  }
+  if (word !== 'revoke' || name === undefined)
+    throw new UsageError('expected skep agent devices, or skep agent devices revoke NAME')
+  const names = known.map((device) => device.name)
+  // Fall back to a case-insensitive match.
+  const device = names.find((each) => each === name) ?? one(names, name)
+  const { revoked } = await link.ask({ command: 'revoke', device })
+  if (json) printJson(context, revoked)
+  else print(`revoked: ${revoked.map(sanitizeForTerminal).join(', ')}`)
+  return OK
+}
+
+function one(names: readonly string[], input: string): string {
+  const like = names.filter((each) => each.toLowerCase() === input.toLowerCase())
+  if (like.length === 1) return like[0]!
+  throw new UsageError(`unknown device ${sanitizeForTerminal(input)}${suggestion(input, [...names])}`)
+}
+
+function table(devices: readonly DeviceRow[]): string {
+  const rows = devices.map(({ name, connected, seenAt, pairedAt, pairedBy }) => [
+    sanitizeForTerminal(name),
+    connected ? 'now' : ago(seenAt),
+    ago(pairedAt),
+    pairedBy === null ? 'here' : sanitizeForTerminal(pairedBy),
+  ])
+  const all = [['name', 'seen', 'paired', 'by'], ...rows]
+  const widths = [0, 1, 2, 3].map((i) => Math.max(...all.map((row) => row[i]!.length)) + 2)
+  return all
+    .map((row) =>
+      row
+        .map((cell, i) => cell.padEnd(widths[i]!))
+        .join('')
+        .trimEnd(),
+    )
+    .join('\n')
+}
+
+function ago(at: number): string {
+  const ms = Date.now() - at
+  return ms < MINUTE_MS
+    ? 'just now'
+    : `${showMilliseconds(ms - (ms % (ms < 60 * MINUTE_MS ? MINUTE_MS : 60 * MINUTE_MS)))} ago`
+}

@@ -1,0 +1,98 @@
+// The read-only commands `skep agent list`, `show` and `media`.
+
+import { OK, USAGE } from '@skep/cli/exit-codes.ts'
+import type { Listed } from '@skep/wire/agent/control.ts'
+import { type Call, type CallContext, printJson } from './subcommand.ts'
+import { AgentError } from './connection.ts'
+import { namedFiles, namedTorrent } from './selectors.ts'
+import { agentLine, progressLine, torrentTable, torrentText } from './format.ts'
+import { drawUntil, watch } from './watch.ts'
+
+export const SHOWING_CALLS: readonly Call[] = [
+  {
+    name: 'list',
+    summary: 'List torrents with their state, progress, rates and peers.',
+    options: [
+      ['--label <label>', 'List only torrents with this label.'],
+      ['--watch', 'Keep updating until Ctrl-C. With --json, print one line per update.'],
+    ],
+    run: list,
+  },
+  {
+    name: 'show',
+    summary: 'Show the files, peers and trackers of a torrent.',
+    words: [['<torrent>', 'info-hash, info-hash prefix or name']],
+    run: show,
+  },
+  {
+    name: 'media',
+    summary: 'Print a URL that streams a file, even while it downloads.',
+    words: [
+      ['<torrent>', 'info-hash, info-hash prefix or name'],
+      ['[file]', 'file number or path (default: the largest file)'],
+    ],
+    run: media,
+  },
+]
+
+async function list(context: CallContext): Promise<number> {
+  const { link, json, print, options, signal } = context
+  const label = options.label as string | undefined
+  const filterByLabel = ({ agent, torrents }: Listed): Listed => ({
+    agent,
+    torrents: label === undefined ? torrents : torrents.filter(({ labels }) => labels.includes(label)),
+  })
+  const columns = process.stdout.isTTY ? process.stdout.columns : Number.POSITIVE_INFINITY
+  if (options.watch !== true) {
+    const listed = filterByLabel(await link.ask({ command: 'list' }))
+    if (json) printJson(context, listed.torrents)
+    else for (const line of [...torrentTable(listed.torrents, columns), agentLine(listed)]) print(line)
+  } else if (json || !process.stdout.isTTY) {
+    // Print only lines that changed, so that agent-level updates such as free disk space produce no output.
+    let last = new Set<string>()
+    await watch(link, signal, (listed) => {
+      const { torrents } = filterByLabel(listed)
+      const lines = new Set(json ? [JSON.stringify(torrents)] : torrents.map(progressLine))
+      for (const line of lines) if (!last.has(line)) print(line)
+      last = lines
+      return false
+    })
+  } else
+    await drawUntil(context, (listed, width) => {
+      const { torrents } = filterByLabel(listed)
+      return [agentLine(listed), ...torrentTable(torrents, width)]
+    })
+  return OK
+}
+
+async function show(context: CallContext, arg = ''): Promise<number> {
+  const { torrents } = await context.link.ask({ command: 'list' })
+  const torrent = namedTorrent(arg, torrents)
+  const show = { command: 'show', torrent: torrent.infoHash } as const
+  const parts = ['files', 'peers', 'pieces', 'trackers'] as const
+  const details = await context.link.ask({ ...show, parts: [...parts, 'log'] }).catch((error) => {
+    // Agents up to 0.4.0 have no event log and reject the `log` part.
+    if (error instanceof AgentError && error.exitCode === USAGE)
+      return context.link.ask({ ...show, parts: [...parts] })
+    throw error
+  })
+  // The peer list in `details` replaces the peer count in `torrent`.
+  if (context.json) printJson(context, { ...torrent, ...details })
+  else context.print(torrentText(torrent, details))
+  return OK
+}
+
+async function media(context: CallContext, arg = '', fileArg?: string): Promise<number> {
+  const { link } = context
+  const torrent = namedTorrent(arg, (await link.ask({ command: 'list' })).torrents).infoHash
+  const { files = [] } = await link.ask({ command: 'show', torrent, parts: ['files'] })
+  const [file] =
+    fileArg === undefined
+      ? [...namedFiles('all', files)].sort((a, b) => b.sizeBytes - a.sizeBytes)
+      : namedFiles(fileArg, files)
+  const found = await link.ask({ command: 'media', torrent, file: file?.file ?? 0 })
+  const url = link.origin + found.path
+  if (context.json) printJson(context, { ...found, url })
+  else context.print(url)
+  return OK
+}

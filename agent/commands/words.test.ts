@@ -1,0 +1,95 @@
+// Tests argument parsing (torrents, files, schedules) and output formatting of `skep agent`.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { FileRow, TorrentRow } from '@skep/wire/agent/control.ts'
+import { scheduleOf } from './limit.ts'
+import { namedFiles, namedTorrent, namedTorrents } from './selectors.ts'
+import { hoursText, percent, torrentTable } from './format.ts'
+import { WatchedState } from './agent-state.ts'
+
+const torrent = (infoHash: string, name: string, more: Partial<TorrentRow> = {}): TorrentRow => ({
+  ...{ infoHash: infoHash.padEnd(40, '0'), name, state: 'downloading', problem: null, progress: 0.5 },
+  ...{ sizeBytes: 1024, downBytesPerSecond: 0, upBytesPerSecond: 0, downloadedBytes: 0, uploadedBytes: 0 },
+  ...{ peers: 0, seeders: null, leechers: null, secondsLeft: null, addedAt: 0, completedAt: null },
+  ...{ private: false, sequential: false, downLimit: null, upLimit: null, folder: '/d' },
+  ...{ slowed: false, labels: [] },
+  ...more,
+})
+const file = (number: number, path: string): FileRow => ({
+  ...{ file: number, path, sizeBytes: 1, progress: 0, priority: 'normal' },
+})
+
+test('resolves a torrent by info-hash prefix, magnet link or name, and rejects ambiguous input', () => {
+  const [a, b, c] = [torrent('abcd1', 'one'), torrent('abcd2', 'two'), torrent('ffff', 'abcd')]
+  const all = [a, b, c]
+  assert.equal(namedTorrent('ABCD1', all), a)
+  assert.equal(namedTorrent(`magnet:?xt=urn:btih:${b.infoHash}&dn=x`, all), b)
+  assert.equal(namedTorrent('two', all), b)
+  assert.throws(() => namedTorrent('abcd', all), /is ambiguous: it matches 2 torrents/)
+  assert.throws(() => namedTorrent('abc', all), /no torrent matches abc/)
+  assert.deepEqual(namedTorrents(['two', 'all'], all), [b, a, c])
+  assert.deepEqual(namedTorrents(['all'], []), [])
+})
+
+test('resolves a file by a path suffix if the suffix is unique', () => {
+  const files = [file(0, 'one/song.mp3'), file(1, 'two/song.mp3'), file(2, 'two/art/song.jpg')]
+  assert.deepEqual(namedFiles('song.jpg', files), [files[2]])
+  assert.deepEqual(namedFiles('one/song.mp3', files), [files[0]])
+  assert.throws(
+    () => namedFiles('song.mp3', files),
+    /is ambiguous: it matches 2 files: one\/song.mp3, two\/song.mp3/,
+  )
+  assert.throws(() => namedFiles('ong.jpg', files), /no file matches ong.jpg/)
+})
+
+test('resolves files by index, path or directory, and prefers a path to an index', () => {
+  const files = [file(0, 'a/1'), file(1, 'a/2'), file(2, '0'), file(3, 'ab')]
+  const named = (word: string): number[] => namedFiles(word, files).map((one) => one.file)
+  assert.deepEqual(named('1'), [1])
+  assert.deepEqual(named('0'), [2])
+  assert.deepEqual(named('a'), [0, 1])
+  assert.deepEqual(named('a/'), [0, 1])
+  assert.equal(named('all').length, 4)
+  assert.throws(() => named('b'), /no file matches b/)
+  assert.throws(() => namedFiles('0', []), /not available until the metadata/)
+})
+
+test('parses schedules with and without days, including ranges that span midnight or the end of the week', () => {
+  assert.deepEqual(scheduleOf('22:00-06:30/fri-mon'), {
+    ...{ fromMinute: 1320, toMinute: 390, days: [5, 6, 0, 1] },
+  })
+  assert.equal(scheduleOf('8:00-18:00')?.days.length, 7)
+  assert.equal(scheduleOf('off'), null)
+  for (const hours of ['08:00-18:00', '22:00-06:30/fri,sat'])
+    assert.equal(hoursText(scheduleOf(hours)!), hours)
+  for (const wrong of ['', '8-18', '24:00-06:00', '08:60-09:00', '08:00-09:00/tomorrow'])
+    assert.throws(() => scheduleOf(wrong), /--schedule/, wrong)
+})
+
+test('rounds progress down, escapes control characters in names, and fits rows to the terminal', () => {
+  assert.equal(percent(0.99999), '99.9 %')
+  assert.equal(percent(1), '100.0 %')
+  const [, line = ''] = torrentTable([torrent('ab', 'x\x1b[2Jy', { problem: 'disk is full' })], 999)
+  assert.match(line, /x\ufffd\[2Jy: disk is full$/)
+  for (const columns of [20, 80, 200])
+    for (const row of torrentTable([torrent('ab', 'long '.repeat(50))], columns))
+      assert.ok(row.length <= columns, `${row.length} of ${columns}`)
+  // The name must fit on a standard 80-column terminal.
+  assert.match(torrentTable([torrent('ab', 'debian-13.iso')], 80)[1]!, /debian-13\.iso$/)
+})
+
+test('merges patches and reports a gap in their sequence', () => {
+  const watched = new WatchedState()
+  const agent = { name: 'a' } as never
+  const first = torrent('ab', 'one')
+  assert.ok(watched.take({ kind: 'state', number: 7, agent, torrents: [first, torrent('cd', 'two')] }))
+  assert.ok(
+    watched.take({
+      ...{ kind: 'patch', number: 8, removed: [torrent('cd', '').infoHash] },
+      ...{ torrents: [{ infoHash: first.infoHash, progress: 1 }] },
+    }),
+  )
+  assert.deepEqual(watched.listed?.torrents, [{ ...first, progress: 1 }])
+  assert.equal(watched.take({ kind: 'patch', number: 10 }), false)
+})

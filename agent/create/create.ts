@@ -1,0 +1,185 @@
+// Creates a torrent from a file or directory. It lists the files, hashes them on all cores, and returns the
+// paths to seed from. Creation fails if a file changes during hashing or if there would be too many pieces.
+
+import { createHash } from 'node:crypto'
+import { basename, dirname, join } from 'node:path'
+import type { Hash } from '../../wire/bittorrent/contents.ts'
+import { NODE_BYTES } from '../../wire/bittorrent/merkle.ts'
+import { type Metainfo, readMetainfo } from '../../wire/bittorrent/metainfo.ts'
+import { hashPieces } from '../storage/check.ts'
+import { filesAt } from '../storage/fs/file-state.ts'
+import { Folder } from '../storage/file-set.ts'
+import { Handles } from '../storage/fs/handles.ts'
+import { HASH_BYTES } from '../storage/hashing/job.ts'
+import type { HashPool } from '../storage/hashing/pool.ts'
+import { Layout } from '../storage/fs/layout.ts'
+import { FileGuard } from '../storage/ownership/guard.ts'
+import { Ledger } from '../storage/ownership/ledger.ts'
+import { defaultPaths } from '../storage/ownership/place.ts'
+import { Registry } from '../storage/ownership/registry.ts'
+import { findFiles, InvalidSourceError, type Source, sourceAt } from './files.ts'
+import {
+  layOut,
+  pieceLengthError,
+  pieceLengthFor,
+  type TorrentFields,
+  torrentOf,
+  type Version,
+} from './info.ts'
+
+export type MakeTorrentOptions = {
+  readonly [Word in keyof TorrentFields]?: TorrentFields[Word] | undefined
+} & {
+  /** The file or directory, with symbolic links resolved. */
+  readonly path: string
+  readonly version: Version
+  /** By default, it is chosen from the total size. */
+  readonly pieceLengthBytes?: number | undefined
+  /** Include hidden and system files. */
+  readonly hidden?: boolean | undefined
+  readonly hashing: HashPool
+  /** Called with a fraction from 0 to 1, at most 100 times. */
+  readonly progress?: (share: number) => void
+  /** Cancels creation, which then rejects with the signal's reason. */
+  readonly signal?: AbortSignal | undefined
+}
+
+export type CreatedTorrent = {
+  readonly ok: true
+  /** The encoded .torrent file. */
+  readonly bytes: Uint8Array
+  readonly metainfo: Metainfo
+  /** The directory to seed from. */
+  readonly folder: string
+  /**
+   * Paths relative to `folder`, by file index, for files that are not at their default path. The store uses
+   * them unchanged.
+   */
+  readonly names: ReadonlyMap<number, string>
+  /** Number of skipped entries, such as hidden files and links. */
+  readonly leftOut: number
+}
+
+const MAX_OPEN_FILES = 64
+
+const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()
+
+/** Creates a torrent. For invalid input, returns `ok: false` with a message for the user. */
+export async function makeTorrent(
+  options: MakeTorrentOptions,
+): Promise<CreatedTorrent | { readonly ok: false; readonly reason: string }> {
+  try {
+    return await make(options)
+  } catch (error) {
+    if (error instanceof InvalidSourceError) return { ok: false, reason: error.message }
+    throw error
+  }
+}
+
+async function make(options: MakeTorrentOptions): Promise<CreatedTorrent> {
+  const { path, version } = options
+  const sources = await findFiles(path, options.hidden ?? false)
+  const sizeBytes = sources.files.reduce((sum, { lengthBytes }) => sum + lengthBytes, 0)
+  if (sizeBytes === 0)
+    throw new InvalidSourceError(`${path}: no data to publish${leftOutText(sources.leftOut)}`)
+  const pieceLengthBytes = options.pieceLengthBytes ?? pieceLengthFor(sizeBytes)
+  const problem = pieceLengthError(pieceLengthBytes, sizeBytes)
+  if (problem !== null) throw new InvalidSourceError(problem)
+  const name = options.name || basename(path)
+  if (/^\.\.?$|\0/.test(name))
+    throw new InvalidSourceError(`${JSON.stringify(name)} is not a file name: choose another one`)
+  if (name.includes('/'))
+    throw new InvalidSourceError(`the name ${JSON.stringify(name)} contains "/": choose another one`)
+  if (version === 'v1') for (const file of sources.files) checkPortable([name, ...file.path])
+  const layout = new Layout(layOut(sources, name, pieceLengthBytes, version))
+  const sourcePaths = sources.files.map((file) => join(basename(path), ...file.path))
+  const sums = await hashAll(options, layout, sourcePaths)
+  for (const file of sources.files) if (hasChanged(path, file)) throw changed(join(path, ...file.path))
+  const fields: TorrentFields = {
+    ...{
+      name,
+      private: options.private ?? false,
+      tiers: options.tiers ?? [],
+      webSeeds: options.webSeeds ?? [],
+    },
+    ...{ comment: options.comment, createdBy: options.createdBy, createdAt: options.createdAt },
+  }
+  const bytes = torrentOf(layout.contents, sums, fields, hash)
+  const read = readMetainfo(bytes, hash)
+  if (!read.ok) throw new InvalidSourceError(`cannot create a torrent from ${path}: ${read.reason}`)
+  const { metainfo } = read
+  const real = [...metainfo.files.keys()].filter((file) => !metainfo.files[file]!.padding)
+  const usual = await defaultPaths(metainfo, dirname(path))
+  const elsewhere = real.map((file, i) => [file, sourcePaths[i]!] as const)
+  const names = new Map(elsewhere.filter(([file, where]) => usual[file] !== where))
+  return { ok: true, bytes, metainfo, folder: dirname(path), names, leftOut: sources.leftOut }
+}
+
+/** aria2 1.36 rejects a torrent with a tab or line break in a name; Transmission 3.00 rejects the others. */
+const UNPORTABLE_NAME = /[\t-\r]|^[. ]+$/
+
+/** Throws if a path in the torrent would make a common client reject the whole torrent. */
+function checkPortable(path: readonly string[]): void {
+  if (path.some((name) => UNPORTABLE_NAME.test(name)))
+    throw new InvalidSourceError(
+      `cannot publish ${JSON.stringify(path.join('/'))}: some clients reject a name that has a tab or line ` +
+        'break, or only spaces and dots; rename it',
+    )
+}
+
+const leftOutText = (count: number): string =>
+  count === 0 ? '' : ` (${count} hidden files or links are left out)`
+
+function hasChanged(folder: string, before: Source): boolean {
+  const now = sourceAt(folder, before.path)
+  return now.lengthBytes !== before.lengthBytes || now.mtimeNs !== before.mtimeNs
+}
+
+const changed = (path: string): InvalidSourceError =>
+  new InvalidSourceError(`${path} changed during hashing; publish it again`)
+
+/**
+ * Hashes all pieces. `sourcePaths` lists the files other than pad files, relative to the parent directory of
+ * `path`.
+ */
+async function hashAll(
+  { path, version, hashing, progress, signal = new AbortController().signal }: MakeTorrentOptions,
+  layout: Layout,
+  sourcePaths: readonly string[],
+): Promise<{ sha1: Uint8Array | null; roots: Uint8Array | null }> {
+  const { piecesCount, files } = layout.contents
+  const sha1 = version === 'v2' ? null : new Uint8Array(piecesCount * HASH_BYTES.sha1)
+  const roots = version === 'v1' ? null : new Uint8Array(piecesCount * NODE_BYTES)
+  const real = [...files.keys()].filter((file) => !files[file]!.padding)
+  const names = new Map(real.map((file, i) => [file, sourcePaths[i]!]))
+  const handles = new Handles(MAX_OPEN_FILES)
+  const ledger = new Ledger(layout.contents, null)
+  ledger.files = files.map((_, file) => ({
+    root: dirname(path),
+    path: names.get(file) ?? '',
+    role: 'published',
+  }))
+  const marks = await filesAt(files.map((_, file) => ledger.pathOf(file)))
+  const guard = new FileGuard({ ledger, registry: new Registry(), handles, rootId: '', marks })
+  const folder = new Folder(layout, { handles, preallocate: null }, guard)
+  let [done, reported] = [0, 0]
+  let unread = -1
+  await hashPieces({
+    ...{ files: folder, pool: hashing, signal },
+    pieces: Uint32Array.from({ length: piecesCount }, (_, piece) => piece),
+    sums: version === 'v1' ? 'sha1' : version === 'v2' ? 'tree' : 'both',
+    hashed(piece, sum) {
+      if (sum === null) unread = piece
+      else {
+        sha1?.set(sum.subarray(0, HASH_BYTES.sha1), piece * HASH_BYTES.sha1)
+        roots?.set(sum.subarray(-NODE_BYTES), piece * NODE_BYTES)
+      }
+      const share = Math.floor((++done / piecesCount) * 100) / 100
+      if (share > reported) progress?.((reported = share))
+    },
+  })
+  await handles.close()
+  signal.throwIfAborted()
+  if (unread >= 0) throw changed(join(dirname(path), names.get(layout.filesOf(unread)[0]!)!))
+  return { sha1, roots }
+}

@@ -1,0 +1,179 @@
+// Encodes a new .torrent file (BEP 3, 12, 19, 27, 47 and 52) from precomputed hashes. The layout matches
+// libtorrent and mktorrent, so the same files get the same info-hash with any of these tools.
+
+import { type Encodable, encode, latin1 } from '../../wire/bittorrent/bencode.ts'
+import { type ContentFile, type Contents, type Hash, METAINFO_LIMITS } from '../../wire/bittorrent/contents.ts'
+import { heightOf, LEAF_BYTES, merkleRoot, NODE_BYTES, widthOf } from '../../wire/bittorrent/merkle.ts'
+import type { Sources } from './files.ts'
+
+export type Version = 'v1' | 'v2' | 'hybrid'
+
+/** The fields of a torrent other than its files. */
+export type TorrentFields = {
+  readonly name: string
+  readonly private: boolean
+  /** Announce URLs (BEP 12). */
+  readonly tiers: readonly (readonly string[])[]
+  readonly webSeeds: readonly string[]
+  readonly comment: string | undefined
+  readonly createdBy: string | undefined
+  /** Unix time in seconds. */
+  readonly createdAt: number | undefined
+}
+
+const SHA1_BYTES = 20
+const MAX_PIECE_BYTES = 256 * 1024 * 1024
+const MAX_DEFAULT_PIECE_BYTES = 16 * 1024 * 1024
+
+/**
+ * Returns the default piece length, chosen as in libtorrent. The hash list grows with the square root of the
+ * size: pieces are 16 KiB up to 2.7 MB, and 16 MiB from 704 GB.
+ */
+export function pieceLengthFor(sizeBytes: number): number {
+  let length = LEAF_BYTES
+  while (length < MAX_DEFAULT_PIECE_BYTES && sizeBytes > Math.round((length / 10) ** 2)) length *= 2
+  return length
+}
+
+/** Returns why a piece length is invalid for a torrent of this size, or null if it is valid. */
+export function pieceLengthError(lengthBytes: number, sizeBytes: number): string | null {
+  if (lengthBytes < LEAF_BYTES || lengthBytes > MAX_PIECE_BYTES || !Number.isInteger(Math.log2(lengthBytes)))
+    return `invalid piece length of ${lengthBytes} bytes: expected a power of two from 16 KiB to 256 MiB`
+  const [pieces, maxPieces] = [
+    Math.ceil(sizeBytes / lengthBytes),
+    Math.floor(METAINFO_LIMITS.bytes / (SHA1_BYTES + NODE_BYTES) / 2),
+  ]
+  return pieces > maxPieces
+    ? `${pieces} pieces exceed the limit of ${maxPieces}; use a larger piece length`
+    : null
+}
+
+/**
+ * Lays out the files as the byte stream to hash. For v2 and hybrid torrents, padding (BEP 47) aligns each
+ * file to a piece boundary.
+ */
+export function layOut(
+  { files, folder }: Sources,
+  name: string,
+  pieceLengthBytes: number,
+  version: Version,
+): Contents {
+  const laid: ContentFile[] = []
+  let lengthBytes = 0
+  const add = (path: readonly string[], length: number, executable: boolean, padding: boolean): void => {
+    laid.push({ path, lengthBytes: length, offsetBytes: lengthBytes, executable, padding, piecesRoot: null })
+    lengthBytes += length
+  }
+  for (const file of files) {
+    add(file.path, file.lengthBytes, file.executable, false)
+    const gap = (pieceLengthBytes - (file.lengthBytes % pieceLengthBytes)) % pieceLengthBytes
+    if (version !== 'v1' && folder && gap > 0) add(['.pad', String(gap)], gap, false, true)
+  }
+  return {
+    ...{ name, folder, files: laid, lengthBytes, pieceLengthBytes, private: false },
+    piecesCount: Math.ceil(lengthBytes / pieceLengthBytes),
+    // Placeholders. These values are not known yet, and hashing does not use them.
+    ...{
+      infoHashV1: new Uint8Array(SHA1_BYTES),
+      infoHashV2: null,
+      pieceHashes: null,
+      infoBytes: new Uint8Array(),
+    },
+  }
+}
+
+/**
+ * The concatenated SHA-1 hashes and the concatenated Merkle roots of all pieces. Each is null if the torrent
+ * version does not use it.
+ */
+export type PieceHashes = { readonly sha1: Uint8Array | null; readonly roots: Uint8Array | null }
+
+/** Returns the encoded .torrent file. */
+export function torrentOf(
+  contents: Contents,
+  { sha1, roots }: PieceHashes,
+  fields: TorrentFields,
+  hash: Hash,
+): Uint8Array {
+  const { tiers, webSeeds, comment, createdBy, createdAt } = fields
+  const layers = new Map<string, Uint8Array>()
+  const urls = tiers.flat()
+  const info = {
+    name: fields.name,
+    'piece length': contents.pieceLengthBytes,
+    private: fields.private ? 1 : undefined,
+    ...(sha1 === null ? {} : { pieces: sha1, ...listOf(contents) }),
+    ...(roots === null ? {} : { 'meta version': 2, 'file tree': treeOf(contents, roots, layers, hash) }),
+  }
+  return encode({
+    announce: urls[0],
+    'announce-list': urls.length > 1 ? tiers : undefined,
+    comment: comment || undefined,
+    'created by': createdBy || undefined,
+    'creation date': createdAt,
+    info,
+    'piece layers': roots === null ? undefined : layers,
+    'url-list': webSeeds.length > 1 ? webSeeds : webSeeds[0],
+  })
+}
+
+const attributesOf = ({ executable, padding }: ContentFile): string | undefined =>
+  padding ? 'p' : executable ? 'x' : undefined
+
+function listOf({ files, folder }: Contents): Record<string, Encodable | undefined> {
+  const encoded = files.map((file) => ({
+    attr: attributesOf(file),
+    length: file.lengthBytes,
+    path: file.path,
+  }))
+  return folder ? { files: encoded } : { attr: encoded[0]!.attr, length: encoded[0]!.length }
+}
+
+type Tree = Map<string, Encodable>
+
+/**
+ * Builds the v2 file tree. Also fills `layers` with the piece layers, which are stored outside the info
+ * dictionary.
+ */
+function treeOf(contents: Contents, roots: Uint8Array, layers: Map<string, Uint8Array>, hash: Hash): Tree {
+  const tree: Tree = new Map()
+  for (const file of contents.files) {
+    if (file.padding) continue
+    let folder = tree
+    const path = file.path.length === 0 ? [contents.name] : file.path
+    for (const name of path.slice(0, -1)) {
+      const inner = (folder.get(keyOf(name)) as Tree | undefined) ?? new Map()
+      folder.set(keyOf(name), inner)
+      folder = inner
+    }
+    const root = rootOf(contents, file, roots, layers, hash)
+    const encoded = { attr: attributesOf(file), length: file.lengthBytes, 'pieces root': root }
+    folder.set(keyOf(path.at(-1)!), { '': encoded })
+  }
+  return tree
+}
+
+/** Converts a name to a bencode key: its UTF-8 bytes, one per character. */
+const keyOf = (name: string): string => latin1(new TextEncoder().encode(name))
+
+/** Returns a file's pieces root, or undefined for an empty file. */
+function rootOf(
+  { pieceLengthBytes }: Contents,
+  { offsetBytes, lengthBytes }: ContentFile,
+  roots: Uint8Array,
+  layers: Map<string, Uint8Array>,
+  hash: Hash,
+): Uint8Array | undefined {
+  if (lengthBytes === 0) return undefined
+  const first = offsetBytes / pieceLengthBytes
+  const count = Math.ceil(lengthBytes / pieceLengthBytes)
+  const nodes = roots.slice(first * NODE_BYTES, (first + count) * NODE_BYTES)
+  if (count === 1) return nodes
+  // Pad the last piece's tree to the same number of leaves as the others.
+  const rest = widthOf(Math.ceil((lengthBytes - (count - 1) * pieceLengthBytes) / LEAF_BYTES))
+  const last = nodes.subarray((count - 1) * NODE_BYTES)
+  last.set(merkleRoot(last, pieceLengthBytes / LEAF_BYTES / rest, hash, heightOf(rest)))
+  const root = merkleRoot(nodes, widthOf(count), hash, heightOf(pieceLengthBytes / LEAF_BYTES))
+  layers.set(latin1(root), nodes)
+  return root
+}

@@ -1,0 +1,136 @@
+// Which addresses a torrent, a tracker, a redirect, a web seed or a page may make this machine reach. Whoever
+// writes a URL into a torrent may want the request to come from inside: to a router's page, to another
+// program on this machine, to a cloud's metadata (docs/agent/security.md). A name is looked up once, and the
+// address that was judged is the one that is dialled. Refuses: loopback, link-local, private and special
+// addresses, unless the user named that very host and port, or this machine is on that private network
+// itself.
+
+import { networkInterfaces } from 'node:os'
+import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
+import { type Scope, scopeOf, scopeOfBytes, within } from '@skep/wire/net/scope.ts'
+import { createDnsCache, type Lookup } from './resolver.ts'
+
+const bytesOf = (address: string): Uint8Array | null => parseIPv4(address) ?? parseIPv6(address)
+
+const LOCALITY: Readonly<Record<Scope, number>> = {
+  ...{ global: 0, private: 1, 'link-local': 2, loopback: 3, multicast: 4, never: 4 },
+}
+
+/**
+ * True if a tracker or peer at `source` may refer us to `peer`. The peer's scope must not be more local than
+ * the source's. A LAN host can therefore name its neighbors, but an Internet host cannot make us connect to
+ * them.
+ */
+export const mayReferTo = (source: string, peer: string): boolean => {
+  const locality = LOCALITY[scopeOf(peer)]
+  return locality <= LOCALITY[scopeOf(source.split('%')[0]!)] && locality < LOCALITY.multicast
+}
+
+/** A URL's host, without brackets, and its port. */
+export type HostPort = { readonly host: string; readonly port: number }
+
+/** The allowed addresses of a host in resolver order, or the reason why there are none. */
+export type Resolved =
+  | { readonly ok: true; readonly addresses: readonly string[] }
+  | { readonly ok: false; readonly reason: string }
+
+export type Reach = {
+  /**
+   * Allows the hosts and ports of URLs that the user configured, such as with `--tracker`, whatever they
+   * resolve to.
+   */
+  name(urls: readonly string[]): void
+  isNamed(hostPort: HostPort): boolean
+  /**
+   * Returns null if the address may be dialed. Otherwise returns the reason, phrased to follow the address
+   * ("is a ...").
+   */
+  refusal(address: string, hostPort: HostPort): string | null
+  /** Resolves the host and filters its addresses. Callers must dial these addresses, not the name. */
+  resolve(hostPort: HostPort): Promise<Resolved>
+}
+
+const PORTS: Readonly<Record<string, number>> = { 'http:': 80, 'https:': 443, 'ws:': 80, 'wss:': 443 }
+
+/**
+ * Returns a URL's host and port, or null if the URL is invalid or has neither an explicit nor a default port.
+ */
+export function hostPortOf(url: string): HostPort | null {
+  const parsed = URL.parse(url)
+  if (parsed === null || parsed.hostname === '') return null
+  const port = parsed.port === '' ? (PORTS[parsed.protocol] ?? 0) : Number(parsed.port)
+  const host = parsed.hostname.replace(/^\[(.*)\]$/, '$1').toLowerCase()
+  return port === 0 ? null : { host, port }
+}
+
+export type Network = { readonly prefix: Uint8Array; readonly bits: number }
+
+/** Cache lifetime of the interface list. Listing interfaces costs as much as an announce. */
+const NETWORKS_TTL_MS = 2000
+let cached: { readonly networks: readonly Network[]; readonly atMs: number } | null = null
+
+/** Returns the networks of this machine's non-loopback interfaces. */
+function ownNetworks(): readonly Network[] {
+  const nowMs = performance.now()
+  if (cached !== null && nowMs - cached.atMs < NETWORKS_TTL_MS) return cached.networks
+  const networks = Object.values(networkInterfaces())
+    .flatMap((addresses) => addresses ?? [])
+    .filter(({ internal, cidr }) => !internal && cidr !== null)
+    .map(({ address, cidr }) => ({ prefix: bytesOf(address)!, bits: Number(cidr!.split('/')[1]) }))
+  cached = { networks, atMs: nowMs }
+  return networks
+}
+
+/** True if the address is loopback or on a network that this machine is attached to. */
+export function isNeighbour(address: string, networks: readonly Network[] = ownNetworks()): boolean {
+  // An address with a zone ID was received on one of our links.
+  const [plain, zone] = address.split('%') as [string, string?]
+  const bytes = bytesOf(plain)
+  if (bytes === null) return false
+  return (
+    (zone !== undefined && scopeOfBytes(bytes) === 'link-local') ||
+    scopeOfBytes(bytes) === 'loopback' ||
+    networks.some(({ prefix, bits }) => within(bytes, prefix, bits))
+  )
+}
+
+/** Maximum number of addresses used per name. */
+const MAX_ADDRESSES = 16
+
+/** Creates the policy. `named` is passed to `Reach.name`. The other parameters are for tests. */
+export function newReach(
+  named: readonly string[],
+  networks: () => readonly Network[] = ownNetworks,
+  names: Lookup = createDnsCache(),
+): Reach {
+  const allowedHostPorts = new Set<string>()
+  const name = (urls: readonly string[]): void => {
+    for (const hostPort of urls.map(hostPortOf))
+      if (hostPort !== null) allowedHostPorts.add(`${hostPort.host} ${hostPort.port}`)
+  }
+  name(named)
+  const isNamed = ({ host, port }: HostPort): boolean => allowedHostPorts.has(`${host.toLowerCase()} ${port}`)
+  const refusal = (address: string, hostPort: HostPort): string | null => {
+    const bytes = bytesOf(address)
+    const scope = scopeOf(address)
+    if (scope === 'global') return null
+    if (bytes === null || scope === 'never') return 'is not a valid unicast address'
+    if (isNamed(hostPort)) return null
+    if (scope === 'private' && isNeighbour(address, networks())) return null
+    return `is a ${scope} address; allow it with --tracker`
+  }
+  return {
+    name,
+    isNamed,
+    refusal,
+    async resolve(hostPort) {
+      const found = bytesOf(hostPort.host) === null ? await names(hostPort.host) : [hostPort.host]
+      const addresses = new Set(found.filter((address) => refusal(address, hostPort) === null))
+      if (addresses.size > 0) return { ok: true, addresses: [...addresses].slice(0, MAX_ADDRESSES) }
+      const [first] = found
+      const leads = first === hostPort.host ? '' : `resolves to ${first}, which `
+      const reason = first === undefined ? 'cannot be resolved' : `${leads}${refusal(first, hostPort)}`
+      return { ok: false, reason: `${hostPort.host} ${reason}` }
+    },
+  }
+}

@@ -1,0 +1,188 @@
+// Simulates hundreds of DHT nodes in one thread, with packet loss, churn and Sybil nodes placed around the
+// target infohashes. Runs are deterministic, and failures report the seed.
+
+import assert from 'node:assert/strict'
+import { VirtualClock } from '@skep/testing/sim/clock.ts'
+import { Random } from '@skep/testing/sim/random.ts'
+import {
+  decodeDht,
+  type Endpoint,
+  encodeDhtResponse,
+  encodeQuery,
+  MAX_DHT_DATAGRAM_BYTES,
+  type NodeInfo,
+} from '@skep/wire/bittorrent/dht.ts'
+import { Node } from './node.ts'
+import { nodeIdFor } from './node-id.ts'
+import { K, keyOf } from './table.ts'
+
+export const MINUTE = 60_000
+const LOSS = 0.05
+
+type SimHost = Endpoint & { receive(bytes: Uint8Array, from: Endpoint): void }
+
+export class World {
+  readonly clock = new VirtualClock()
+  readonly random: Random
+  readonly places = new Map<string, SimHost>()
+  longest = 0
+  datagrams = 0
+
+  constructor(seed: number) {
+    this.random = new Random(seed)
+  }
+
+  address(): Endpoint {
+    const { random } = this
+    const part = () => random.below(256)
+    return { address: `${random.between(11, 99)}.${part()}.${part()}.${part()}`, port: 6881 }
+  }
+
+  send(from: Endpoint, to: Endpoint, bytes: Uint8Array): void {
+    this.datagrams++
+    this.longest = Math.max(this.longest, bytes.length)
+    if (this.random.chance(LOSS)) return
+    this.clock.after(10 + this.random.exponential(60), () => this.places.get(keyOf(to))?.receive(bytes, from))
+  }
+
+  /**
+   * Adds a node that bootstraps from the given endpoint. Its ID already satisfies BEP 42, as it would after a
+   * first run.
+   */
+  join(bootstrap: Endpoint | null, readOnly = false, at = this.address()): { node: Node; at: Endpoint } {
+    const random = (bytes: number) => this.random.bytes(bytes)
+    const node = new Node(
+      {
+        family: 4,
+        id: nodeIdFor(at.address, random(20)),
+        readOnly,
+        random,
+        send: (bytes, to) => this.send(at, to, bytes),
+      },
+      this.clock.now(),
+    )
+    this.places.set(keyOf(at), {
+      ...at,
+      receive: (bytes, from) => node.receive(bytes, from, this.clock.now()),
+    })
+    let enterAt = 0
+    const tick = (): void => {
+      if (!this.places.has(keyOf(at))) return
+      if (bootstrap !== null && node.lonely && this.clock.now() >= enterAt) {
+        node.enter([bootstrap], this.clock.now())
+        enterAt = this.clock.now() + 5000
+      }
+      node.tick(this.clock.now())
+      this.clock.after(node.busy ? 200 : 1000, tick)
+    }
+    tick()
+    return { node, at }
+  }
+
+  leave(at: Endpoint): void {
+    this.places.delete(keyOf(at))
+  }
+
+  /**
+   * Adds Sybil nodes next to each target. They respond to every query with other Sybil nodes and fake peers.
+   */
+  lie(targets: readonly Uint8Array[], known: readonly NodeInfo[]): NodeInfo[] {
+    const sybils = targets.flatMap((target) =>
+      Array.from({ length: 2 * K }, () => {
+        const id = target.slice()
+        id[19] = this.random.below(256)
+        return { id, ...this.address() }
+      }),
+    )
+    for (const sybil of sybils)
+      this.places.set(keyOf(sybil), {
+        ...sybil,
+        receive: (bytes, from) => {
+          const query = decodeDht(bytes)
+          if (query?.kind !== 'query') return
+          const peers = Array.from({ length: 100 }, () => ({
+            address: '203.0.113.1',
+            port: 1 + this.random.below(9),
+          }))
+          const nodes4 = this.random.shuffle([...sybils]).slice(0, K)
+          const response = { id: sybil.id, nodes4, peers, token: sybil.id }
+          this.send(sybil, from, encodeDhtResponse(query.transaction, response, from))
+          // Also send a response that impersonates an honest node.
+          const other = this.random.pick(known)
+          this.send(sybil, from, encodeDhtResponse(this.random.bytes(4), { ...response, id: other.id }, from))
+        },
+      })
+    // The Sybil nodes ping all honest nodes to enter their routing tables.
+    for (const sybil of sybils)
+      for (const to of known)
+        this.send(sybil, to, encodeQuery(this.random.bytes(4), sybil.id, { method: 'ping' }, false))
+    return sybils
+  }
+}
+
+type Outcome = { readonly found: Set<string>; announced: number; ended: boolean }
+
+export function search(world: World, node: Node, infoHash: Uint8Array, port: number | null): Outcome {
+  const outcome: Outcome = { found: new Set(), announced: 0, ended: false }
+  node.search(
+    {
+      infoHash,
+      port,
+      wanted: () => true,
+      onPeers: (peers) => {
+        for (const peer of peers) outcome.found.add(keyOf(peer))
+      },
+      onEnd: (announced) => {
+        Object.assign(outcome, { announced, ended: true })
+      },
+    },
+    world.clock.now(),
+  )
+  return outcome
+}
+
+/**
+ * Asserts that peers find each other although a fifth of the nodes leave and 16 Sybil nodes surround each
+ * infohash.
+ */
+export function assertPeersFoundUnderAttack(seed: number, nodesCount: number, torrentsCount: number): void {
+  const world = new World(seed)
+  const { random, clock } = world
+  const first = world.join(null)
+  const nodes = [first]
+  while (nodes.length < nodesCount) {
+    nodes.push(world.join(first.at))
+    clock.advance(100)
+  }
+  clock.advance(MINUTE)
+  const torrents = Array.from({ length: torrentsCount }, () => random.bytes(20))
+  world.lie(
+    torrents,
+    nodes.map(({ node, at }) => ({ id: node.id, ...at })),
+  )
+  clock.advance(MINUTE)
+  const seeders = torrents.map((hash) => {
+    const seeder = random.pick(nodes)
+    return { hash, seeder, outcome: search(world, seeder.node, hash, 7000) }
+  })
+  clock.advance(MINUTE)
+  for (const { outcome } of seeders) assert.ok(outcome.ended && outcome.announced >= K / 2, `seed ${seed}`)
+  // A fifth of the nodes leave silently and are replaced.
+  for (let i = 0; i < nodesCount / 5; i++) {
+    const [gone] = nodes.splice(1 + random.below(nodes.length - 1), 1)
+    if (!seeders.some(({ seeder }) => seeder === gone)) world.leave(gone!.at)
+    nodes.push(world.join(first.at))
+  }
+  clock.advance(10 * MINUTE)
+  for (const { hash, seeder } of seeders)
+    for (let i = 0; i < 3; i++) {
+      const searcher = random.pick(nodes)
+      const startedAt = clock.now()
+      const outcome = search(world, searcher.node, hash, null)
+      while (!outcome.ended && clock.now() < startedAt + MINUTE) clock.advance(100)
+      assert.ok(outcome.ended, `seed ${seed}: a search that does not end`)
+      const { address } = seeder.at
+      assert.ok(searcher === seeder || outcome.found.has(`${address}|7000`), `seed ${seed}: not found`)
+    }
+  assert.ok(world.longest <= MAX_DHT_DATAGRAM_BYTES, `a datagram of ${world.longest} bytes`)
+}

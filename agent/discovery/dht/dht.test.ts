@@ -1,0 +1,43 @@
+// Tests the DHT over real IPv4 and IPv6 sockets.
+
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { networkInterfaces } from 'node:os'
+import { type TestContext, test } from 'node:test'
+import type { Candidate } from '../../torrent/state/events.ts'
+import { type Dht, openDht } from './dht.ts'
+
+const open = async (t: TestContext, host: string, bootstrap: readonly string[]): Promise<Dht> => {
+  const none = { saved: null, readOnly: false, warn: () => {} }
+  const dht = await openDht({ host, port: 0, bootstrap, mode: 'on', ...none })
+  t.after(() => dht.close())
+  return dht
+}
+
+const hasIPv6 = Object.values(networkInterfaces()).some((all) =>
+  all?.some(({ address }) => address === '::1'),
+)
+
+for (const [host, bracketed] of [
+  ['127.0.0.1', '127.0.0.1'],
+  ['::1', '[::1]'],
+] as const)
+  test(`a node finds a peer that another node announced, over ${host}`, {
+    skip: host === '::1' && !hasIPv6 && 'ipv6: loopback has no IPv6 address',
+  }, async (t) => {
+    const bootstrapNode = await open(t, host, [])
+    const [one, other] = [
+      await open(t, host, [`${bracketed}:${bootstrapNode.port}`]),
+      await open(t, host, [`${bracketed}:${bootstrapNode.port}`]),
+    ]
+    const found = Promise.withResolvers<unknown>()
+    const torrent = { infoHash: randomBytes(20), trackersFail: false }
+    one.follow({ ...torrent, port: 7000, onPeers: () => {} })
+    // The results may include the searching node itself.
+    const onPeers = (peers: readonly Candidate[]): void => {
+      const peer = peers.find(({ port }) => port === 7000)
+      if (peer !== undefined) found.resolve(peer)
+    }
+    other.follow({ ...torrent, port: 7001, onPeers })
+    assert.deepEqual(await found.promise, { address: host, port: 7000 })
+  })

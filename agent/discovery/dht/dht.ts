@@ -1,0 +1,281 @@
+// The agent's DHT: one UDP socket and one DHT node per address family (BEP 32, BEP 45), on the peer listen
+// port. It works if only one family is available. Bootstrap names that fail to resolve are retried later.
+
+import { randomBytes } from 'node:crypto'
+import { createSocket, type Socket } from 'node:dgram'
+import { lookup as lookUp } from 'node:dns/promises'
+import { once } from 'node:events'
+import type { Endpoint, Family } from '@skep/wire/bittorrent/dht.ts'
+import { formatIPv6, parseIPv6 } from '@skep/wire/net/ip.ts'
+import { Node } from './node.ts'
+import { MAX_SAVED_NODES, readSaved, writeSaved } from './persistence.ts'
+import { type DhtMode, Schedule, type ScheduledTorrent } from './schedule.ts'
+
+/** Default bootstrap nodes of the public DHT. */
+export const BOOTSTRAP = [
+  'dht.libtorrent.org:25401',
+  'router.bittorrent.com:6881',
+  'dht.transmissionbt.com:6881',
+  'router.utorrent.com:6881',
+] as const
+
+const BUSY_TICK_MS = 200
+const IDLE_TICK_MS = 1000
+/** Initial bootstrap retry interval while fewer than K nodes are known. It doubles up to the maximum. */
+const BOOTSTRAP_RETRY_MS = 5000
+const MAX_BOOTSTRAP_RETRY_MS = 15 * 60_000
+/** Number of ephemeral ports to try when the chosen port is taken in the other address family. */
+const PORT_TRIES = 8
+
+export type DhtOptions = {
+  /** Listen address. `::` means all addresses of both families. */
+  readonly host: string
+  /** UDP port, or 0 for an ephemeral port. */
+  readonly port: number
+  /** Bootstrap nodes as `HOST:PORT`, with IPv6 addresses in brackets. */
+  readonly bootstrap: readonly string[]
+  readonly mode: DhtMode
+  /** State returned by `save` in an earlier run, or null if there is none. */
+  readonly saved: Uint8Array | null
+  readonly warn: (line: string) => void
+  /** Send queries but do not respond to any (BEP 43). */
+  readonly readOnly: boolean
+}
+
+type OnPeers = (peers: Endpoint[]) => void
+
+/** Handle for a torrent that is periodically looked up and announced. */
+export type DhtSubscription = {
+  trackersFail(yes: boolean): void
+  stop(): void
+}
+
+export type Dht = {
+  readonly port: number
+  follow(torrent: {
+    readonly infoHash: Uint8Array
+    readonly port: number
+    /** True if the torrent's trackers are failing or it has none. */
+    readonly trackersFail: boolean
+    readonly onPeers: OnPeers
+  }): DhtSubscription
+  /** Pings a node that a peer advertised in a `port` message (BEP 5). */
+  addNode(address: string, port: number): void
+  view(): DhtView
+  save(): Uint8Array
+  close(): Promise<void>
+}
+
+type NodeView = ReturnType<Node['view']> & { readonly counters: Readonly<Node['counters']> }
+export type DhtView = { readonly torrents: number; readonly 4: NodeView | null; readonly 6: NodeView | null }
+
+type FamilyNode = { readonly family: Family; readonly socket: Socket; readonly node: Node }
+
+/** Starts the DHT. Throws if the port cannot be bound in either address family. */
+export async function openDht(options: DhtOptions): Promise<Dht> {
+  const { sockets, port } = await bind(options)
+  const now = performance.now()
+  const open = sockets.map(({ family, socket }): FamilyNode => {
+    const id = readSaved(options.saved, family).id ?? randomBytes(20)
+    const send = (bytes: Uint8Array, to: Endpoint): void =>
+      // Treat send errors as packet loss.
+      socket.send(bytes, to.port, to.address, () => {})
+    const { readOnly } = options
+    const node = new Node({ family, id, readOnly, random: randomBytes, send }, now)
+    socket.on('message', (bytes, from) => {
+      const address = family === 4 ? from.address : canonicalIPv6(from.address)
+      if (address !== null) node.receive(bytes, { address, port: from.port }, performance.now())
+    })
+    return { family, socket, node }
+  })
+  if (open.length === 2) for (const [i, { node }] of open.entries()) node.sibling = open[1 - i]!.node
+  return new RunningDht(options, port, open)
+}
+
+/**
+ * Returns the canonical form of an IPv6 address, or null if it does not parse (for example, one with a zone
+ * ID).
+ */
+function canonicalIPv6(text: string): string | null {
+  const bytes = parseIPv6(text)
+  return bytes === null ? null : formatIPv6(bytes)
+}
+
+class RunningDht implements Dht {
+  readonly port: number
+  private readonly options: DhtOptions
+  private readonly open: readonly FamilyNode[]
+  private readonly schedule: Schedule
+  private timer: NodeJS.Timeout | undefined
+  private bootstrapAt: number
+  private bootstrapRetryMs = BOOTSTRAP_RETRY_MS
+  private closed = false
+
+  constructor(options: DhtOptions, port: number, open: readonly FamilyNode[]) {
+    this.options = options
+    this.port = port
+    this.open = open
+    this.schedule = new Schedule(options.mode)
+    const now = performance.now()
+    let known = 0
+    for (const { family, node } of open) {
+      const { nodes } = readSaved(options.saved, family)
+      node.recall(nodes, now)
+      known += nodes.length
+    }
+    // Give saved nodes time to respond first, to avoid load on the public bootstrap nodes.
+    this.bootstrapAt = known === 0 ? now : now + BOOTSTRAP_RETRY_MS
+    this.tick()
+  }
+
+  private tick(): void {
+    const now = performance.now()
+    for (const { node } of this.open) node.tick(now)
+    if (now >= this.bootstrapAt) void this.bootstrapNodes(now)
+    // With an empty routing table, a lookup would end immediately and push the next attempt far back.
+    const alone = this.open.every(({ node }) => node.size === 0)
+    while (!alone) {
+      const torrent = this.schedule.next(now)
+      if (torrent === null) break
+      void this.announce(torrent)
+    }
+    const busy = (alone && this.schedule.size > 0) || this.open.some(({ node }) => node.busy)
+    clearTimeout(this.timer)
+    if (!this.closed) this.timer = setTimeout(() => this.tick(), busy ? BUSY_TICK_MS : IDLE_TICK_MS)
+  }
+
+  /** Queries the bootstrap nodes for each address family that knows too few nodes. */
+  private async bootstrapNodes(now: number): Promise<void> {
+    const lonely = this.open.filter(({ node }) => node.lonely)
+    this.bootstrapAt = now + this.bootstrapRetryMs
+    this.bootstrapRetryMs =
+      lonely.length === 0 ? BOOTSTRAP_RETRY_MS : Math.min(this.bootstrapRetryMs * 2, MAX_BOOTSTRAP_RETRY_MS)
+    if (lonely.length === 0) return
+    const found = await Promise.all(this.options.bootstrap.map(resolve))
+    if (this.closed) return
+    for (const { family, node } of lonely)
+      node.enter(
+        found.flat().filter(({ address }) => address.includes(':') === (family === 6)),
+        performance.now(),
+      )
+  }
+
+  private async announce(torrent: ScheduledTorrent): Promise<void> {
+    const { infoHash, port } = torrent
+    let peers = 0
+    const wanted = () => this.schedule.wants(torrent)
+    const onPeers = (found: Endpoint[]): void => {
+      peers += found.length
+      if (wanted()) torrent.onPeers(found)
+    }
+    const searches = this.open.map(
+      ({ node }) =>
+        new Promise<number>((onEnd) =>
+          node.search({ infoHash, port, wanted, onPeers, onEnd }, performance.now()),
+        ),
+    )
+    await Promise.all(searches)
+    this.schedule.ended(torrent, peers, performance.now(), Math.random())
+  }
+
+  follow(torrent: Parameters<Dht['follow']>[0]): DhtSubscription {
+    const followed = this.schedule.add(torrent)
+    this.scheduleTick()
+    return {
+      trackersFail: (yes) => {
+        followed.trackersFail = yes
+        if (yes) this.scheduleTick()
+      },
+      stop: () => this.schedule.remove(followed),
+    }
+  }
+
+  /** Schedules a tick asynchronously, so that no callback fires before the caller has its return value. */
+  private scheduleTick(): void {
+    if (this.closed) return
+    clearTimeout(this.timer)
+    this.timer = setTimeout(() => this.tick(), 0)
+  }
+
+  addNode(address: string, port: number): void {
+    if (this.closed) return
+    const family = address.includes(':') ? 6 : 4
+    this.open.find((one) => one.family === family)?.node.addNode({ address, port }, performance.now())
+  }
+
+  view(): DhtView {
+    const now = performance.now()
+    const of = (family: Family): NodeView | null => {
+      const node = this.open.find((one) => one.family === family)?.node
+      return node === undefined ? null : { ...node.view(now), counters: { ...node.counters } }
+    }
+    return { torrents: this.schedule.size, 4: of(4), 6: of(6) }
+  }
+
+  save(): Uint8Array {
+    const now = performance.now()
+    const of = (family: Family) => {
+      const node = this.open.find((one) => one.family === family)?.node
+      return node === undefined ? null : { id: node.id, nodes: node.near(node.id, MAX_SAVED_NODES, now) }
+    }
+    return writeSaved({ 4: of(4), 6: of(6) })
+  }
+
+  async close(): Promise<void> {
+    this.closed = true
+    clearTimeout(this.timer)
+    for (const { node } of this.open) node.close()
+    await Promise.all(this.open.map(({ socket }) => new Promise<void>((done) => socket.close(done))))
+  }
+}
+
+/** Binds one socket per address family on the same port. An unavailable family is logged and skipped. */
+async function bind({
+  host,
+  port,
+  warn,
+}: DhtOptions): Promise<{ sockets: { family: Family; socket: Socket }[]; port: number }> {
+  const bindAddresses = ([4, 6] as const)
+    .filter((family) => host === '::' || host.includes(':') === (family === 6))
+    .map((family) => ({ family, address: host === '::' && family === 4 ? '0.0.0.0' : host }))
+  let lastError: unknown
+  for (let tries = 0; tries < (port === 0 ? PORT_TRIES : 1); tries++) {
+    const sockets: { family: Family; socket: Socket }[] = []
+    let bound = port
+    lastError = undefined
+    for (const { family, address } of bindAddresses) {
+      const socket = createSocket(family === 4 ? { type: 'udp4' } : { type: 'udp6', ipv6Only: true })
+      try {
+        socket.bind(bound, address)
+        await once(socket, 'listening')
+        bound = socket.address().port
+        // Ignore per-datagram errors, such as an ICMP error or a missing route.
+        socket.on('error', () => {})
+        sockets.push({ family, socket })
+      } catch (error) {
+        socket.close()
+        lastError = error
+        if (port !== 0 || !isAddressInUse(error))
+          warn(`cannot start the DHT on IPv${family}: ${(error as Error).message}`)
+      }
+    }
+    const again = port === 0 && isAddressInUse(lastError)
+    if (sockets.length > 0 && !again) return { sockets, port: bound }
+    for (const { socket } of sockets) socket.close()
+  }
+  throw new Error(`cannot start the DHT on port ${port}: ${(lastError as Error).message}`, {
+    cause: lastError,
+  })
+}
+
+const isAddressInUse = (error: unknown): boolean =>
+  (error as NodeJS.ErrnoException | undefined)?.code === 'EADDRINUSE'
+
+/** Resolves `HOST:PORT` to endpoints. Returns an empty list if the DNS lookup fails. */
+async function resolve(hostPort: string): Promise<Endpoint[]> {
+  const at = hostPort.lastIndexOf(':')
+  const port = Number(hostPort.slice(at + 1))
+  const host = hostPort.slice(0, at).replace(/^\[(.*)\]$/, '$1')
+  const found = await lookUp(host, { all: true }).catch(() => [])
+  return found.map(({ address }) => ({ address, port }))
+}

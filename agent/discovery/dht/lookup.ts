@@ -1,0 +1,141 @@
+// One iterative Kademlia lookup (BEP 5). It queries ever closer nodes until the closest have responded. It
+// does no I/O and takes the time as an argument.
+//
+// Defenses against Sybil attacks:
+// - Nodes whose ID does not match their address (BEP 42) are queried, but have a separate quota and never
+//   terminate the lookup.
+// - Each subnet gets at most two candidates.
+// - A node that responds with a different ID than advertised counts as unresponsive.
+
+import type { Endpoint, NodeInfo } from '@skep/wire/bittorrent/dht.ts'
+import { compareDistance, isLocal, isValidNodeId, subnetOf } from './node-id.ts'
+import { K, keyOf } from './table.ts'
+
+/** Maximum number of queries in flight. */
+const ALPHA = 5
+/** A query older than this no longer counts as in flight. A later response is still accepted. */
+const SLOW_MS = 1000
+/** Maximum number of nodes with an invalid BEP 42 ID to query, including unresponsive ones. */
+const MAX_INVALID_ID_NODES = 2 * K
+const MAX_PER_SUBNET = 2
+const MAX_CANDIDATES = 128
+const MAX_QUERIES = 160
+
+export type Candidate = Endpoint & {
+  /** Null for a bootstrap node, which is known only by address. */
+  readonly id: Uint8Array | null
+  readonly fits: boolean
+  readonly subnet: string
+  state: 'new' | 'asked' | 'answered' | 'silent'
+  askedAt: number
+  token: Uint8Array | null
+}
+
+export class Lookup {
+  readonly target: Uint8Array
+  queries = 0
+  /** Bootstrap nodes first, then the others by increasing distance. */
+  private readonly candidates: Candidate[] = []
+  private readonly known = new Set<string>()
+
+  constructor(target: Uint8Array, seeds: readonly NodeInfo[], bootstrapNodes: readonly Endpoint[]) {
+    this.target = target
+    for (const { address, port } of bootstrapNodes) this.add(null, address, port)
+    for (const { id, address, port } of seeds) this.add(id, address, port)
+  }
+
+  /** Returns the next node to query, or null if there is none right now. Use `done` to detect the end. */
+  next(now: number): Candidate | null {
+    if (this.queries >= MAX_QUERIES || this.inFlight(now) >= ALPHA) return null
+    const found = this.eligible(now)
+    if (found === null) return null
+    found.state = 'asked'
+    found.askedAt = now
+    this.queries++
+    return found
+  }
+
+  /** True if no remaining node could return closer results. */
+  done(now: number): boolean {
+    return this.inFlight(now) === 0 && (this.queries >= MAX_QUERIES || this.eligible(now) === null)
+  }
+
+  private inFlight(now: number): number {
+    let count = 0
+    for (const { state, askedAt } of this.candidates)
+      if (state === 'asked' && now - askedAt < SLOW_MS) count++
+    return count
+  }
+
+  private eligible(now: number): Candidate | null {
+    let valid = 0
+    let invalid = 0
+    for (const candidate of this.candidates) {
+      const { state, fits, id, askedAt } = candidate
+      if (id !== null) {
+        if (fits && (state === 'answered' || (state === 'asked' && now - askedAt < SLOW_MS))) valid++
+        if (!fits && ++invalid > MAX_INVALID_ID_NODES) continue
+      }
+      if (state === 'new') return candidate
+      if (valid >= K) return null
+    }
+    return null
+  }
+
+  silent(candidate: Candidate): void {
+    candidate.state = 'silent'
+  }
+
+  /**
+   * Records a response. Returns false if the node's ID differs from the advertised one, in which case the
+   * response must be ignored.
+   */
+  answered(
+    candidate: Candidate,
+    id: Uint8Array,
+    nodes: readonly NodeInfo[],
+    token: Uint8Array | null,
+  ): boolean {
+    if (candidate.id !== null && compareDistance(this.target, candidate.id, id) !== 0) {
+      candidate.state = 'silent'
+      return false
+    }
+    candidate.state = 'answered'
+    candidate.token = token
+    for (const { id, address, port } of nodes) this.add(id, address, port)
+    return true
+  }
+
+  private add(id: Uint8Array | null, address: string, port: number): void {
+    const key = keyOf({ address, port })
+    if (this.known.has(key)) return
+    const subnet = subnetOf(address)
+    const same = this.candidates.filter((other) => other.subnet === subnet && other.state !== 'silent')
+    if (same.length >= MAX_PER_SUBNET && !isLocal(address)) return
+    const fits = id === null || isValidNodeId(address, id)
+    const candidate: Candidate = { id, address, port, fits, subnet, state: 'new', askedAt: 0, token: null }
+    let at = this.candidates.length
+    while (at > 0 && this.isNearer(candidate, this.candidates[at - 1]!)) at--
+    if (at >= MAX_CANDIDATES) return
+    this.known.add(key)
+    this.candidates.splice(at, 0, candidate)
+    // Forget the farthest candidate. It may be added again later.
+    if (this.candidates.length > MAX_CANDIDATES) this.known.delete(keyOf(this.candidates.pop()!))
+  }
+
+  private isNearer(a: Candidate, b: Candidate): boolean {
+    if (a.id === null || b.id === null) return b.id !== null
+    return compareDistance(this.target, a.id, b.id) < 0
+  }
+
+  /**
+   * Returns the nodes to announce to: the K closest that gave a token, plus the K closest of those with a
+   * valid BEP 42 ID.
+   */
+  holders(): Candidate[] {
+    const able = this.candidates.filter(
+      ({ id, state, token }) => id !== null && state === 'answered' && token,
+    )
+    return [...new Set([...able.slice(0, K), ...able.filter(({ fits }) => fits).slice(0, K)])]
+  }
+}

@@ -1,0 +1,137 @@
+// Tests a DHT node in small simulated networks. Larger networks are in node.slow.test.ts.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Random } from '@skep/testing/sim/random.ts'
+import { decode, encode } from '@skep/wire/bittorrent/bencode.ts'
+import { decodeDht, type Endpoint, encodeDhtResponse } from '@skep/wire/bittorrent/dht.ts'
+import { assertPeersFoundUnderAttack, MINUTE, search, World } from './crowd.case.ts'
+import { Node } from './node.ts'
+import { nodeIdFor } from './node-id.ts'
+import { K, keyOf } from './table.ts'
+
+test('peers find each other among 40 nodes with churn and 16 Sybil nodes', () =>
+  assertPeersFoundUnderAttack(1, 40, 1))
+
+test('an isolated group of nodes joins the main network once the bootstrap node responds', () => {
+  const world = new World(7)
+  const bootstrap = world.address()
+  const island = Array.from({ length: 2 * K }, () => world.join(bootstrap))
+  for (const { node } of island) for (const { at } of island) node.addNode(at, 0)
+  world.clock.advance(MINUTE)
+  assert.ok(island.every(({ node }) => node.size >= K))
+  const mainland = [world.join(null, false, bootstrap)]
+  while (mainland.length < 2 * K) mainland.push(world.join(bootstrap))
+  world.clock.advance(MINUTE)
+  const infoHash = world.random.bytes(20)
+  search(world, mainland[1]!.node, infoHash, 7000)
+  world.clock.advance(MINUTE)
+  const { found } = search(world, island[0]!.node, infoHash, null)
+  world.clock.advance(MINUTE)
+  assert.deepEqual([...found], [`${mainland[1]!.at.address}|7000`])
+})
+
+test('finds a peer in a network of two nodes', () => {
+  const world = new World(8)
+  const { node, at } = world.join(null)
+  const other = world.join(at)
+  world.clock.advance(MINUTE)
+  const infoHash = world.random.bytes(20)
+  assert.equal(search(world, node, infoHash, 7000).found.size, 0)
+  world.clock.advance(MINUTE)
+  assert.deepEqual([...search(world, other.node, infoHash, null).found], [`${at.address}|7000`])
+})
+
+test('a read-only node is not added to routing tables', () => {
+  const world = new World(4)
+  const { node, at } = world.join(null)
+  const quiet = world.join(at, true)
+  world.clock.advance(MINUTE)
+  assert.equal(quiet.node.size, 1)
+  assert.equal(node.size, 0)
+  const open = world.join(at)
+  world.clock.advance(MINUTE)
+  assert.equal(node.size, 1)
+  assert.equal(open.node.size, 1)
+})
+
+test('accepts a response only from the queried endpoint and with the matching transaction ID', () => {
+  const sent: { bytes: Uint8Array; to: Endpoint }[] = []
+  const send = (bytes: Uint8Array, to: Endpoint) => void sent.push({ bytes, to })
+  const random = new Random(5)
+  const node = new Node(
+    { family: 4, id: random.bytes(20), readOnly: false, random: (n) => random.bytes(n), send },
+    0,
+  )
+  const [queried, other] = [
+    { address: '192.0.2.1', port: 1 },
+    { address: '192.0.2.2', port: 1 },
+  ]
+  node.addNode(queried, 0)
+  const query = decode(sent[0]!.bytes)
+  assert.ok(query.ok && query.value instanceof Map)
+  const response = encodeDhtResponse(query.value.get('t') as Uint8Array, { id: random.bytes(20) }, queried)
+  node.receive(response, other, 1)
+  node.receive(encodeDhtResponse(random.bytes(4), { id: random.bytes(20) }, queried), queried, 1)
+  assert.deepEqual([node.size, node.counters.unasked], [0, 2])
+  node.receive(response, queried, 1)
+  assert.equal(node.size, 1)
+  node.receive(encode({ t: 'aa', y: 'q', q: 'ping', a: {} }), queried, 1)
+  assert.match(Buffer.from(sent.at(-1)!.bytes).toString('latin1'), /^d1:eli203e/)
+})
+
+test('ignores local addresses returned by a public node', () => {
+  const sent: { bytes: Uint8Array; to: Endpoint }[] = []
+  const random = new Random(9)
+  const node = new Node(
+    {
+      ...{ family: 4, id: random.bytes(20), readOnly: false, random: (n) => random.bytes(n) },
+      send: (bytes, to) => void sent.push({ bytes, to }),
+    },
+    0,
+  )
+  const publicNode = { address: '93.184.216.34', port: 1 }
+  const [near, far] = ['192.168.1.1', '81.2.69.142'].map((address) => ({ address, port: 80 })) as [
+    Endpoint,
+    Endpoint,
+  ]
+  node.enter([publicNode], 0)
+  const found: Endpoint[] = []
+  const search = { infoHash: random.bytes(20), port: null, wanted: () => true, onEnd: () => {} }
+  node.search({ ...search, onPeers: (peers) => found.push(...peers) }, 0)
+  const nodes4 = [near, far].map((at) => ({ id: random.bytes(20), ...at }))
+  for (const { bytes } of sent.splice(0)) {
+    const query = decodeDht(bytes)!
+    const response = { id: search.infoHash, nodes4, peers: [near, far] }
+    node.receive(encodeDhtResponse(query.transaction, response, publicNode), publicNode, 1)
+  }
+  assert.deepEqual(found, [far])
+  assert.deepEqual(new Set(sent.map(({ to }) => to.address)), new Set([far.address]))
+  assert.equal(node.counters.foreign, 3)
+})
+
+test('changes to a valid BEP 42 ID once enough nodes report its external address', () => {
+  const world = new World(6)
+  const others = [world.join(null)]
+  while (others.length < 50) others.push(world.join(others[0]!.at))
+  world.clock.advance(MINUTE)
+  const at = world.address()
+  const random = (bytes: number) => world.random.bytes(bytes)
+  const id = new Uint8Array(20)
+  const node = new Node(
+    { family: 4, id, readOnly: false, random, send: (bytes, to) => world.send(at, to, bytes) },
+    0,
+  )
+  world.places.set(keyOf(at), {
+    ...at,
+    receive: (bytes, from) => node.receive(bytes, from, world.clock.now()),
+  })
+  node.enter([others[0]!.at], world.clock.now())
+  for (let second = 0; second < 60; second++) {
+    world.clock.advance(1000)
+    node.tick(world.clock.now())
+  }
+  assert.notDeepEqual(node.id, id)
+  assert.deepEqual(nodeIdFor(at.address, node.id), node.id)
+  assert.ok(node.size >= K, `${node.size} nodes are still known`)
+})

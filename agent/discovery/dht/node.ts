@@ -1,0 +1,435 @@
+// A DHT node for one address family. It responds to queries, runs lookups and maintains the routing table.
+// Sending, time and randomness are injected, so tests can run hundreds of nodes in one thread.
+//
+// Rejects unsolicited responses, local addresses returned by public nodes, announces without a valid token
+// and queries over the rate limit. Datagrams sent are at most 1,024 bytes. Read-only nodes (BEP 43) are not
+// added to the routing table.
+
+import {
+  type DhtMessage,
+  type DhtQuery,
+  type DhtResponse,
+  decodeDht,
+  type Endpoint,
+  encodeDhtError,
+  encodeDhtResponse,
+  encodeQuery,
+  type Family,
+  NODE_ID_BYTES,
+  type NodeInfo,
+} from '@skep/wire/bittorrent/dht.ts'
+import { type Candidate, Lookup } from './lookup.ts'
+import { isUnicast, isValidNodeId, nodeIdFor, reaches, subnetOf } from './node-id.ts'
+import { OwnAddress } from './external-address.ts'
+import { QueryRateLimiter } from './rate-limit.ts'
+import { PeerStore } from './store.ts'
+import { K, keyOf, Table } from './table.ts'
+import { Tokens } from './tokens.ts'
+
+/** Query timeout in milliseconds. */
+const QUERY_TIMEOUT_MS = 6000
+const MAX_PENDING_QUERIES = 2048
+const MAX_SEARCHES = 256
+/** Interval at which the node pings its stalest contact and refreshes one sparse bucket. */
+const PING_MS = 3000
+/**
+ * Maximum number of concurrent pings to nodes that queried us. Such a node must respond before it is added to
+ * the table.
+ */
+const MAX_NEWCOMER_PINGS = 32
+const HOUSEKEEPING_MS = 60_000
+/** Maximum number of peers accepted from one response. */
+const MAX_PEERS_PER_RESPONSE = 150
+const MAX_NODES_PER_RESPONSE = 2 * K
+const MAX_PEERS_PER_SEARCH = 2000
+/**
+ * Maximum number of stored peers selected for a response. Those that do not fit in the datagram are omitted.
+ */
+const MAX_PEERS_SENT = 100
+
+export type NodeOptions = {
+  readonly family: Family
+  readonly id: Uint8Array
+  /** Do not respond to queries, and set `ro` in our own (BEP 43). */
+  readonly readOnly: boolean
+  /** Returns the given number of cryptographically random bytes. */
+  readonly random: (bytes: number) => Uint8Array
+  readonly send: (bytes: Uint8Array, to: Endpoint) => void
+}
+
+export type Search = {
+  readonly infoHash: Uint8Array
+  /** Port to announce to the closest nodes, or null to look up peers without announcing. */
+  readonly port: number | null
+  /** Checked before each step, because the torrent may stop or turn out to be private during the lookup. */
+  readonly wanted: () => boolean
+  readonly onPeers: (peers: Endpoint[]) => void
+  /** Called once, with the number of nodes that acknowledged the announce. */
+  readonly onEnd: (announced: number) => void
+}
+
+type Pending = {
+  readonly to: Endpoint
+  readonly sentAt: number
+  readonly then: (answer: DhtResponse | null, now: number) => void
+}
+
+type Running = { readonly lookup: Lookup; readonly search: Search | null; readonly seen: Set<string> }
+
+const COUNTERS = {
+  received: 0,
+  sent: 0,
+  malformed: 0,
+  /** Responses whose transaction ID or source matches no pending query. */
+  unasked: 0,
+  /** Queries dropped by the per-address or global rate limit. */
+  limited: 0,
+  badTokens: 0,
+  /** Announced peers and torrents evicted from the store. */
+  dropped: 0,
+  /**
+   * Nodes and peers ignored in responses because their address is not unicast, or is local while the
+   * responder is public.
+   */
+  foreign: 0,
+  timeouts: 0,
+}
+
+export class Node {
+  readonly counters = { ...COUNTERS }
+  /** The node for the other address family. Under BEP 32 a query can request nodes of both families. */
+  sibling: Node | null = null
+  private table: Table
+  private readonly options: NodeOptions
+  private readonly store = new PeerStore(() => this.counters.dropped++)
+  private readonly tokens: Tokens
+  private readonly rate: QueryRateLimiter
+  private readonly ownAddress = new OwnAddress()
+  private readonly pending = new Map<number, Pending>()
+  private readonly running = new Set<Running>()
+  private bootstrapNodes: readonly Endpoint[] = []
+  /** True once a bootstrap node or a saved node has responded. */
+  private bootstrapped = false
+  private lastResponseAt = -1
+  private pingedAt: number
+  private newcomers = 0
+  private housekeepingAt: number
+
+  constructor(options: NodeOptions, now: number) {
+    this.options = options
+    this.table = new Table(options.id)
+    this.tokens = new Tokens(options.random, now)
+    this.rate = new QueryRateLimiter(numberOf(options.random(4)))
+    this.pingedAt = now
+    this.housekeepingAt = now
+  }
+
+  get id(): Uint8Array {
+    return this.table.id
+  }
+
+  get size(): number {
+    return this.table.size
+  }
+
+  /**
+   * True if the node should bootstrap with `enter`: it knows fewer than K nodes, or no bootstrap or saved
+   * node has responded yet. In the latter case its contacts may form an isolated group, such as the hosts of
+   * a LAN that was offline when they started.
+   */
+  get lonely(): boolean {
+    return this.size < K || !this.bootstrapped
+  }
+
+  view(now: number): { nodes: ReturnType<Table['counts']>; torrents: number; searches: number } {
+    return { nodes: this.table.counts(now), torrents: this.store.size, searches: this.running.size }
+  }
+
+  /** Returns up to `max` recently responsive nodes closest to `target`. */
+  near(target: Uint8Array, max: number, now: number): NodeInfo[] {
+    return this.table.good(target, max, now)
+  }
+
+  /** Bootstraps by looking up its own ID through the given endpoints and the routing table. */
+  enter(bootstrapNodes: readonly Endpoint[], now: number): void {
+    this.bootstrapNodes = bootstrapNodes
+    this.startLookup(this.id, null, now)
+  }
+
+  /** Pings the nodes saved by an earlier run. A response counts as a successful bootstrap. */
+  recall(nodes: readonly Endpoint[], now: number): void {
+    for (const node of nodes)
+      this.sendQuery({ method: 'ping' }, node, (answer) => (this.bootstrapped ||= answer !== null), now)
+  }
+
+  /** Pings a node, for example one from a `port` message (BEP 5). It is added to the table if it responds. */
+  addNode(to: Endpoint, now: number): void {
+    this.sendQuery({ method: 'ping' }, to, () => {}, now)
+  }
+
+  /**
+   * Starts a `get_peers` lookup. Peers from the local store are reported too, since a small network may have
+   * no other source.
+   */
+  search(search: Search, now: number): void {
+    const onLookupResponse = this.store.get(search.infoHash, MAX_PEERS_PER_RESPONSE, 0)
+    if (onLookupResponse.length > 0) search.onPeers(onLookupResponse)
+    if (this.running.size >= MAX_SEARCHES) search.onEnd(0)
+    else this.startLookup(search.infoHash, search, now)
+  }
+
+  private startLookup(target: Uint8Array, search: Search | null, now: number): void {
+    const seeds = this.table.seeds(target)
+    const lookup = new Lookup(
+      target,
+      seeds,
+      seeds.length < K || !this.bootstrapped ? this.bootstrapNodes : [],
+    )
+    const running = { lookup, search, seen: new Set<string>() }
+    this.running.add(running)
+    this.advance(running, now)
+  }
+
+  /**
+   * Runs timeouts and maintenance. Call it several times per second while `busy`, otherwise about once per
+   * second.
+   */
+  tick(now: number): void {
+    for (const [transaction, { sentAt, to, then }] of this.pending) {
+      if (now - sentAt < QUERY_TIMEOUT_MS) break
+      this.pending.delete(transaction)
+      this.counters.timeouts++
+      // If no node has responded since then, our own network may be down, so do not penalize this node.
+      if (this.lastResponseAt >= sentAt) this.table.failed(to)
+      then(null, now)
+    }
+    for (const running of this.running) this.advance(running, now)
+    if (now - this.pingedAt >= PING_MS) {
+      this.pingedAt = now
+      const silent = this.table.stalest(now)
+      if (silent !== null) this.addNode(silent, now)
+      const sparseBucket = this.table.thin(now)
+      if (sparseBucket !== null) this.startLookup(this.idSharing(sparseBucket), null, now)
+    }
+    if (now - this.housekeepingAt < HOUSEKEEPING_MS) return
+    this.housekeepingAt = now
+    this.store.expire(now)
+  }
+
+  /** Ends all lookups. */
+  close(): void {
+    for (const { search } of this.running) search?.onEnd(0)
+    this.running.clear()
+    this.pending.clear()
+  }
+
+  get busy(): boolean {
+    return this.running.size > 0
+  }
+
+  /** Returns a random ID that shares exactly `bits` leading bits with ours. */
+  private idSharing(bits: number): Uint8Array {
+    const id = this.options.random(NODE_ID_BYTES)
+    for (let bit = 0; bit <= bits; bit++) {
+      const [at, mask] = [bit >> 3, 0x80 >> (bit & 7)]
+      const ours = bit === bits ? ~this.id[at]! : this.id[at]!
+      id[at] = (id[at]! & ~mask) | (ours & mask)
+    }
+    return id
+  }
+
+  private advance(running: Running, now: number): void {
+    const { lookup, search } = running
+    if (search?.wanted() === false) {
+      if (this.running.delete(running)) search.onEnd(0)
+      return
+    }
+    for (;;) {
+      if (this.pending.size >= MAX_PENDING_QUERIES) return
+      const candidate = lookup.next(now)
+      if (candidate === null) break
+      const want = this.sibling !== null && this.sibling.size < K ? { 4: true, 6: true } : null
+      const method = search === null ? 'find_node' : 'get_peers'
+      this.sendQuery(
+        { method, target: lookup.target, want },
+        candidate,
+        (answer, at) => this.onLookupResponse(running, candidate, answer, at),
+        now,
+      )
+    }
+    if (!this.running.has(running) || !lookup.done(now)) return
+    this.running.delete(running)
+    if (search !== null) this.announce(search, lookup.holders(), now)
+  }
+
+  private onLookupResponse(
+    running: Running,
+    candidate: Candidate,
+    answer: DhtResponse | null,
+    now: number,
+  ): void {
+    const { lookup, search } = running
+    if (answer === null) lookup.silent(candidate)
+    else {
+      if (candidate.id === null) this.bootstrapped = true
+      const named = (this.options.family === 4 ? answer.nodes4 : answer.nodes6) ?? []
+      const nodes = this.reachable(named.slice(0, MAX_NODES_PER_RESPONSE), candidate)
+      if (lookup.answered(candidate, answer.id, nodes, answer.token ?? null) && search !== null)
+        this.found(running, search, candidate, answer.peers ?? [])
+    }
+    if (this.running.has(running)) this.advance(running, now)
+  }
+
+  private found({ seen }: Running, search: Search, from: Endpoint, peers: readonly Endpoint[]): void {
+    const fresh = this.reachable(peers.slice(0, MAX_PEERS_PER_RESPONSE), from).filter((peer) => {
+      const key = keyOf(peer)
+      if (seen.size >= MAX_PEERS_PER_SEARCH || seen.has(key)) return false
+      seen.add(key)
+      return true
+    })
+    if (fresh.length > 0) search.onPeers(fresh)
+  }
+
+  private reachable<T extends Endpoint>(named: readonly T[], from: Endpoint): T[] {
+    const able = named.filter(({ address }) => reaches(from.address, address))
+    this.counters.foreign += named.length - able.length
+    return able
+  }
+
+  private announce(search: Search, holders: readonly Candidate[], now: number): void {
+    const { infoHash: target, port, onEnd } = search
+    if (port === null || holders.length === 0) {
+      onEnd(0)
+      return
+    }
+    let waiting = holders.length
+    let announced = 0
+    for (const holder of holders)
+      this.sendQuery(
+        { method: 'announce_peer', target, port, token: holder.token! },
+        holder,
+        (answer) => {
+          if (answer !== null) announced++
+          if (--waiting === 0) onEnd(announced)
+        },
+        now,
+      )
+  }
+
+  private sendQuery(
+    question: DhtQuery,
+    { address, port }: Endpoint,
+    then: Pending['then'],
+    now: number,
+  ): void {
+    const transaction = this.options.random(4)
+    if (this.pending.size >= MAX_PENDING_QUERIES || this.pending.has(numberOf(transaction))) {
+      then(null, now)
+      return
+    }
+    const to = { address, port }
+    this.pending.set(numberOf(transaction), { to, sentAt: now, then })
+    this.send(encodeQuery(transaction, this.id, question, this.options.readOnly), to)
+  }
+
+  private send(bytes: Uint8Array, to: Endpoint): void {
+    this.counters.sent++
+    this.options.send(bytes, to)
+  }
+
+  receive(bytes: Uint8Array, from: Endpoint, now: number): void {
+    this.counters.received++
+    const message = decodeDht(bytes)
+    if (message === null || from.port === 0 || !isUnicast(from.address)) this.counters.malformed++
+    else if (message.kind === 'answer' || message.kind === 'error') this.handleResponse(message, from, now)
+    else if (this.options.readOnly) return
+    else if (!this.rate.allows(from.address, now)) this.counters.limited++
+    else if (message.kind === 'refused') this.send(encodeDhtError(message.transaction, message.code), from)
+    else this.handleQuery(message, from, now)
+  }
+
+  private handleResponse(
+    message: Extract<DhtMessage, { kind: 'answer' | 'error' }>,
+    from: Endpoint,
+    now: number,
+  ): void {
+    const transaction = message.transaction.length === 4 ? numberOf(message.transaction) : -1
+    const pending = this.pending.get(transaction)
+    if (pending === undefined || keyOf(pending.to) !== keyOf(from)) {
+      this.counters.unasked++
+      return
+    }
+    this.pending.delete(transaction)
+    this.lastResponseAt = now
+    if (message.kind === 'error') {
+      pending.then(null, now)
+      return
+    }
+    const { answer, seenAs } = message
+    const alone = this.table.size === 0
+    this.table.answered({ id: answer.id, ...from }, now)
+    if (alone && ![...this.running].some(({ search }) => search === null))
+      this.startLookup(this.id, null, now)
+    const others = (this.options.family === 4 ? answer.nodes6 : answer.nodes4) ?? []
+    if (this.sibling !== null && this.sibling.size < K)
+      for (const node of this.reachable(others.slice(0, K), from)) this.sibling.addNode(node, now)
+    if (seenAs !== null) this.learnAddress(seenAs.address, from, now)
+    pending.then(answer, now)
+  }
+
+  /**
+   * Records a report of our external address. If our ID is invalid for the agreed address (BEP 42), picks a
+   * new ID and keeps the good nodes.
+   */
+  private learnAddress(address: string, from: Endpoint, now: number): void {
+    const agreed = this.ownAddress.heard(address, subnetOf(from.address))
+    if (agreed === null || isValidNodeId(agreed, this.id)) return
+    const known = this.table.good(this.id, this.table.size, now)
+    this.table = new Table(nodeIdFor(agreed, this.options.random(NODE_ID_BYTES)))
+    for (const node of known) this.table.answered(node, node.seenAt)
+    this.startLookup(this.id, null, now)
+  }
+
+  private handleQuery(message: Extract<DhtMessage, { kind: 'query' }>, from: Endpoint, now: number): void {
+    const { transaction, question, id, readOnly } = message
+    const answer = this.respondTo(question, from, now)
+    this.send(
+      answer === null ? encodeDhtError(transaction, 203) : encodeDhtResponse(transaction, answer, from),
+      from,
+    )
+    if (readOnly || !this.table.asked({ id, ...from }, now) || this.newcomers >= MAX_NEWCOMER_PINGS) return
+    this.newcomers++
+    this.sendQuery({ method: 'ping' }, from, () => this.newcomers--, now)
+  }
+
+  private respondTo(question: DhtQuery, from: Endpoint, now: number): DhtResponse | null {
+    const { id } = this
+    if (question.method === 'ping') return { id }
+    const { target } = question
+    if (question.method === 'announce_peer') {
+      if (!this.tokens.holds(question.token, from.address, target, now)) {
+        this.counters.badTokens++
+        return null
+      }
+      this.store.put(target, { address: from.address, port: question.port || from.port }, now)
+      return { id }
+    }
+    const { family } = this.options
+    const want = question.want ?? { 4: family === 4, 6: family === 6 }
+    const nodes = (wanted: Family): NodeInfo[] | undefined =>
+      want[wanted]
+        ? (wanted === family ? this : this.sibling)
+            ?.near(target, K, now)
+            .filter(({ address }) => reaches(from.address, address))
+        : undefined
+    const answer: DhtResponse = { id, nodes4: nodes(4), nodes6: nodes(6) }
+    if (question.method === 'find_node') return answer
+    const peers = this.store
+      .get(target, MAX_PEERS_SENT, numberOf(this.options.random(4)))
+      .filter(({ address }) => reaches(from.address, address))
+    return { ...answer, peers, token: this.tokens.make(from.address, target, now) }
+  }
+}
+
+const numberOf = (bytes: Uint8Array): number =>
+  ((bytes[0]! << 24) | (bytes[1]! << 16) | (bytes[2]! << 8) | bytes[3]!) >>> 0

@@ -1,0 +1,177 @@
+// Unit tests for the components of the DHT node.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Random } from '@skep/testing/sim/random.ts'
+import { Lookup } from './lookup.ts'
+import { commonBits, isValidNodeId, nodeIdFor } from './node-id.ts'
+import { QueryRateLimiter } from './rate-limit.ts'
+import { readSaved, writeSaved } from './persistence.ts'
+import { Schedule } from './schedule.ts'
+import { PeerStore } from './store.ts'
+import { Table } from './table.ts'
+import { Tokens } from './tokens.ts'
+
+const MINUTE = 60_000
+const random = new Random(1)
+const hex = (text: string): Uint8Array => new Uint8Array(Buffer.from(text, 'hex'))
+
+test('validates and derives node IDs as in the BEP 42 test vectors', () => {
+  const examples = [
+    ['124.31.75.21', '5fbfbff10c5d6a4ec8a88e4c6ab4c28b95eee401'],
+    ['21.75.31.124', '5a3ce9c14e7a08645677bbd1cfe7d8f956d53256'],
+    ['65.23.51.170', 'a5d43220bc8f112a3d426c84764f8c2a1150e616'],
+    ['84.124.73.14', '1b0321dd1bb1fe518101ceef99462b947a01ff41'],
+    ['43.213.53.83', 'e56f6cbf5b7c4be0237986d5243b87aa6d51305a'],
+  ] as const
+  for (const [address, id] of examples) {
+    assert.ok(isValidNodeId(address, hex(id)), address)
+    assert.ok(!isValidNodeId('124.31.75.22', hex(id)), address)
+    // The address and the last byte determine the first 21 bits.
+    assert.ok(commonBits(nodeIdFor(address, hex(`${'00'.repeat(19)}${id.slice(38)}`)), hex(id)) >= 21)
+  }
+  const address = '2001:db8:85a3::8a2e:370:7334'
+  assert.ok(isValidNodeId(address, nodeIdFor(address, random.bytes(20))))
+  assert.ok(!isValidNodeId(address, new Uint8Array(20)))
+  assert.ok(isValidNodeId('192.168.1.2', new Uint8Array(20)))
+})
+
+const table = () => new Table(new Uint8Array(20))
+/** Returns a node in a local network, where any ID is valid under BEP 42. */
+const makeNode = (i: number, first = 0x80) => {
+  const id = random.bytes(20)
+  id[0] = first
+  return { id, address: `10.0.${i >> 8}.${i & 255}`, port: 6881 }
+}
+
+test('a full bucket keeps its nodes and promotes a replacement after two failures', () => {
+  const known = table()
+  // Eight prefix bits in common, so all nodes fall into one bucket of size eight.
+  const nodes = Array.from({ length: 9 }, (_, i) => ({ ...makeNode(i, 0), port: i + 1 }))
+  for (const node of nodes) node.id[1] = 0x80
+  for (const node of nodes) known.answered(node, 0)
+  assert.equal(known.size, 8)
+  const has = (port: number) => known.seeds(nodes[0]!.id).some((node) => node.port === port)
+  assert.ok(!has(9))
+  known.failed(nodes[0]!)
+  assert.ok(has(1), 'one silence is no end')
+  known.failed(nodes[0]!)
+  assert.deepEqual([has(1), has(9)], [false, true])
+})
+
+test('nodes with invalid BEP 42 IDs do not block valid nodes or make a bucket count as full', () => {
+  const known = table()
+  const bucketOf = (node: ReturnType<typeof makeNode>) => ({ ...node, id: node.id.with(0, 0).with(1, 0x80) })
+  for (let i = 0; i < 8; i++) known.answered({ ...bucketOf(makeNode(i)), address: `93.184.${i}.1` }, 0)
+  assert.equal(known.size, 8)
+  assert.ok(!known.asked({ ...bucketOf(makeNode(9)), address: '93.184.9.1' }, 0))
+  assert.ok(known.asked(bucketOf(makeNode(9)), 0))
+  // Buckets 0 to 8 are refreshed in order, and again 15 minutes later.
+  for (const now of [0, 15 * MINUTE]) {
+    assert.deepEqual(
+      Array.from({ length: 10 }, () => known.thin(now)),
+      [0, 1, 2, 3, 4, 5, 6, 7, 8, null],
+    )
+  }
+})
+
+test('a lookup skips unresponsive nodes and reaches the eight closest responsive ones', () => {
+  const target = new Uint8Array(20)
+  const nodes = Array.from({ length: 20 }, (_, i) => makeNode(i, i))
+  const lookup = new Lookup(target, nodes, [])
+  const dead = new Set([0, 1, 2, 3, 4, 5])
+  const answered: number[] = []
+  for (let now = 0; !lookup.done(now); now += 1000)
+    for (let asked = lookup.next(now); asked !== null; asked = lookup.next(now)) {
+      const i = asked.id![0]!
+      if (dead.has(i)) continue
+      answered.push(i)
+      lookup.answered(asked, asked.id!, [], null)
+    }
+  assert.deepEqual(answered, [6, 7, 8, 9, 10, 11, 12, 13])
+})
+
+test('the table holds one node per subnet, and another address cannot take over a known ID', () => {
+  const known = table()
+  for (let i = 1; i < 20; i++)
+    known.answered(
+      { id: nodeIdFor(`93.184.216.${i}`, random.bytes(20)), address: `93.184.216.${i}`, port: 1 },
+      0,
+    )
+  assert.equal(known.size, 1)
+  const honest = makeNode(1)
+  known.answered(honest, 0)
+  known.answered({ ...honest, address: '10.9.9.9' }, 0)
+  assert.equal(known.seeds(honest.id)[0]!.address, honest.address)
+})
+
+test('a token is valid for five to ten minutes, and only for its address and infohash', () => {
+  const [hash, other] = [random.bytes(20), random.bytes(20)]
+  for (let begin = 0; begin < 10; begin++) {
+    const tokens = new Tokens((bytes) => random.bytes(bytes), 0)
+    const issuedAt = begin * MINUTE
+    const token = tokens.make('192.0.2.1', hash, issuedAt)
+    assert.ok(!tokens.holds(token, '192.0.2.2', hash, issuedAt))
+    assert.ok(!tokens.holds(token, '192.0.2.1', other, issuedAt))
+    assert.ok(tokens.holds(token, '192.0.2.1', hash, issuedAt + 5 * MINUTE))
+    assert.ok(!tokens.holds(token, '192.0.2.1', hash, issuedAt + 10 * MINUTE + 1))
+  }
+})
+
+test('announced peers expire, and one address cannot evict the others', () => {
+  let dropped = 0
+  const store = new PeerStore(() => dropped++)
+  const hash = random.bytes(20)
+  store.put(hash, { address: '192.0.2.1', port: 1 }, 0)
+  for (let port = 1; port < 2000; port++) store.put(hash, { address: '198.51.100.9', port }, MINUTE)
+  const returned = store.get(hash, 100, 7)
+  assert.equal(returned.length, 5)
+  assert.ok(returned.some(({ address }) => address === '192.0.2.1'))
+  store.expire(45 * MINUTE)
+  assert.equal(store.get(hash, 100, 7).length, 4)
+  store.expire(46 * MINUTE)
+  assert.equal(store.size, 0)
+  for (let i = 0; i < 5000; i++) store.put(random.bytes(20), { address: '192.0.2.1', port: 1 }, 0)
+  assert.equal(store.size, 2000)
+  assert.equal(dropped, 1999 - 4 + 3000)
+})
+
+test('rate-limits a flooding address and still serves other addresses', () => {
+  const rate = new QueryRateLimiter(5)
+  let answered = 0
+  for (let i = 0; i < 500; i++) if (rate.allows('198.51.100.9', 1)) answered++
+  assert.equal(answered, 100)
+  assert.ok(rate.allows('192.0.2.1', 2))
+  assert.ok(rate.allows('198.51.100.9', 10_001))
+  for (let i = 0; i < 500; i++) if (rate.allows(`2001:db8::${i.toString(16)}`, 10_002)) answered++
+  assert.equal(answered, 200, 'all of a /64 count as one')
+})
+
+test('restores saved nodes and ignores a malformed file', () => {
+  const node = makeNode(5)
+  const six = { ...node, address: '2001:db8::5' }
+  const saved = writeSaved({ 4: { id: node.id, nodes: [node] }, 6: { id: six.id, nodes: [six] } })
+  assert.deepEqual(readSaved(saved, 4), { id: node.id, nodes: [node] })
+  assert.deepEqual(readSaved(saved, 6).nodes, [six])
+  assert.deepEqual(readSaved(saved.subarray(1), 4), { id: null, nodes: [] })
+  assert.deepEqual(readSaved(writeSaved({ 4: null, 6: null }), 4), { id: null, nodes: [] })
+})
+
+test('looks up a torrent only while its trackers fail in fallback mode, and always when on', () => {
+  const torrent = { infoHash: new Uint8Array(20), port: 1, onPeers: () => {} }
+  const schedule = new Schedule('fallback')
+  const open = schedule.add({ ...torrent, trackersFail: false })
+  assert.equal(schedule.next(0), null)
+  open.trackersFail = true
+  assert.equal(schedule.next(0), open)
+  assert.equal(schedule.next(0), null, 'one search at a time')
+  schedule.ended(open, 0, 0, 0.5)
+  assert.equal(schedule.next(1999), null)
+  assert.equal(schedule.next(2000), open, 'nobody was found: again soon')
+  schedule.ended(open, 3, 2000, 0.5)
+  assert.equal(schedule.next(14 * MINUTE), null)
+  assert.equal(schedule.next(60 * MINUTE), open)
+  const always = new Schedule('on')
+  const shared = always.add({ ...torrent, trackersFail: false })
+  assert.equal(always.next(0), shared)
+})

@@ -1,0 +1,82 @@
+// Schedules DHT lookups and announces for torrents. Depending on the mode, a torrent is looked up always or
+// only while its trackers fail. The first lookup is immediate. Later ones follow every 15 minutes, or sooner
+// while no peers are found. Only a few run concurrently, most overdue first. Time and randomness are
+// arguments. Private torrents are never added (see agent/session/peer-sources.ts).
+
+import type { Endpoint } from '@skep/wire/bittorrent/dht.ts'
+
+/** `fallback` uses the DHT only while a torrent's trackers fail or it has none. */
+export type DhtMode = 'on' | 'fallback'
+
+/** Announce interval in milliseconds, the same as in other clients. */
+const INTERVAL_MS = 15 * 60_000
+/** Initial retry delay when no peers were found. It doubles up to the announce interval. */
+const RETRY_MS = 2000
+const MAX_CONCURRENT_LOOKUPS = 6
+
+export type ScheduledTorrent = {
+  /** 20 bytes. For a v2 torrent, the truncated infohash. */
+  readonly infoHash: Uint8Array
+  /** The listen port to announce. */
+  readonly port: number
+  trackersFail: boolean
+  readonly onPeers: (peers: Endpoint[]) => void
+  searching: boolean
+  dueMs: number
+  retryMs: number
+}
+
+export class Schedule {
+  private readonly mode: DhtMode
+  private readonly followed = new Set<ScheduledTorrent>()
+  private searching = 0
+
+  constructor(mode: DhtMode) {
+    this.mode = mode
+  }
+
+  get size(): number {
+    return this.followed.size
+  }
+
+  add(torrent: Pick<ScheduledTorrent, 'infoHash' | 'port' | 'trackersFail' | 'onPeers'>): ScheduledTorrent {
+    const added = { ...torrent, searching: false, dueMs: 0, retryMs: RETRY_MS }
+    this.followed.add(added)
+    return added
+  }
+
+  remove(torrent: ScheduledTorrent): void {
+    this.followed.delete(torrent)
+  }
+
+  wants(torrent: ScheduledTorrent): boolean {
+    return this.followed.has(torrent) && (this.mode === 'on' || torrent.trackersFail)
+  }
+
+  /** Returns the next torrent that is due, or null. The caller must call `ended` after the lookup. */
+  next(now: number): ScheduledTorrent | null {
+    if (this.searching >= MAX_CONCURRENT_LOOKUPS) return null
+    let found: ScheduledTorrent | null = null
+    for (const torrent of this.followed)
+      if (
+        !torrent.searching &&
+        torrent.dueMs <= now &&
+        (found === null || torrent.dueMs < found.dueMs) &&
+        this.wants(torrent)
+      )
+        found = torrent
+    if (found === null) return null
+    found.searching = true
+    this.searching++
+    return found
+  }
+
+  /** Schedules the next lookup. `jitter`, from 0 to 1, spreads out torrents that were added together. */
+  ended(torrent: ScheduledTorrent, peers: number, now: number, jitter: number): void {
+    torrent.searching = false
+    this.searching--
+    const waitMs = peers > 0 ? INTERVAL_MS : Math.min(torrent.retryMs, INTERVAL_MS)
+    torrent.retryMs = peers > 0 ? RETRY_MS : waitMs * 2
+    torrent.dueMs = now + waitMs * (0.9 + jitter / 5)
+  }
+}

@@ -1,0 +1,48 @@
+// Write tokens for `get_peers` (BEP 5). A token allows `announce_peer` from the same address and for the same
+// infohash for 5 to 10 minutes. The only state is the current and the previous secret.
+
+import { hash } from 'node:crypto'
+import { addressBytes } from '@skep/wire/bittorrent/dht.ts'
+
+const SECRET_MS = 5 * 60_000
+const SECRET_BYTES = 16
+const TOKEN_BYTES = 8
+
+export class Tokens {
+  private readonly random: (bytes: number) => Uint8Array
+  private secret: Uint8Array
+  private previousSecret: Uint8Array
+  private sinceMs: number
+
+  constructor(random: (bytes: number) => Uint8Array, now: number) {
+    this.random = random
+    this.secret = random(SECRET_BYTES)
+    this.previousSecret = random(SECRET_BYTES)
+    this.sinceMs = now
+  }
+
+  /** Rotates the secrets if due. Must be called before issuing or checking a token. */
+  private rotate(now: number): void {
+    const rotations = Math.floor((now - this.sinceMs) / SECRET_MS)
+    for (let turn = 0; turn < Math.min(rotations, 2); turn++) {
+      this.previousSecret = this.secret
+      this.secret = this.random(SECRET_BYTES)
+    }
+    this.sinceMs += rotations * SECRET_MS
+  }
+
+  make(address: string, infoHash: Uint8Array, now: number): Uint8Array {
+    this.rotate(now)
+    return token(this.secret, address, infoHash)
+  }
+
+  holds(given: Uint8Array, address: string, infoHash: Uint8Array, now: number): boolean {
+    this.rotate(now)
+    return [this.secret, this.previousSecret].some(
+      (secret) => Buffer.compare(token(secret, address, infoHash), given) === 0,
+    )
+  }
+}
+
+const token = (secret: Uint8Array, address: string, infoHash: Uint8Array): Uint8Array =>
+  hash('sha256', Buffer.concat([secret, addressBytes(address), infoHash]), 'buffer').subarray(0, TOKEN_BYTES)

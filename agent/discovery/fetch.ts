@@ -1,0 +1,248 @@
+// Fetches a small HTTP(S) response from an untrusted server, such as a tracker response or a .torrent file.
+// Size (also after decompression), time and redirects are limited. `Reach` checks every hop against SSRF, and
+// the checked address is the one that is dialed. If an address is slow, the next one is tried in parallel.
+// Rejects other protocols and redirects from HTTPS to HTTP.
+
+import { once } from 'node:events'
+import { type Agent, type ClientRequest, type IncomingMessage, request as requestHttp } from 'node:http'
+import { request as requestHttps } from 'node:https'
+import { promisify } from 'node:util'
+import { unzip } from 'node:zlib'
+import { decode } from '@skep/wire/bittorrent/bencode.ts'
+import { REPLY_LIMITS } from '@skep/wire/tracker/http-tracker.ts'
+import { type HostPort, hostPortOf, type Reach } from './address-policy.ts'
+
+/** Delay before the next address is tried in parallel. */
+const FALLBACK_DELAY_MS = 1500
+const MAX_REDIRECTS = 5
+const REDIRECTS = new Set([301, 302, 303, 307, 308])
+
+export type FetchLimits = {
+  readonly reach: Reach
+  /** Maximum body size, both before and after decompression. */
+  readonly bytesMost: number
+  /** Timeout for the whole fetch, including redirects. */
+  readonly timeoutMs: number
+  /** Restricts the request to this address family. */
+  readonly family?: 4 | 6
+  readonly headers?: Readonly<Record<string, string>>
+  readonly signal?: AbortSignal
+  /** Keep-alive agents, keyed by protocol (`http:`, `https:`). */
+  readonly agents?: Readonly<Record<string, Agent>>
+}
+
+export type Fetched =
+  | {
+      readonly ok: true
+      readonly status: number
+      /** Lowercase media type, or empty if the header is missing. */
+      readonly type: string
+      readonly retryAfterSeconds: number | null
+      readonly bytes: Uint8Array
+      /** IP address of the server that responded. */
+      readonly address: string
+    }
+  /** `reason` is shown to users. It contains no part of the URL except the host. */
+  | { readonly ok: false; readonly reason: string; readonly magnet?: MagnetRedirect }
+
+/** A redirect to a magnet link, and the address of the server that sent it. */
+type MagnetRedirect = { readonly link: string; readonly address: string }
+
+/** An expected failure whose message can be shown to users. */
+class FetchError extends Error {
+  magnet?: MagnetRedirect
+}
+
+/**
+ * Fetches a URL within the given limits. Never rejects. Any HTTP status counts as success and is left to the
+ * caller.
+ */
+export async function fetchWithin(url: string, limits: FetchLimits): Promise<Fetched> {
+  // The timer of `AbortSignal.timeout` cannot be cleared and would wake the process long after the response.
+  const timeout = new AbortController()
+  const timer = setTimeout(() => timeout.abort(), limits.timeoutMs).unref()
+  const signal =
+    limits.signal === undefined ? timeout.signal : AbortSignal.any([timeout.signal, limits.signal])
+  try {
+    const { answer, address } = await open(url, { ...limits, signal })
+    const { statusCode = 0, headers } = answer
+    return {
+      ...{ ok: true, status: statusCode, address, bytes: await readBody(answer, limits.bytesMost) },
+      type: (headers['content-type'] ?? '').split(';')[0]!.trim().toLowerCase(),
+      retryAfterSeconds: retryAfter(answer),
+    }
+  } catch (error) {
+    if (timeout.signal.aborted)
+      return { ok: false, reason: `no response within ${limits.timeoutMs / 1000} s` }
+    const magnet = error instanceof FetchError ? error.magnet : undefined
+    return { ok: false, reason: reasonOf(error as Error), ...(magnet && { magnet }) }
+  } finally {
+    clearTimeout(timer)
+  }
+}
+
+/** Returns `Retry-After` in seconds, or null if it is missing or a date. */
+export const retryAfter = ({ headers }: IncomingMessage): number | null =>
+  /^\d{1,9}$/.test(headers['retry-after'] ?? '') ? Number(headers['retry-after']) : null
+
+export type HttpRequestOptions = Pick<FetchLimits, 'reach' | 'family' | 'headers' | 'agents'> & {
+  readonly signal: AbortSignal
+}
+
+/**
+ * Sends the request, follows redirects and resolves once the headers arrive. The caller must read the body.
+ * Use `reasonOf` to describe a rejection.
+ */
+export async function open(first: string, limits: HttpRequestOptions): Promise<OpenedResponse> {
+  let url = URL.parse(first)
+  for (let redirects = 0; ; redirects++) {
+    if (url === null || !/^https?:$/.test(url.protocol))
+      throw new FetchError('not an http:// or https:// URL')
+    const hostPort = hostPortOf(url.href)
+    if (hostPort === null) throw new FetchError('the URL has no valid host and port')
+    const resolved = await limits.reach.resolve(hostPort)
+    if (!resolved.ok) throw new FetchError(resolved.reason)
+    const { family } = limits
+    const addresses = resolved.addresses.filter((one) => !family || one.includes(':') === (family === 6))
+    if (addresses.length === 0) throw new FetchError(`${hostPort.host} has no IPv${family} address`)
+    const from = url
+    const { answer, address } = await raceAddresses(addresses, limits.signal, (one, signal) =>
+      sendRequest(from, hostPort, one, { ...limits, signal }),
+    )
+    const { statusCode = 0, headers } = answer
+    if (!REDIRECTS.has(statusCode) || headers.location === undefined) return { answer, address }
+    answer.destroy()
+    if (/^magnet:/i.test(headers.location)) {
+      const failed = new FetchError(`${hostPort.host} redirects to a magnet link`)
+      // Node decodes headers as Latin-1, but servers send unescaped names in UTF-8.
+      failed.magnet = { link: Buffer.from(headers.location, 'latin1').toString(), address }
+      throw failed
+    }
+    if (redirects === MAX_REDIRECTS) throw new FetchError(`more than ${MAX_REDIRECTS} redirects`)
+    url = URL.parse(headers.location, url.href)
+    if (from.protocol === 'https:' && url?.protocol === 'http:')
+      throw new FetchError(`${hostPort.host} redirects from https:// to http://`)
+  }
+}
+
+export type OpenedResponse = { readonly answer: IncomingMessage; readonly address: string }
+
+/**
+ * Tries the addresses in order, starting the next when one fails or is slow. Resolves to the first response
+ * and aborts the other attempts.
+ */
+function raceAddresses(
+  addresses: readonly string[],
+  signal: AbortSignal,
+  sendRequest: (address: string, signal: AbortSignal) => Promise<OpenedResponse>,
+): Promise<OpenedResponse> {
+  return new Promise((resolve, reject) => {
+    const attempts: AbortController[] = []
+    let failed = 0
+    let timer: NodeJS.Timeout | undefined
+    const next = (): void => {
+      clearTimeout(timer)
+      const address = addresses[attempts.length]
+      if (address === undefined) return
+      const own = new AbortController()
+      attempts.push(own)
+      if (attempts.length < addresses.length) timer = setTimeout(next, FALLBACK_DELAY_MS)
+      sendRequest(address, AbortSignal.any([signal, own.signal])).then(
+        (opened) => {
+          clearTimeout(timer)
+          for (const other of attempts) if (other !== own) other.abort()
+          resolve(opened)
+        },
+        (error: Error) => {
+          if (++failed === addresses.length || signal.aborted) {
+            clearTimeout(timer)
+            reject(error)
+          } else next()
+        },
+      )
+    }
+    next()
+  })
+}
+
+async function sendRequest(
+  url: URL,
+  hostPort: HostPort,
+  address: string,
+  limits: HttpRequestOptions,
+): Promise<OpenedResponse> {
+  const secure = url.protocol === 'https:'
+  const named = hostPort.host !== address
+  const send = (): ClientRequest =>
+    (secure ? requestHttps : requestHttp)({
+      ...{ host: address, port: hostPort.port, path: url.pathname + url.search, signal: limits.signal },
+      ...(url.username === '' ? {} : { auth: decodeURIComponent(`${url.username}:${url.password}`) }),
+      ...(secure && named ? { servername: hostPort.host } : {}),
+      ...(limits.agents === undefined ? {} : { agent: limits.agents[url.protocol] }),
+      // Other clients accept sloppy headers, such as lines that end without CR. Nothing is forwarded from
+      // here, so request smuggling, which the strict parser prevents, does not apply.
+      insecureHTTPParser: true,
+      headers: { host: url.host, 'accept-encoding': 'gzip', ...limits.headers },
+    })
+  for (;;) {
+    const sent = send()
+    // An abort while the body is being read also emits an error here.
+    sent.on('error', () => {})
+    // Without this listener Node reports neither a response nor an error, and ignores the abort signal.
+    sent.on('upgrade', (_, socket) => {
+      socket.destroy()
+      sent.emit('error', new FetchError(`${hostPort.host} switches to another protocol (HTTP status 101)`))
+    })
+    sent.end()
+    try {
+      const [answer] = (await once(sent, 'response')) as [IncomingMessage]
+      return { answer, address }
+    } catch (error) {
+      // The server may close a keep-alive connection just as it is reused. Retry in that case.
+      if (!sent.reusedSocket || limits.signal.aborted) throw error
+    }
+  }
+}
+
+async function readBody(answer: IncomingMessage, bytesMost: number): Promise<Uint8Array> {
+  const chunks: Buffer[] = []
+  let length = 0
+  try {
+    for await (const chunk of answer as AsyncIterable<Buffer>) {
+      length += chunk.length
+      if (length > bytesMost)
+        throw new FetchError(`the response is larger than the limit of ${bytesMost} bytes`)
+      chunks.push(chunk)
+    }
+  } catch (error) {
+    // Some trackers overstate Content-Length. Bencode shows by itself whether it is complete.
+    const isClosed = (error as NodeJS.ErrnoException).code === 'ECONNRESET'
+    if (!isClosed || !decode(Buffer.concat(chunks), REPLY_LIMITS).ok) throw error
+  }
+  const body = Buffer.concat(chunks)
+  if (!/^((x-)?gzip|deflate)$/i.test(answer.headers['content-encoding'] ?? '')) return body
+  return promisify(unzip)(body, { maxOutputLength: bytesMost }).catch(() => {
+    throw new FetchError(
+      `the compressed response is invalid, or expands past the limit of ${bytesMost} bytes`,
+    )
+  })
+}
+
+const UNTRUSTED_CERTIFICATE = 'the certificate is not signed by a trusted CA; add the CA with --ca'
+
+const REASONS: Readonly<Record<string, string>> = {
+  ECONNREFUSED: 'the connection was refused',
+  ECONNRESET: 'the connection was closed before a response',
+  EHOSTUNREACH: 'the host is unreachable',
+  ENETUNREACH: 'the host is unreachable',
+  ETIMEDOUT: 'the connection timed out',
+  DEPTH_ZERO_SELF_SIGNED_CERT: UNTRUSTED_CERTIFICATE,
+  SELF_SIGNED_CERT_IN_CHAIN: UNTRUSTED_CERTIFICATE,
+  UNABLE_TO_GET_ISSUER_CERT: UNTRUSTED_CERTIFICATE,
+  UNABLE_TO_GET_ISSUER_CERT_LOCALLY: UNTRUSTED_CERTIFICATE,
+  UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNTRUSTED_CERTIFICATE,
+}
+
+/** Returns a user-facing description of the error. It contains no part of the URL except the host. */
+export const reasonOf = (error: Error): string =>
+  REASONS[(error as NodeJS.ErrnoException).code ?? ''] ?? error.message

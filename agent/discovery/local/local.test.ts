@@ -1,0 +1,116 @@
+// Tests local service discovery (BEP 14) over real IPv4 and IPv6 multicast, and its announce schedule.
+
+import assert from 'node:assert/strict'
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { type TestContext, test } from 'node:test'
+import type { Peer } from '@skep/wire/bittorrent/compact.ts'
+import { encodeLocalAnnounce, LSD_GROUP_4 } from '@skep/wire/bittorrent/lsd.ts'
+import { type LocalPeers, openLocal } from './local.ts'
+import { LsdSchedule } from './schedule.ts'
+import { currentLinks, type Link } from './multicast-sockets.ts'
+
+const HASH = new Uint8Array(20).fill(0xab)
+const OTHER = new Uint8Array(20).fill(0xcd)
+const LOOPBACK: Link = { name: 'lo', family: 4, address: '127.0.0.1' }
+/** Linux has no IPv6 multicast route on loopback, so another interface is needed. */
+const EXTERNAL_LINK = currentLinks().find(({ name, family }) => family === 6 && name !== 'lo')
+
+/** Returns an unused port, to isolate the test from other LSD traffic. */
+async function freePort(): Promise<number> {
+  const socket = createSocket('udp4').bind(0)
+  await once(socket, 'listening')
+  const { port } = socket.address()
+  socket.close()
+  return port
+}
+
+function agent(t: TestContext, groupPort: number, port: number, link = LOOPBACK): LocalPeers {
+  const local = openLocal({ port: () => port, groupPort, links: () => [link] })
+  t.after(() => local.stop())
+  return local
+}
+
+for (const [family, link] of [
+  [4, LOOPBACK],
+  [6, EXTERNAL_LINK],
+] as const)
+  test(`two agents discover each other over IPv${family} and ignore their own announces`, {
+    skip: !link && 'ipv6-interface: only loopback has an IPv6 address',
+  }, async (t) => {
+    const groupPort = await freePort()
+    const [first, second] = [agent(t, groupPort, 7001, link), agent(t, groupPort, 7002, link)]
+    const received: Peer[] = []
+    const found = Promise.withResolvers<void>()
+    first.follow([OTHER, HASH], (peers) => {
+      received.push(...peers)
+      found.resolve()
+    })
+    second.follow([HASH], () => {})
+    await found.promise
+    assert.deepEqual(
+      received.map(({ port }) => port),
+      [7002],
+    )
+  })
+
+test('ignores malformed messages and announces for other torrents', async (t) => {
+  const groupPort = await freePort()
+  const local = agent(t, groupPort, 7001)
+  const found = Promise.withResolvers<readonly Peer[]>()
+  local.follow([HASH], found.resolve)
+  const sender = createSocket('udp4').bind(0, '127.0.0.1')
+  t.after(() => sender.close())
+  await once(sender, 'listening')
+  sender.setMulticastInterface('127.0.0.1')
+  const encodeAnnounce = (infoHash: Uint8Array, port: number): Uint8Array =>
+    encodeLocalAnnounce('x', { port, infoHashes: [infoHash], cookie: '' })
+  const timer = setInterval(() => {
+    for (const bytes of [Buffer.from('BT-SEARCH'), encodeAnnounce(OTHER, 1), encodeAnnounce(HASH, 7003)])
+      sender.send(bytes, groupPort, LSD_GROUP_4)
+  }, 20)
+  t.after(() => clearInterval(timer))
+  assert.deepEqual(await found.promise, [{ address: '127.0.0.1', port: 7003 }])
+  assert.ok(local.ignored() > 0)
+})
+
+const MINUTE = 60_000
+
+test('announces a few torrents individually right away, then every five minutes', () => {
+  const rounds = new LsdSchedule()
+  for (const torrent of ['a', 'b', 'c']) rounds.add(torrent)
+  const at = (nowMs: number): string[] => {
+    const announced: string[] = []
+    for (let next = rounds.next(nowMs); next.length > 0; next = rounds.next(nowMs))
+      announced.push(next.join('+'))
+    return announced
+  }
+  assert.deepEqual(at(0), ['a', 'b', 'c'])
+  assert.deepEqual(at(1000), [])
+  assert.deepEqual(at(5000), ['a', 'b', 'c'], 'a datagram may be lost')
+  rounds.remove('c')
+  assert.deepEqual(at(10_000), ['a', 'b'])
+  rounds.add('c')
+  for (const nowMs of [11_000, 15_000, 20_000]) assert.deepEqual(at(nowMs), ['c'])
+  rounds.add('d')
+  for (const nowMs of [60_000, 65_000, 70_000]) assert.deepEqual(at(nowMs), ['d'])
+  rounds.remove('b')
+  assert.deepEqual(at(5 * MINUTE - 1), [])
+  assert.deepEqual(at(5 * MINUTE), ['a'])
+  rounds.anew()
+  assert.deepEqual(at(5 * MINUTE + 1), ['c', 'd', 'a'])
+})
+
+test('rotates through 1,000 torrents at about one message per minute', () => {
+  const rounds = new LsdSchedule()
+  for (let i = 0; i < 1000; i++) rounds.add(`torrent ${i}`)
+  const announced = new Set<string>()
+  let messages = 0
+  for (let nowMs = 0; nowMs < 60 * MINUTE; nowMs += 5000)
+    for (let next = rounds.next(nowMs); next.length > 0; next = rounds.next(nowMs)) {
+      messages++
+      for (const torrent of next) announced.add(torrent)
+    }
+  assert.equal(announced.size, 1000)
+  assert.ok(messages <= 65, `${messages} messages an hour`)
+})

@@ -1,0 +1,160 @@
+// Local service discovery (BEP 14). The agent announces its torrents by multicast and listens for peers that
+// have the same ones. Messages from outside the local networks or above a rate limit are ignored.
+
+import { randomBytes } from 'node:crypto'
+import { createSocket, type Socket } from 'node:dgram'
+import type { Peer } from '@skep/wire/bittorrent/compact.ts'
+import {
+  decodeLocalAnnounce,
+  encodeLocalAnnounce,
+  LSD_GROUP_4,
+  LSD_GROUP_6,
+  LSD_PORT,
+} from '@skep/wire/bittorrent/lsd.ts'
+import { isNeighbour } from '../address-policy.ts'
+import { LsdSchedule } from './schedule.ts'
+import { currentLinks, type Group, interfaceOf, type Link, MulticastSenders } from './multicast-sockets.ts'
+
+/** Interval for checking due announces and network interfaces, in milliseconds. */
+const TICK_MS = 5000
+/** Delay that batches torrents added at the same time, in milliseconds. */
+const BATCH_DELAY_MS = 200
+/** Maximum number of incoming messages processed per second. */
+const MAX_MESSAGES_PER_SECOND = 200
+
+export type LocalOptions = {
+  /** Returns the current peer listen port. */
+  port(): number
+  /** Overrides the BEP 14 multicast port in tests. */
+  readonly groupPort?: number
+  readonly links?: () => readonly Link[]
+}
+
+export type LocalPeers = {
+  /**
+   * Announces a torrent and reports its local peers. Each infohash is 20 bytes. Returns a function that stops
+   * this.
+   */
+  follow(infoHashes: readonly Uint8Array[], onPeers: (peers: readonly Peer[]) => void): () => void
+  /** Returns the number of messages ignored so far as rate-limited, malformed or non-local. */
+  ignored(): number
+  stop(): void
+}
+
+export function openLocal({ port, groupPort = LSD_PORT, links = currentLinks }: LocalOptions): LocalPeers {
+  const group: Group = { 4: LSD_GROUP_4, 6: LSD_GROUP_6, port: groupPort }
+  const cookie = randomBytes(8).toString('hex')
+  const schedule = new LsdSchedule()
+  const followers = new Map<string, (peers: readonly Peer[]) => void>()
+  const senders = new MulticastSenders()
+  const listeners = new Listeners(group, onMessage)
+  let [seen, ignored, second, count] = ['', 0, 0, 0]
+  let batchTimer: NodeJS.Timeout | undefined
+
+  function onMessage(bytes: Uint8Array, from: string): void {
+    const now = Math.floor(performance.now() / 1000)
+    if (now !== second) [second, count] = [now, 0]
+    const announce =
+      ++count > MAX_MESSAGES_PER_SECOND || !isNeighbour(from) ? null : decodeLocalAnnounce(bytes)
+    if (announce === null) ignored++
+    else if (announce.cookie !== cookie)
+      for (const infoHash of announce.infoHashes)
+        followers.get(infoHash.toHex())?.([{ address: from, port: announce.port }])
+  }
+  const tick = (): void => {
+    const now = links()
+    const text = JSON.stringify(now)
+    if (text !== seen) {
+      seen = text
+      senders.use(now)
+      listeners.use(now)
+      schedule.anew()
+    }
+    for (;;) {
+      const torrents = schedule.next(performance.now())
+      if (torrents.length === 0) return
+      const infoHashes = torrents.map((torrent) => Uint8Array.fromHex(torrent))
+      senders.say(group, (family) =>
+        encodeLocalAnnounce(hostHeader(group, family), { port: port(), infoHashes, cookie }),
+      )
+    }
+  }
+  // Start listening right away, so that no announce is missed.
+  tick()
+  const timer = setInterval(tick, TICK_MS)
+  return {
+    follow(infoHashes, onPeers) {
+      const torrents = infoHashes.map((infoHash) => infoHash.toHex())
+      for (const torrent of torrents) {
+        followers.set(torrent, onPeers)
+        schedule.add(torrent)
+      }
+      batchTimer ??= setTimeout(() => {
+        batchTimer = undefined
+        tick()
+      }, BATCH_DELAY_MS)
+      return () => {
+        for (const torrent of torrents) {
+          // The torrent may have been registered again since.
+          if (followers.get(torrent) !== onPeers) continue
+          followers.delete(torrent)
+          schedule.remove(torrent)
+        }
+      }
+    },
+    ignored: () => ignored,
+    stop() {
+      clearInterval(timer)
+      clearTimeout(batchTimer)
+      senders.close()
+      listeners.close()
+    },
+  }
+}
+
+/**
+ * One listening socket per address family. Each shares the multicast port with other programs and joins the
+ * group on every interface.
+ */
+class Listeners {
+  private readonly group: Group
+  private readonly onMessage: (bytes: Uint8Array, from: string) => void
+  private sockets: Socket[] = []
+
+  constructor(group: Group, onMessage: (bytes: Uint8Array, from: string) => void) {
+    this.group = group
+    this.onMessage = onMessage
+  }
+
+  use(links: readonly Link[]): void {
+    this.close()
+    for (const family of [4, 6] as const) {
+      const joined = links.filter((link) => link.family === family)
+      if (joined.length > 0) this.open(family, joined)
+    }
+  }
+
+  private open(family: 4 | 6, links: readonly Link[]): void {
+    const socket = createSocket({ type: `udp${family}`, reuseAddr: true, ipv6Only: family === 6 })
+    this.sockets.push(socket)
+    socket.on('message', (bytes, { address }) => this.onMessage(bytes, address))
+    // Another program may hold the port exclusively. Other peer sources still work.
+    socket.on('error', () => {})
+    socket.bind(this.group.port, () => {
+      for (const link of links)
+        try {
+          socket.addMembership(this.group[family], interfaceOf(link))
+        } catch {
+          // The interface has just disappeared or does not support multicast.
+        }
+    })
+  }
+
+  close(): void {
+    for (const socket of this.sockets.splice(0)) socket.close()
+  }
+}
+
+/** Returns the `Host` header of an announce to the group (BEP 14). */
+const hostHeader = (group: Group, family: 4 | 6): string =>
+  `${family === 6 ? `[${group[6]}]` : group[4]}:${group.port}`

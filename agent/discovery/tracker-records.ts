@@ -1,0 +1,68 @@
+// Looks up and caches the DNS TXT records in which hosts declare their trackers (BEP 34). An announce waits
+// at most one second for the lookup. A later result applies to the next announce.
+
+import { Resolver } from 'node:dns/promises'
+import { isIP } from 'node:net'
+import { readTrackerRecord, type TrackerPort } from '@skep/wire/tracker/tracker-records.ts'
+
+const TTL_MS = 3_600_000
+/** Cache lifetime after a DNS failure. */
+const FAILURE_TTL_MS = 600_000
+const MAX_WAIT_MS = 1000
+/** Timeout for one query to one name server. */
+const QUERY_TIMEOUT_MS = 3000
+/** Cache size. Hosts come from untrusted torrents, so the oldest are evicted. */
+const MAX_HOSTS = 4096
+/** Local names, which have no such records. */
+const LOCAL_NAME = /^[^.]+$|\.(local|localhost|internal|home\.arpa)$/i
+
+type CacheEntry = { runs: readonly TrackerPort[] | null; untilMs: number; asking: Promise<void> | null }
+
+export class TrackerRecords {
+  private readonly hosts = new Map<string, CacheEntry>()
+  private readonly resolver = new Resolver({ timeout: QUERY_TIMEOUT_MS, tries: 1 })
+
+  /** `servers` are DNS servers as `ADDRESS:PORT`. The default is the system's servers. */
+  constructor(servers?: readonly string[]) {
+    if (servers !== undefined) this.resolver.setServers(servers)
+  }
+
+  /**
+   * Returns the trackers that the host declares, or null if it has no record or the lookup is still pending.
+   * Never rejects.
+   */
+  async of(host: string): Promise<readonly TrackerPort[] | null> {
+    if (isIP(host) !== 0 || LOCAL_NAME.test(host)) return null
+    let entry = this.hosts.get(host)
+    if (entry === undefined) {
+      entry = { runs: null, untilMs: 0, asking: null }
+      this.hosts.set(host, entry)
+      if (this.hosts.size > MAX_HOSTS) this.hosts.delete(this.hosts.keys().next().value!)
+    }
+    if (entry.asking === null && performance.now() < entry.untilMs) return entry.runs
+    entry.asking ??= this.query(host, entry)
+    const { promise: timeout, resolve } = Promise.withResolvers<void>()
+    const timer = setTimeout(resolve, MAX_WAIT_MS)
+    await Promise.race([entry.asking, timeout])
+    clearTimeout(timer)
+    return entry.runs
+  }
+
+  private async query(host: string, entry: CacheEntry): Promise<void> {
+    try {
+      const records = await this.resolver.resolveTxt(host)
+      entry.runs = readTrackerRecord(records.map((parts) => parts.join('')))
+      entry.untilMs = performance.now() + TTL_MS
+    } catch (error) {
+      const isNone = ['ENODATA', 'ENOTFOUND'].includes((error as NodeJS.ErrnoException).code ?? '')
+      if (isNone) entry.runs = null
+      entry.untilMs = performance.now() + (isNone ? TTL_MS : FAILURE_TTL_MS)
+    } finally {
+      entry.asking = null
+    }
+  }
+
+  stop(): void {
+    this.resolver.cancel()
+  }
+}

@@ -1,0 +1,311 @@
+// Performs one announce to one tracker over UDP (BEP 15, 41) or HTTP (BEP 3, 7, 23). A request is sent for
+// each infohash (a hybrid torrent has two) and each address family of the tracker, since each returns
+// different peers. The first response decides the outcome, and peers from later ones are still delivered.
+// Tracker and peer addresses are subject to the SSRF policy in reach.ts.
+
+import type { Agent } from 'node:http'
+import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
+import type { Peer } from '@skep/wire/bittorrent/compact.ts'
+import { announceQuery, decodeAnnounceReply, externalIpText, REPLY_LIMITS } from '@skep/wire/tracker/http-tracker.ts'
+import { applyTrackerRecord } from '@skep/wire/tracker/tracker-records.ts'
+import {
+  EVENT_COMPLETED,
+  EVENT_NONE,
+  EVENT_STARTED,
+  EVENT_STOPPED,
+  encodeRequest,
+  type Request,
+} from '@skep/wire/tracker/udp-tracker.ts'
+import { type Fetched, fetchWithin } from '../fetch.ts'
+import { hostPortOf, mayReferTo, type Reach } from '../address-policy.ts'
+import type { TrackerRecords } from '../tracker-records.ts'
+import type { Hosts } from './hosts.ts'
+import type { PeerNames } from './peer-names.ts'
+import type { Signer } from './signer.ts'
+import type { AnnounceStats, Event, Reply } from './tiers.ts'
+import type { UdpTrackers } from './udp.ts'
+
+/** Time to wait for the remaining requests after the first successful response, in milliseconds. */
+const MERGE_WINDOW_MS = 500
+const HTTP_TIMEOUT_MS = 30_000
+/** Retry delay for a host whose DNS record says that it runs no tracker. */
+const NO_TRACKER_RETRY_SECONDS = 6 * 3600
+const EVENTS = { '': EVENT_NONE, started: EVENT_STARTED, completed: EVENT_COMPLETED, stopped: EVENT_STOPPED }
+/** Maximum length of a tracker's failure or warning message. */
+const MAX_TEXT_LENGTH = 300
+
+export type AnnounceContext = {
+  readonly reach: Reach
+  readonly udp: UdpTrackers
+  readonly hosts: Hosts
+  readonly records: TrackerRecords
+  readonly peerNames: PeerNames
+  readonly agents: Readonly<Record<string, Agent>>
+  readonly userAgent: string
+  readonly key: number
+  /** Signs announces. Null disables signing. */
+  readonly signer: Signer | null
+}
+
+export type Announce = {
+  readonly url: string
+  readonly private: boolean
+  readonly infoHashes: readonly Uint8Array[]
+  readonly peerId: Uint8Array
+  readonly port: number
+  readonly event: Event
+  readonly facts: AnnounceStats
+  readonly numwant: number
+  /**
+   * The `tracker id` values that this tracker returned, by infohash and address family. They are sent back in
+   * later announces.
+   */
+  readonly trackerIds: Map<string, string>
+  readonly signal: AbortSignal
+  onPeers(peers: readonly Peer[]): void
+  onExternalAddress(address: string): void
+  /** Called for each request. The promise resolves when it has ended, which may be after the announce has. */
+  onRequest(ended: Promise<unknown>): void
+}
+
+export const isUdp = (url: string): boolean => /^udp:/i.test(url)
+
+/** Returns the reason why a tracker URL is unsupported, or null if it is supported. */
+export function trackerUrlError(url: string): string | null {
+  if (/^wss?:/i.test(url)) return 'WebTorrent trackers are not supported: the agent has no WebRTC'
+  if (!/^(udp|https?):\/\//i.test(url))
+    return 'the tracker URL does not start with udp://, http:// or https://'
+  return hostPortOf(url) === null ? 'the tracker URL has no valid host and port' : null
+}
+
+/**
+ * Returns the signer to use for a tracker, or null. Only announces to trackers that the user configured and,
+ * optionally, to trackers of private torrents are signed, because an untrusted tracker could replay the
+ * signature elsewhere. URLs with a passkey are never signed.
+ */
+export const signerFor = (
+  { reach, signer }: AnnounceContext,
+  url: string,
+  isPrivate: boolean,
+): Signer | null =>
+  skepPasskeyOf(url) === null && ((isPrivate && signer?.forPrivate) || reach.isNamed(hostPortOf(url)!))
+    ? signer
+    : null
+
+/**
+ * Announces to a tracker, at the protocols and ports in its host's BEP 34 record if there is one. Never
+ * rejects.
+ */
+export async function announce(context: AnnounceContext, asked: Announce): Promise<Reply> {
+  const hostPort = hostPortOf(asked.url)!
+  const urls = applyTrackerRecord(asked.url, await context.records.of(hostPort.host))
+  if (context.reach.isNamed(hostPort)) context.reach.name(urls)
+  const signer = signerFor(context, asked.url, asked.private)
+  let reply: Reply = {
+    kind: 'refused',
+    reason: `${hostPort.host} runs no such tracker, according to its DNS record (BEP 34)`,
+    retrySeconds: NO_TRACKER_RETRY_SECONDS,
+  }
+  for (const url of urls) {
+    reply = await announceAt(context, { ...asked, url, signer })
+    if (reply.kind !== 'silent') break
+  }
+  return reply
+}
+
+type SignedAnnounce = Announce & { readonly signer: Signer | null }
+
+async function announceAt(context: AnnounceContext, params: SignedAnnounce): Promise<Reply> {
+  const hostPort = hostPortOf(params.url)!
+  const resolved = await context.reach.resolve(hostPort)
+  if (!resolved.ok) return { kind: 'silent', reason: resolved.reason }
+  const { addresses } = resolved
+  if (params.signal.aborted) return { kind: 'silent', reason: 'canceled' }
+  // Only for UDP: unrelated HTTP trackers often share the address of one reverse proxy.
+  if (isUdp(params.url)) for (const address of addresses) context.hosts.join(hostPort.host, address)
+  const families = ([4, 6] as const).filter((one) => addresses.some((a) => a.includes(':') === (one === 6)))
+  const one = isUdp(params.url) ? announceUdp : announceHttp
+  const replies = params.infoHashes.flatMap((infoHash) =>
+    families.map((family) => {
+      const own = addresses.filter((address) => address.includes(':') === (family === 6))
+      return one(context, params, { infoHash, family, port: hostPort.port, addresses: own })
+    }),
+  )
+  for (const reply of replies) params.onRequest(reply)
+  return mergeReplies(replies)
+}
+
+/** One request of an announce: one infohash over one address family. */
+type AnnounceTarget = {
+  readonly infoHash: Uint8Array
+  readonly family: 4 | 6
+  readonly port: number
+  readonly addresses: readonly string[]
+}
+
+/**
+ * Merges the replies that arrive in time, taking the maximum of each count. Returns a failure only if no
+ * request succeeded.
+ */
+async function mergeReplies(replies: readonly Promise<Reply>[]): Promise<Reply> {
+  const arrived: Reply[] = []
+  await new Promise<void>((done) => {
+    for (const reply of replies)
+      void reply.then((one) => {
+        arrived.push(one)
+        if (arrived.length === replies.length) done()
+        else if (one.kind === 'answered') setTimeout(done, MERGE_WINDOW_MS)
+      })
+  })
+  const answered = arrived.filter((one) => one.kind === 'answered')
+  const maxOf = (value: (reply: (typeof answered)[number]) => number): number =>
+    Math.max(...answered.map(value))
+  if (answered.length > 0)
+    return {
+      ...answered[0]!,
+      intervalSeconds: maxOf((reply) => reply.intervalSeconds),
+      seeders: maxOf((reply) => reply.seeders),
+      leechers: maxOf((reply) => reply.leechers),
+      peersCount: maxOf((reply) => reply.peersCount),
+    }
+  return arrived.find((one) => one.kind === 'refused') ?? arrived[0]!
+}
+
+function announceUdp(
+  context: AnnounceContext,
+  params: SignedAnnounce,
+  target: AnnounceTarget,
+): Promise<Reply> {
+  const { promise, resolve } = Promise.withResolvers<Reply>()
+  const cancel = context.udp.ask({
+    endpoints: target.addresses.map((address) => ({ address, port: target.port })),
+    make: (connectionId, transactionId) => requestOf(context, params, target, connectionId, transactionId),
+    done(outcome) {
+      if (outcome.kind === 'error')
+        resolve({ kind: 'refused', reason: sanitize(outcome.message), retrySeconds: null })
+      else if (outcome.kind !== 'answered' || outcome.answer.kind !== 'announce')
+        resolve({
+          kind: 'silent',
+          reason: outcome.kind === 'unreachable' ? 'the host is unreachable' : 'no response',
+        })
+      else {
+        const { intervalSeconds, seeders, leechers, peers } = outcome.answer
+        const peersCount = deliverPeers(params, peers, outcome.from.address)
+        resolve({
+          ...{ kind: 'answered', intervalSeconds, minIntervalSeconds: null, warning: '' },
+          ...{ seeders, leechers, peersCount, from: endpointOf(outcome.from) },
+        })
+      }
+    },
+  })
+  const end = (): void => {
+    cancel()
+    resolve({ kind: 'silent', reason: 'canceled' })
+  }
+  params.signal.addEventListener('abort', end, { once: true })
+  return promise
+}
+
+function requestOf(
+  context: AnnounceContext,
+  { url, peerId, port, event, facts, numwant, signer }: SignedAnnounce,
+  { infoHash }: AnnounceTarget,
+  connectionId: bigint,
+  transactionId: number,
+): Request {
+  const { pathname, search } = new URL(url)
+  const { key } = context
+  const request: Request = {
+    ...{ kind: 'announce', connectionId, transactionId, infoHash, peerId, port, key, ip: 0 },
+    ...{ uploaded: BigInt(facts.uploaded), downloaded: BigInt(facts.downloaded), left: BigInt(facts.left) },
+    ...{ event: EVENTS[event], numWant: numwant, urlData: new Uint8Array() },
+  }
+  const urlData = signer?.urlData(encodeRequest(request), pathname + search) ?? pathname + search
+  return { ...request, urlData: new TextEncoder().encode(urlData) }
+}
+
+async function announceHttp(
+  context: AnnounceContext,
+  params: SignedAnnounce,
+  target: AnnounceTarget,
+): Promise<Reply> {
+  const { url, facts, numwant, peerId, port, signal, trackerIds } = params
+  // A partial seed announces `event=paused` (BEP 21). UDP (BEP 15) has no such event.
+  const event = params.event === '' && facts.partial === true ? 'paused' : params.event
+  const { infoHash, family } = target
+  const targetKey = `${Buffer.from(infoHash).toString('hex')} ${family}`
+  const query = announceQuery({ ...facts, infoHash, peerId, port, event, numwant, key: context.key })
+  const [whole] = url.split('#') as [string]
+  const id = trackerIds.get(targetKey)
+  const asked = `${whole}${whole.includes('?') ? '&' : '?'}${query}${id === undefined ? '' : `&trackerid=${encodeURIComponent(id)}`}`
+  const fetched = await fetchWithin(params.signer?.url(asked) ?? asked, {
+    ...{ reach: context.reach, agents: context.agents, family, signal, timeoutMs: HTTP_TIMEOUT_MS },
+    ...{ bytesMost: REPLY_LIMITS.bytes, headers: { 'user-agent': context.userAgent } },
+  })
+  if (!fetched.ok) return { kind: 'silent', reason: fetched.reason }
+  const from = endpointOf({ address: fetched.address, port: target.port })
+  return httpReply(fetched, {
+    ...params,
+    from,
+    onTrackerId: (trackerId) => trackerIds.set(targetKey, trackerId),
+    resolveNames: (peers) =>
+      event === 'stopped' ? 0 : context.peerNames.resolve(peers, fetched.address, signal, params.onPeers),
+  })
+}
+
+type ReplyHandlers = Pick<Announce, 'event' | 'onPeers' | 'onExternalAddress'> & {
+  /** See `Reply.from`. */
+  readonly from: string
+  onTrackerId(id: string): void
+  /** Starts to resolve the peers that have a host name, and returns their number. */
+  resolveNames(peers: readonly Peer[]): number
+}
+
+const endpointOf = ({ address, port }: Peer): string =>
+  address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`
+
+/** Interprets an HTTP tracker response, including failures and malformed bodies. */
+export function httpReply(
+  { status, retryAfterSeconds, bytes, address }: Omit<Extract<Fetched, { ok: true }>, 'ok' | 'type'>,
+  params: ReplyHandlers,
+): Reply {
+  const reply = decodeAnnounceReply(bytes)
+  if (reply.kind === 'failure') {
+    const { retryIn, intervalSeconds = null } = reply
+    const retrySeconds = typeof retryIn === 'number' ? retryIn * 60 : (retryIn ?? intervalSeconds)
+    return { kind: 'refused', reason: sanitize(reply.reason), retrySeconds }
+  }
+  if (status !== 200)
+    return { kind: 'refused', reason: `HTTP status ${status}`, retrySeconds: retryAfterSeconds }
+  if (reply.kind === 'malformed')
+    return { kind: 'refused', reason: `invalid tracker response: ${reply.reason}`, retrySeconds: null }
+  if (reply.trackerId !== undefined) params.onTrackerId(reply.trackerId)
+  const external = reply.externalIp === undefined ? null : externalIpText(reply.externalIp)
+  if (external !== null) params.onExternalAddress(external)
+  return {
+    ...{ kind: 'answered', intervalSeconds: reply.intervalSeconds, warning: sanitize(reply.warning ?? '') },
+    ...{ minIntervalSeconds: reply.minIntervalSeconds ?? null },
+    ...{ seeders: reply.complete ?? 0, leechers: reply.incomplete ?? 0 },
+    peersCount: deliverPeers(params, reply.peers, address) + params.resolveNames(reply.peers),
+    from: params.from,
+  }
+}
+
+/** Passes on the peers that may be dialed and returns their number. */
+function deliverPeers(
+  params: Pick<Announce, 'event' | 'onPeers'>,
+  peers: readonly Peer[],
+  from: string,
+): number {
+  const good = peers.filter(({ address, port }) => port > 0 && mayReferTo(from, address))
+  if (good.length > 0 && params.event !== 'stopped')
+    params.onPeers(good.map(({ address, port }) => ({ address, port })))
+  return good.length
+}
+
+/** Sanitizes untrusted text for display: removes control characters and truncates it. */
+const sanitize = (text: string): string =>
+  text
+    .replace(/[\p{C}\p{Z}]+/gu, ' ')
+    .trim()
+    .slice(0, MAX_TEXT_LENGTH)

@@ -1,0 +1,47 @@
+// Resolves peers that a tracker lists by host name, which BEP 3 allows in the dictionary format.
+
+import type { Peer } from '@skep/wire/bittorrent/compact.ts'
+import { createDnsCache, type Lookup } from '../resolver.ts'
+import { mayReferTo } from '../address-policy.ts'
+
+/** Names beyond these limits are dropped; the next announce brings them again. */
+const MAX_PER_RESPONSE = 32
+const MAX_QUEUED = 256
+const MAX_ADDRESSES_PER_NAME = 4
+const HOST_NAME = /^(?=.*[a-z])[\w.-]{1,253}$/i
+
+/** Looks up one name at a time, so that slow names cannot delay the lookups of trackers. */
+export class PeerNames {
+  private readonly lookup: Lookup
+  private queue = Promise.resolve()
+  private queued = 0
+
+  constructor(lookup: Lookup = createDnsCache()) {
+    this.lookup = lookup
+  }
+
+  /**
+   * Queues those of `peers` that have a host name, and returns their number. `onPeers` later gets the
+   * addresses that a tracker at `trackerAddress` may refer to (see reach.ts), unless `signal` has aborted.
+   */
+  resolve(
+    peers: readonly Peer[],
+    trackerAddress: string,
+    signal: AbortSignal,
+    onPeers: (peers: readonly Peer[]) => void,
+  ): number {
+    const named = peers
+      .filter(({ address, port }) => port > 0 && HOST_NAME.test(address))
+      .slice(0, Math.min(MAX_PER_RESPONSE, MAX_QUEUED - this.queued))
+    this.queued += named.length
+    for (const { address: host, port } of named)
+      this.queue = this.queue.then(async () => {
+        const addresses = signal.aborted ? [] : await this.lookup(host)
+        this.queued--
+        const allowed = addresses.filter((address) => mayReferTo(trackerAddress, address))
+        if (allowed.length > 0 && !signal.aborted)
+          onPeers(allowed.slice(0, MAX_ADDRESSES_PER_NAME).map((address) => ({ address, port })))
+      })
+    return named.length
+  }
+}

@@ -1,0 +1,89 @@
+// Irregular tracker responses that other clients accept, sent over real sockets.
+
+import assert from 'node:assert/strict'
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { type AddressInfo, createServer } from 'node:net'
+import { type TestContext, test } from 'node:test'
+import { deflateSync } from 'node:zlib'
+import { encode, latin1 } from '@skep/wire/bittorrent/bencode.ts'
+import type { Peer } from '@skep/wire/bittorrent/compact.ts'
+import { decodeRequest, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
+import { newReach } from '../address-policy.ts'
+import { PeerNames } from './peer-names.ts'
+import { openTrackers } from './trackers.ts'
+
+const PEER = { address: '127.0.0.1', port: 7001 }
+
+/** Announces to `url`. Resolves with the first peers, or rejects with the error that the user would see. */
+function peersFrom(t: TestContext, url: string): Promise<readonly Peer[]> {
+  const trackers = openTrackers({ reach: newReach([url]), key: 1, port: () => 7002, userAgent: 'Skep/test' })
+  t.after(() => trackers.stop())
+  return new Promise((onPeers, reject) => {
+    const torrent = trackers.add({
+      peerId: new Uint8Array(20),
+      infoHashes: [new Uint8Array(20)],
+      tiers: [[url]],
+      private: false,
+      facts: () => ({ uploaded: 0, downloaded: 0, left: 1, wanted: 30 }),
+      onPeers,
+      onState() {
+        const { state, message } = torrent.view()[0]!
+        if (state === 'failing') reject(new Error(message))
+      },
+    })
+  })
+}
+
+const body = (ip: string): string => latin1(encode({ interval: 60, peers: [{ ip, port: PEER.port }] }))
+const BODY = body(PEER.address)
+const OK = 'HTTP/1.1 200 OK\r\n'
+
+for (const [name, response] of Object.entries({
+  'a host name as ip': `${OK}\r\n${body('localhost')}`,
+  'header lines that end with LF only': `HTTP/1.0 200 OK\nContent-Type: text/plain\n\n${BODY}`,
+  'a Content-Length that is too large': `${OK}Content-Length: 999\r\n\r\n${BODY}`,
+  'a newline beyond Content-Length': `${OK}Content-Length: ${BODY.length}\r\n\r\n${BODY}\n`,
+  'junk beyond Content-Length': `${OK}Content-Length: ${BODY.length}\r\n\r\n${BODY}<html>`,
+  'deflate encoding': `${OK}Content-Encoding: deflate\r\n\r\n${latin1(deflateSync(BODY))}`,
+}))
+  test(`an HTTP response with ${name} yields its peer`, async (t) => {
+    const server = createServer((socket) => {
+      socket.on('error', () => {}).once('data', () => socket.end(response, 'latin1'))
+    })
+    await once(server.listen(0, '127.0.0.1').unref(), 'listening')
+    const peers = await peersFrom(t, `http://127.0.0.1:${(server.address() as AddressInfo).port}/announce`)
+    t.after(() => server.close())
+    assert.deepEqual(
+      peers.filter(({ address }) => address !== '::1'),
+      [PEER],
+    )
+  })
+
+test('a UDP response that ends with a truncated peer yields its whole peers', async (t) => {
+  const socket = createSocket('udp4').unref()
+  socket.on('message', (bytes, { port }) => {
+    const { kind, transactionId } = decodeRequest(bytes) as { kind: string; transactionId: number }
+    const response = encodeUdpResponse(
+      kind === 'connect'
+        ? { kind, transactionId, connectionId: 1n }
+        : { kind: 'announce', transactionId, intervalSeconds: 60, leechers: 0, seeders: 1, peers: [PEER] },
+      4,
+    )
+    socket.send([response, Buffer.from('\n')], port, '127.0.0.1')
+  })
+  await once(socket.bind(0, '127.0.0.1'), 'listening')
+  assert.deepEqual(await peersFrom(t, `udp://127.0.0.1:${socket.address().port}/announce`), [PEER])
+  t.after(() => socket.close())
+})
+
+test('a public tracker cannot refer to a private address by name, or queue unlimited lookups', async () => {
+  const names = new PeerNames(async () => ['127.0.0.1', '10.0.0.1', '93.184.216.34'])
+  const { promise, resolve } = Promise.withResolvers<readonly Peer[]>()
+  const peers = Array(100).fill({ address: 'peer.example', port: 1 })
+  const queued = Array.from({ length: 9 }, () =>
+    names.resolve(peers, '93.184.216.1', new AbortController().signal, resolve),
+  )
+  assert.deepEqual(queued, [...Array(8).fill(32), 0])
+  assert.deepEqual(await promise, [{ address: '93.184.216.34', port: 1 }])
+})

@@ -1,0 +1,55 @@
+// Signs tracker requests with the agent's client key (wire/crypto/signing.ts). The key itself is never sent. The
+// caller decides which trackers get signatures.
+
+import { createHmac, randomBytes } from 'node:crypto'
+import {
+  type ClientKey,
+  type Hmac,
+  NONCE_LENGTH,
+  type Signing,
+  signedHeaders,
+  signedTarget,
+  signedUrlData,
+} from '@skep/wire/crypto/signing.ts'
+
+const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()
+
+export class Signer {
+  private readonly key: ClientKey
+  /** Returns Unix time in milliseconds. */
+  private readonly now: () => number
+
+  /** True to also sign for trackers of private torrents that the user has not configured. */
+  readonly forPrivate: boolean
+
+  constructor(key: ClientKey, forPrivate = true, now: () => number = Date.now) {
+    this.key = key
+    this.forPrivate = forPrivate
+    this.now = now
+  }
+
+  private signing(): Signing {
+    const nonce = randomBytes(NONCE_LENGTH).toString('base64url').slice(0, NONCE_LENGTH)
+    return { hmac, atSeconds: Math.floor(this.now() / 1000), nonce }
+  }
+
+  /**
+   * Returns the signed URL data (BEP 41) of a UDP announce. `announce` is the part of the packet that
+   * precedes it.
+   */
+  urlData(announce: Uint8Array, target: string): string {
+    return signedUrlData(this.key, announce, target, hmac)
+  }
+
+  /** Signs an HTTP announce or scrape URL, which must have a query and no fragment. */
+  url(url: string): string {
+    const { href, pathname, search } = new URL(url)
+    const target = pathname + search
+    return href.slice(0, href.length - target.length) + signedTarget(this.key, target, this.signing())
+  }
+
+  /** Returns the signature headers for a gRPC/Connect API call. */
+  headers(path: string, body: Uint8Array): Record<string, string> {
+    return signedHeaders(this.key, path, body, this.signing())
+  }
+}

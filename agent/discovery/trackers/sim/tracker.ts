@@ -1,0 +1,168 @@
+// A minimal UDP and HTTP tracker on loopback for tests, with hooks to simulate faulty trackers. Peers never
+// expire.
+
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { createServer, type ServerResponse } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { encodeAnnounceReply, encodeScrapeReply } from '@skep/wire/tracker/http-tracker.ts'
+import { type AnnounceRequest, decodeRequest, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
+
+export type RecordedAnnounce = {
+  readonly infoHash: string
+  readonly event: string
+  readonly port: number
+  readonly left: number
+  readonly numwant: number
+  readonly key: string
+  /** Path and query, from the BEP 41 URL data or the HTTP request. */
+  readonly url: string
+  readonly from: string
+}
+
+export type FakeTracker = {
+  readonly udp: string
+  readonly http: string
+  /** Announces received, oldest first. */
+  readonly heard: RecordedAnnounce[]
+  /** Number of datagrams received, including dropped ones. */
+  datagrams: number
+  /** Resolves to the first announce, past or future, that matches the predicate. */
+  until(predicate: (one: RecordedAnnounce) => boolean): Promise<RecordedAnnounce>
+  /**
+   * Intercepts a UDP request. Return undefined for the normal response, bytes to send instead, or null to
+   * drop it.
+   */
+  onUdp: (request: Uint8Array) => Uint8Array | null | undefined
+  /** Intercepts an HTTP request. Return true if the hook handled it. */
+  onHttp: (url: string, response: ServerResponse) => boolean
+  close(): Promise<void>
+}
+
+const EVENTS = ['', 'completed', 'started', 'stopped']
+
+export async function startFakeTracker(host = '127.0.0.1', udpPort = 0): Promise<FakeTracker> {
+  const swarms = new Map<string, Map<string, { address: string; port: number }>>()
+  const waiting = new Set<() => void>()
+  /** Records an announce and returns the other peers in the swarm. */
+  const announce = (one: RecordedAnnounce): { address: string; port: number }[] => {
+    const swarm = swarms.get(one.infoHash) ?? new Map<string, { address: string; port: number }>()
+    swarms.set(one.infoHash, swarm)
+    const name = `${one.from} ${one.port}`
+    if (one.event === 'stopped') swarm.delete(name)
+    else swarm.set(name, { address: one.from, port: one.port })
+    tracker.heard.push(one)
+    for (const check of waiting) check()
+    return [...swarm].filter(([other]) => other !== name).map(([, peer]) => peer)
+  }
+  const socket = createSocket(host.includes(':') ? 'udp6' : 'udp4')
+  socket.bind(udpPort, host)
+  await once(socket, 'listening')
+  socket.on('message', (bytes, { address, port }) => {
+    tracker.datagrams++
+    const own = tracker.onUdp(bytes)
+    const answer = own === undefined ? udpResponse(bytes, address, announce) : own
+    if (answer !== null) socket.send(answer, port, address)
+  })
+  const server = createServer((request, response) => {
+    if (tracker.onHttp(request.url!, response)) return
+    // The gRPC/Connect API is not implemented.
+    if (request.method !== 'GET') {
+      response.writeHead(404).end()
+      return
+    }
+    if (request.url!.startsWith('/scrape')) {
+      const hashes = [...request.url!.matchAll(/info_hash=([^&]+)/g)].map(([, text]) => hexOf(text!))
+      const files = new Map(
+        hashes.map((one) => [one, { complete: COUNTS.seeders, incomplete: COUNTS.leechers, downloaded: 0 }]),
+      )
+      response.end(encodeScrapeReply({ kind: 'scrape', files }))
+      return
+    }
+    const peers = announce(fromHttpAnnounce(request.url!, request.socket.remoteAddress!))
+    response.end(encodeAnnounceReply({ kind: 'announce', intervalSeconds: 1800, peers }))
+  })
+  server.listen(0, host)
+  await once(server, 'listening')
+  const shown = host.includes(':') ? `[${host}]` : host
+  const tracker: FakeTracker = {
+    udp: `udp://${shown}:${socket.address().port}/announce`,
+    http: `http://${shown}:${(server.address() as AddressInfo).port}/announce`,
+    ...{ heard: [], datagrams: 0, onUdp: () => undefined, onHttp: () => false },
+    until: (predicate) =>
+      new Promise((resolve) => {
+        const check = (): void => {
+          const found = tracker.heard.find(predicate)
+          if (found === undefined) return
+          waiting.delete(check)
+          resolve(found)
+        }
+        waiting.add(check)
+        check()
+      }),
+    async close() {
+      socket.close()
+      server.closeAllConnections()
+      server.close()
+      await once(server, 'close')
+    },
+  }
+  return tracker
+}
+
+/** Counts returned for every scrape. */
+const COUNTS = { seeders: 7, completed: 0, leechers: 1 }
+
+const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
+
+function udpResponse(
+  bytes: Uint8Array,
+  from: string,
+  announce: (one: RecordedAnnounce) => { address: string; port: number }[],
+): Uint8Array | null {
+  const request = decodeRequest(bytes)
+  const family = from.includes(':') ? 6 : 4
+  if (request.kind === 'connect') return encodeUdpResponse({ ...request, connectionId: 0x5eedn }, family)
+  if (request.kind === 'refused') return null
+  const { transactionId } = request
+  if (request.kind === 'scrape')
+    return encodeUdpResponse(
+      { kind: 'scrape', transactionId, counts: request.infoHashes.map(() => COUNTS) },
+      family,
+    )
+  const peers = announce(fromUdpAnnounce(request, from))
+  return encodeUdpResponse(
+    { kind: 'announce', transactionId, intervalSeconds: 1800, leechers: peers.length, seeders: 0, peers },
+    family,
+  )
+}
+
+const fromUdpAnnounce = (request: AnnounceRequest, from: string): RecordedAnnounce => ({
+  ...{ infoHash: hex(request.infoHash), event: EVENTS[request.event] ?? '?', port: request.port, from },
+  ...{ left: Number(request.left), numwant: request.numWant, url: new TextDecoder().decode(request.urlData) },
+  key: request.key.toString(16).toUpperCase().padStart(8, '0'),
+})
+
+/** Converts a percent-encoded info_hash to hex. */
+const hexOf = (text: string): string =>
+  text
+    .replace(/%(..)|(.)/g, (_, code: string | undefined, plain: string) => code ?? hex(Buffer.from(plain)))
+    .toLowerCase()
+
+function fromHttpAnnounce(url: string, from: string): RecordedAnnounce {
+  const params = new Map(
+    url
+      .slice(url.indexOf('?') + 1)
+      .split('&')
+      .map((param) => param.split('=') as [string, string]),
+  )
+  return {
+    ...{
+      infoHash: hexOf(params.get('info_hash')!),
+      event: params.get('event') ?? '',
+      port: Number(params.get('port')),
+    },
+    ...{ left: Number(params.get('left')), numwant: Number(params.get('numwant')), url, from },
+    key: params.get('key') ?? '',
+  }
+}

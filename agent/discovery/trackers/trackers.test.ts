@@ -1,0 +1,296 @@
+// Tests the tracker client over real sockets against a fake tracker that responds, fails or drops requests.
+
+import assert from 'node:assert/strict'
+import { createHmac } from 'node:crypto'
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { after, test } from 'node:test'
+import type { Peer } from '@skep/wire/bittorrent/compact.ts'
+import { decodeDns, encodeDns } from '@skep/wire/net/dns.ts'
+import { type Hmac, signedTarget, signedUrlData } from '@skep/wire/crypto/signing.ts'
+import { newReach } from '../address-policy.ts'
+import { type AnnounceContext, signerFor } from './announce.ts'
+import { Signer } from './signer.ts'
+import { type FakeTracker, startFakeTracker } from './sim/tracker.ts'
+import {
+  openTrackers,
+  type TorrentOptions,
+  type TorrentTrackers,
+  type Trackers,
+  type TrackerView,
+} from './trackers.ts'
+
+const HASH = new Uint8Array(20).fill(0xab)
+const SECOND = new Uint8Array(20).fill(0x20)
+
+const opened: (() => Promise<void>)[] = []
+after(() => Promise.all(opened.map((close) => close())))
+
+async function fakeTracker(host?: string): Promise<FakeTracker> {
+  const tracker = await startFakeTracker(host)
+  opened.push(() => tracker.close())
+  return tracker
+}
+
+function agent(urls: readonly string[], port = 7001, signer: Signer | null = null): Trackers {
+  const trackers = openTrackers({
+    reach: newReach(urls),
+    key: 0xfeed,
+    port: () => port,
+    ...{ userAgent: 'Skep/test', signer },
+  })
+  opened.push(() => trackers.stop())
+  return trackers
+}
+
+const torrent = (
+  tiers: readonly (readonly string[])[],
+  more: Partial<TorrentOptions> = {},
+): TorrentOptions => ({
+  ...{ peerId: new Uint8Array(20).fill(0x41), infoHashes: [HASH], tiers, private: false },
+  ...{ facts: () => ({ uploaded: 0, downloaded: 0, left: 100, wanted: 30 }), onPeers: () => {} },
+  ...more,
+})
+
+test('two agents find each other over UDP and HTTP, and announce started, completed and stopped', async () => {
+  for (const way of ['udp', 'http'] as const) {
+    const tracker = await fakeTracker()
+    const url = `${tracker[way]}?ticket=secret`
+    const seeder = agent([url], 7001)
+    seeder.add(torrent([[url]], { infoHashes: [HASH, SECOND] }))
+    await tracker.until(({ infoHash }) => infoHash === '20'.repeat(20))
+    const found = Promise.withResolvers<readonly Peer[]>()
+    const other = agent([url], 7002)
+    const leecher = other.add(torrent([[url]], { onPeers: found.resolve }))
+    assert.deepEqual(await found.promise, [{ address: '127.0.0.1', port: 7001 }])
+    leecher.completed()
+    await tracker.until(({ event }) => event === 'completed')
+    await Promise.all([seeder.stop(), other.stop()])
+    const [first] = tracker.heard
+    assert.equal(first!.numwant, 30)
+    assert.equal(first!.key, '0000FEED')
+    assert.match(first!.url, /^\/announce\?ticket=secret/)
+    const events = tracker.heard.map(
+      ({ port, infoHash, event }) => `${port} ${infoHash.slice(0, 2)} ${event}`,
+    )
+    assert.deepEqual(events.toSorted(), [
+      ...['7001 20 started', '7001 20 stopped', '7001 ab started', '7001 ab stopped'],
+      ...['7002 ab completed', '7002 ab started', '7002 ab stopped'],
+    ])
+  }
+})
+
+test('a partial seed announces event=paused over HTTP (BEP 21)', async (t) => {
+  const tracker = await fakeTracker()
+  const facts = () => ({ uploaded: 0, downloaded: 0, left: 100, partial: true, wanted: 0 })
+  const answered = Promise.withResolvers<void>()
+  const onState = (): void => void (its.view()[0]?.state === 'working' && answered.resolve())
+  const its: TorrentTrackers = agent([tracker.http]).add(torrent([[tracker.http]], { facts, onState }))
+  await answered.promise
+  const now = performance.now.bind(performance)
+  t.mock.method(performance, 'now', () => now() + 3_600_000)
+  its.setTiers([[tracker.http]])
+  assert.equal((await tracker.until(({ event }) => event !== 'started')).event, 'paused')
+  // Stop while the mocked clock is still in effect.
+  await its.stop()
+})
+
+test('signs UDP and HTTP announces when a client key is set', async () => {
+  const key = { name: 'a', number: 65_541, secret: new Uint8Array(32).fill(5) }
+  const hmac: Hmac = (secret, data) => createHmac('sha256', secret).update(data).digest()
+  const tracker = await fakeTracker()
+  let datagram = new Uint8Array()
+  tracker.onUdp = (bytes) => {
+    datagram = new Uint8Array(bytes)
+    return undefined
+  }
+  const signer = new Signer(key, true, () => 1_800_000_000_000)
+  const trackers = agent([tracker.udp, tracker.http], 7001, signer)
+  const one = trackers.add(torrent([[tracker.udp]]))
+  const udp = await tracker.until(({ url }) => url.startsWith('/announce?k='))
+  assert.equal(udp.url, signedUrlData(key, datagram.subarray(0, 98), '/announce', hmac))
+  await one.stop()
+  trackers.add(torrent([[tracker.http]]))
+  const http = await tracker.until(({ url }) => url.includes('&mac='))
+  const [, before, nonce] =
+    /^(.*)&k=65541&at=1800000000&nonce=([\w-]{16})&mac=[\w-]{22}$/.exec(http.url) ?? []
+  assert.equal(http.url, signedTarget(key, before!, { hmac, atSeconds: 1_800_000_000, nonce: nonce! }))
+})
+
+test('signs only for configured trackers and private torrents, and never with a passkey', () => {
+  const key = { name: 'a', number: 1, secret: new Uint8Array(32) }
+  const reach = newReach(['https://mine.example/announce'])
+  const signs = (url: string, isPrivate = false, signer = new Signer(key)): boolean =>
+    signerFor({ reach, signer } as unknown as AnnounceContext, url, isPrivate) !== null
+  assert.equal(signs('https://mine.example/announce'), true)
+  assert.equal(signs('https://mine.example:444/announce'), false)
+  assert.equal(signs('udp://other.example:6969/announce'), false)
+  assert.equal(signs('udp://other.example:6969/announce', true), true)
+  assert.equal(signs('udp://other.example:6969/announce', true, new Signer(key, false)), false)
+  assert.equal(signs(`https://mine.example/t/${'A'.repeat(27)}/announce`, true), false)
+})
+
+/** Starts a DNS server with the given TXT records by host. Returns its `ADDRESS:PORT`. */
+async function nameServer(records: Readonly<Record<string, string>>): Promise<string> {
+  const socket = createSocket('udp4').bind(0, '127.0.0.1')
+  await once(socket, 'listening')
+  opened.push(async () => void socket.close())
+  socket.on('message', (bytes, { address, port }) => {
+    const asked = decodeDns(bytes)!
+    const { name } = asked.questions[0]!
+    const strings = [records[name] ?? 'v=spf1 -all']
+    const answer = { name, type: 'TXT', strings, ttlSeconds: 60, flush: false } as const
+    socket.send(encodeDns({ ...asked, response: true, answers: [answer], additionals: [] }), port, address)
+  })
+  return `127.0.0.1:${socket.address().port}`
+}
+
+test('follows a DNS record that redirects to a tracker or declares that there is none (BEP 34)', async () => {
+  const tracker = await fakeTracker()
+  const { port } = new URL(tracker.udp)
+  const server = await nameServer({ 'moved.example': `BITTORRENT UDP:${port}`, 'web.example': 'BITTORRENT' })
+  const urls = ['http://moved.example/announce', 'http://web.example/announce', tracker.http]
+  const reach = newReach(urls, undefined, async () => ['127.0.0.1'])
+  const way = { reach, key: 1, port: () => 7001, userAgent: 'Skep/test', nameServers: [server] }
+  const trackers = openTrackers(way)
+  opened.push(() => trackers.stop())
+  trackers.add(torrent([[urls[0]!]]))
+  await tracker.until(({ event }) => event === 'started')
+  const refused = Promise.withResolvers<void>()
+  const none = trackers.add(torrent([[urls[1]!]], { onState: refused.resolve }))
+  await refused.promise
+  assert.match(
+    none.view()[0]!.message,
+    /^web.example runs no such tracker, according to its DNS record \(BEP 34\)$/,
+  )
+})
+
+test('scrapes a paused torrent and falls back to the next tracker on failure', async () => {
+  const [failing, tracker] = [await fakeTracker(), await fakeTracker()]
+  failing.onHttp = (_url, response) => {
+    response.writeHead(404).end()
+    return true
+  }
+  const urls = [failing.http, tracker.udp, tracker.http]
+  const trackers = agent(urls)
+  for (const from of [0, 1, 2]) {
+    const scraped = Promise.withResolvers<TrackerView>()
+    const stop = trackers.watch(HASH, urls.slice(from), scraped.resolve)
+    const { tracker: by, seeders, leechers } = await scraped.promise
+    assert.deepEqual([by, seeders, leechers], [urls[Math.max(1, from)]!.replace('/announce', ''), 7, 1])
+    stop()
+  }
+  assert.deepEqual([...failing.heard, ...tracker.heard], [], 'nobody was announced')
+})
+
+test('shutdown waits for the `stopped` announces of torrents that were just stopped', async () => {
+  const tracker = await fakeTracker()
+  const trackers = agent([tracker.udp])
+  const torrents = [HASH, SECOND].map((infoHash) =>
+    trackers.add(torrent([[tracker.udp]], { infoHashes: [infoHash] })),
+  )
+  await tracker.until(({ infoHash }) => infoHash === '20'.repeat(20))
+  for (const one of torrents) void one.stop()
+  await trackers.stop()
+  assert.equal(tracker.heard.filter(({ event }) => event === 'stopped').length, 2)
+})
+
+test('sends `stopped` to the next tracker when the joined one is unresponsive', async () => {
+  const [gone, replica] = [await fakeTracker(), await fakeTracker()]
+  const one = agent([gone.udp, replica.udp]).add(torrent([[gone.udp], [replica.udp]], { private: true }))
+  await gone.until(({ event }) => event === 'started')
+  gone.onUdp = () => null
+  await one.stop()
+  assert.deepEqual(
+    replica.heard.map(({ event }) => event),
+    ['stopped'],
+  )
+})
+
+/** Holds back the first HTTP announce with this event. Resolves to the function that lets it be processed. */
+function holdFirst(tracker: FakeTracker, event: string): Promise<() => Promise<void>> {
+  return new Promise((resolve) => {
+    tracker.onHttp = (url, response) => {
+      if (!url.includes(`event=${event}`)) return false
+      tracker.onHttp = () => false
+      resolve(async () => void response.end(await (await fetch(new URL(url, tracker.http))).bytes()))
+      return true
+    }
+  })
+}
+
+/** A round trip of another torrent: announces that were not held back have arrived when it resolves. */
+async function roundTrip(trackers: Trackers, url: string): Promise<void> {
+  const answered = Promise.withResolvers<void>()
+  trackers.add(torrent([[url]], { infoHashes: [new Uint8Array(20)], onState: answered.resolve }))
+  await answered.promise
+}
+
+const eventsOf = ({ heard }: FakeTracker, hash = HASH): string[] =>
+  heard.filter(({ infoHash }) => infoHash === hash.toHex()).map(({ event }) => event)
+
+/** Adds a torrent; `answered` resolves with the first response of a tracker. */
+function session(trackers: Trackers, url: string, more: Partial<TorrentOptions> = {}) {
+  const { promise: answered, resolve: onState } = Promise.withResolvers<void>()
+  return { its: trackers.add(torrent([[url]], { ...more, onState })), answered }
+}
+
+for (const slow of ['started', 'stopped'])
+  test(`announces keep their order across a pause when the HTTP tracker is slow with ${slow}`, async () => {
+    const tracker = await fakeTracker()
+    const trackers = agent([tracker.http])
+    const held = holdFirst(tracker, slow)
+    const first = session(trackers, tracker.http)
+    await (slow === 'started' ? held : first.answered)
+    void first.its.stop()
+    const release = await held
+    // A session that ends before it has announced sends nothing.
+    void session(trackers, tracker.http).its.stop()
+    const last = session(trackers, tracker.http)
+    await roundTrip(trackers, tracker.http)
+    await release()
+    await last.answered
+    assert.deepEqual(eventsOf(tracker), ['started', 'stopped', 'started'])
+  })
+
+test('`started` waits for the UDP retransmission of `stopped`, for each info-hash', async () => {
+  const tracker = await fakeTracker()
+  const trackers = agent([tracker.udp])
+  const hybrid = { infoHashes: [HASH, SECOND] }
+  const first = session(trackers, tracker.udp, hybrid)
+  await first.answered
+  tracker.onUdp = (bytes) => {
+    if (!Buffer.from(bytes).includes(Buffer.from(SECOND))) return undefined
+    tracker.onUdp = () => undefined
+    return null
+  }
+  await first.its.stop()
+  await session(trackers, tracker.udp, hybrid).answered
+  assert.deepEqual(eventsOf(tracker, SECOND), ['started', 'stopped', 'started'])
+})
+
+test('a `completed` that is in flight during a pause is not repeated', async () => {
+  const tracker = await fakeTracker()
+  const trackers = agent([tracker.http])
+  const first = session(trackers, tracker.http)
+  await first.answered
+  const held = holdFirst(tracker, 'completed')
+  first.its.completed()
+  const release = await held
+  void first.its.stop()
+  const second = session(trackers, tracker.http, { completed: true })
+  await release()
+  await second.answered
+  await trackers.stop()
+  assert.deepEqual(eventsOf(tracker), ['started', 'completed', 'stopped', 'started', 'stopped'])
+})
+
+test('a download that ends just before the session does sends `completed` before `stopped`', async () => {
+  const tracker = await fakeTracker()
+  const trackers = agent([tracker.udp])
+  const { its, answered } = session(trackers, tracker.udp)
+  await answered
+  its.completed()
+  await trackers.stop()
+  assert.deepEqual(eventsOf(tracker), ['started', 'completed', 'stopped'])
+})

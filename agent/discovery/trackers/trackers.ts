@@ -1,0 +1,473 @@
+// The tracker client for all torrents of this process. Each torrent announces `started`, re-announces at the
+// tracker's interval, and sends `completed` once and `stopped` when it is paused or removed. tiers.ts decides
+// when and where. WebTorrent trackers are not supported. Views and logs show only a tracker's origin, because
+// the rest of an announce URL may contain a passkey.
+
+import { Agent } from 'node:http'
+import { Agent as SecureAgent } from 'node:https'
+import type { Peer } from '@skep/wire/bittorrent/compact.ts'
+import { watchNetworkChanges } from '../network-changes.ts'
+import { hostPortOf, type Reach } from '../address-policy.ts'
+import { TrackerRecords } from '../tracker-records.ts'
+import { type AnnounceContext, announce, isUdp, trackerUrlError } from './announce.ts'
+import { type Departure, Departures } from './announce-order.ts'
+import { Hosts } from './hosts.ts'
+import { AnnouncePacer } from './pace.ts'
+import { PeerNames } from './peer-names.ts'
+import { Scrapes } from './scrapes.ts'
+import type { Signer } from './signer.ts'
+import {
+  type AnnounceStats,
+  type Event,
+  type PendingAnnounce,
+  type Reply,
+  Tiers,
+  type Tracker,
+} from './tiers.ts'
+import { openUdpTrackers } from './udp.ts'
+
+/** Timeout for one torrent's `stopped`, and for all torrents at shutdown. */
+const STOPPED_TIMEOUT_MS = 4000
+/** Maximum number of trackers tried for `stopped` within that timeout. */
+const MAX_STOPPED_ATTEMPTS = 3
+/** How long `stopped` waits for an earlier announce; longer for `completed`, which must not be repeated. */
+const IN_FLIGHT_MS = 1000
+const IN_FLIGHT_COMPLETED_MS = 2500
+/** Maximum `numwant`. */
+const MAX_NUMWANT = 200
+/** Maximum number of connections to one HTTP tracker. */
+const MAX_SOCKETS = 8
+const SOCKET_IDLE_TIMEOUT_MS = 15_000
+const MAX_EXTERNAL_ADDRESSES = 8
+/**
+ * A tracker that takes longer than this is marked unresponsive, so that other torrents do not wait for it.
+ */
+const UNRESPONSIVE_MS = 1000
+/** Maximum interval between checks of whether a torrent needs peers. */
+const MAX_SLEEP_MS = 60_000
+
+export type TrackersOptions = {
+  readonly reach: Reach
+  /**
+   * The announce `key`: 32 secret bits, constant for the life of the process, by which trackers recognize
+   * this client.
+   */
+  readonly key: number
+  /** Returns the current peer listen port. */
+  port(): number
+  readonly userAgent: string
+  /** Signs announces with a client key. Null disables signing. */
+  readonly signer?: Signer | null
+  /** DNS servers as `ADDRESS:PORT`. The default is the system's servers. */
+  readonly nameServers?: readonly string[]
+}
+
+export type TorrentOptions = {
+  /** The 20-byte peer ID used in handshakes. */
+  readonly peerId: Uint8Array
+  /** 20 bytes each (see wire/bittorrent/metainfo.ts). A hybrid torrent has two. */
+  readonly infoHashes: readonly Uint8Array[]
+  /** The torrent's own tracker tiers (BEP 12). A tier is used only if the earlier ones fail. */
+  readonly tiers: readonly (readonly string[])[]
+  /** Additional tiers, announced to independently of the torrent's own. */
+  readonly beside?: readonly (readonly string[])[]
+  /** True for a private torrent (BEP 27), which uses one tracker at a time. */
+  readonly private: boolean
+  /** An earlier session finished the download, and no tracker has acknowledged `completed` yet. */
+  readonly completed?: boolean
+  /** A tracker acknowledged `completed`. May be called after `stop`, which waits for it. Must not reject. */
+  onCompletedAcknowledged?(): Promise<void>
+  facts(): AnnounceStats
+  onPeers(peers: readonly Peer[]): void
+  /** Called when the result of `view` has changed. */
+  onState?(): void
+}
+
+export type TrackerView = {
+  /** Protocol, host and port, without path or query. */
+  readonly tracker: string
+  readonly tier: number
+  readonly state: Tracker['state']
+  /** The tracker's warning or failure message, or empty. This is untrusted text. */
+  readonly message: string
+  /** The `ADDRESS:PORT` of the last successful response, or empty if there was none. */
+  readonly answeredBy: string
+  readonly seeders: number
+  readonly leechers: number
+  /** Milliseconds until the next announce, or null if unknown. */
+  readonly nextMs: number | null
+}
+
+export type TorrentTrackers = {
+  /** Reports that the download just finished. Not for a torrent that was found complete. */
+  completed(): void
+  /**
+   * Replaces the trackers. Existing ones keep their schedule, except those in the third argument that have
+   * never succeeded.
+   */
+  setTiers(tiers: Urls, beside?: Urls, reset?: readonly string[]): void
+  /** True if there is no tracker, or they fail or return no peers, so that other peer sources are needed. */
+  failing(): boolean
+  view(): TrackerView[]
+  /** Ends the session. Resolves when each tracker has responded to `stopped` or timed out. */
+  stop(): Promise<void>
+}
+
+/** Announce URLs grouped by tier. */
+type Urls = readonly (readonly string[])[]
+
+export type Trackers = {
+  /** Exempts tracker URLs that the user configured from the SSRF policy. */
+  name(urls: readonly string[]): void
+  add(torrent: TorrentOptions): TorrentTrackers
+  /** Scrapes the swarm of a paused torrent from one of these trackers. Returns a function that stops it. */
+  watch(infoHash: Uint8Array, urls: readonly string[], onView: (view: TrackerView) => void): () => void
+  /** Returns our external addresses as reported by trackers (BEP 24), newest last. */
+  externalAddresses(): readonly string[]
+  /** Sends `stopped` for every torrent and shuts down. Takes at most a few seconds. */
+  stop(): Promise<void>
+}
+
+export function openTrackers(options: TrackersOptions): Trackers {
+  const agentOptions = { keepAlive: true, maxSockets: MAX_SOCKETS, timeout: SOCKET_IDLE_TIMEOUT_MS }
+  const agents = { 'http:': new Agent(agentOptions), 'https:': new SecureAgent(agentOptions) }
+  const hosts = new Hosts()
+  const records = new TrackerRecords(options.nameServers)
+  const udp = openUdpTrackers(hosts)
+  const clock = { now: () => performance.now(), after: (ms: number, run: () => void) => setTimeout(run, ms) }
+  const external = new Set<string>()
+  const shared: Shared = {
+    ...{
+      ways: { signer: null, ...options, udp, agents, hosts, records, peerNames: new PeerNames() },
+      port: options.port,
+      pace: new AnnouncePacer(clock),
+    },
+    departures: new Departures(),
+    onExternalAddress(address) {
+      external.delete(address)
+      external.add(address)
+      if (external.size > MAX_EXTERNAL_ADDRESSES) external.delete(external.values().next().value!)
+    },
+  }
+  const torrents = new Set<Torrent>()
+  const scrapes = new Scrapes(shared.ways)
+  const stopWatchingNetwork = watchNetworkChanges(() => {
+    for (const torrent of torrents) torrent.again()
+  })
+  return {
+    name: options.reach.name,
+    add(torrent) {
+      const added = new Torrent(shared, torrent, () => torrents.delete(added))
+      torrents.add(added)
+      return added
+    },
+    watch: (infoHash, urls, onView) =>
+      scrapes.follow(infoHash, urls, (url, counts) =>
+        onView({
+          ...{
+            tracker: trackerOrigin(url),
+            tier: 0,
+            state: 'working',
+            message: '',
+            answeredBy: '',
+            nextMs: null,
+          },
+          ...counts,
+        }),
+      ),
+    externalAddresses: () => [...external],
+    async stop() {
+      scrapes.stop()
+      stopWatchingNetwork()
+      await within(STOPPED_TIMEOUT_MS, Promise.all([...torrents].map((torrent) => torrent.stopForExit())))
+      for (const torrent of torrents) torrent.abort()
+      udp.close()
+      records.stop()
+      for (const agent of Object.values(agents)) agent.destroy()
+    },
+  }
+}
+
+type Shared = {
+  readonly ways: AnnounceContext
+  readonly pace: AnnouncePacer
+  readonly departures: Departures
+  port(): number
+  onExternalAddress(address: string): void
+}
+
+/** One announce to one tracker. It consists of a request for each info-hash and address family. */
+type Exchange = {
+  readonly url: string
+  readonly event: Event
+  readonly reply: Promise<Reply>
+  /** Resolves when none of its requests is in flight or will be retransmitted. */
+  readonly settled: Promise<unknown>
+  abort(): void
+}
+
+class Torrent implements TorrentTrackers {
+  private readonly shared: Shared
+  private readonly options: TorrentOptions
+  /** The torrent's own tiers and the additional ones. The two lists are announced to independently. */
+  private readonly lists: readonly Tiers[]
+  private readonly onClosed: () => void
+  private readonly trackerIds = new Map<string, Map<string, string>>()
+  private timer: NodeJS.Timeout | undefined
+  /** `superseded`: it is leaving, and a later session of the torrent has begun. */
+  private phase: 'running' | 'leaving' | 'superseded' | 'aborted' = 'running'
+  private leaving: Promise<void> | null = null
+  private readonly exiting = Promise.withResolvers<void>()
+  private readonly inFlight = new Set<Exchange>()
+  /** The latest announce to each tracker URL. */
+  private readonly latest = new Map<string, Pick<Exchange, 'event' | 'reply'>>()
+  /** The tracker URLs that acknowledged `completed`. */
+  private readonly acknowledged: Set<string>
+
+  constructor(shared: Shared, options: TorrentOptions, onClosed: () => void) {
+    this.shared = shared
+    this.options = options
+    this.onClosed = onClosed
+    const { hosts } = shared.ways
+    const known = {
+      same: (a: string, b: string) => {
+        const [first, second] = [hostPortOf(a), hostPortOf(b)]
+        return first !== null && second !== null && hosts.same(first.host, second.host)
+      },
+      silent: (url: string) => hosts.isSilent(trackerOrigin(url)),
+    }
+    this.lists = [0, 1].map(() => new Tiers(options.private, Math.random, known))
+    const earlier = shared.departures.of(options.infoHashes)
+    for (const departure of earlier) departure.supersede()
+    // The previous session's `completed` may still be in flight.
+    this.acknowledged = (options.completed ? earlier.at(-1)?.acknowledged : undefined) ?? new Set()
+    if (options.completed) for (const tiers of this.lists) tiers.completed()
+    this.setTiers(options.tiers, options.beside)
+  }
+
+  completed(): void {
+    for (const tiers of this.lists) tiers.completed()
+    this.tick()
+  }
+
+  /** Re-announces as soon as the trackers allow, after a suspend or address change. */
+  again(): void {
+    for (const tiers of this.lists) tiers.again(performance.now())
+    this.tick()
+  }
+
+  stop(): Promise<void> {
+    this.leaving ??= this.leave()
+    return this.leaving
+  }
+
+  /** Like `stop`, but `stopped` waits only briefly for earlier announces. */
+  stopForExit(): Promise<void> {
+    this.exiting.resolve()
+    return this.stop()
+  }
+
+  /** Cancels all requests and sends no further ones. */
+  abort(): void {
+    this.phase = 'aborted'
+    for (const exchange of this.inFlight) exchange.abort()
+  }
+
+  /** Sends `stopped` to each tracker that may know this peer, and holds back later sessions meanwhile. */
+  private async leave(): Promise<void> {
+    clearTimeout(this.timer)
+    this.phase = 'leaving'
+    // The caller may discard the torrent's state as soon as this returns.
+    const facts = this.options.facts()
+    const stops = this.lists.flatMap((tiers) => {
+      const all = tiers.trackers.filter(({ state }) => state !== 'unusable').map(({ url }) => url)
+      const contacted = tiers.leave().filter(({ url }) => this.latest.has(url))
+      return contacted.map((tracker) => ({ tracker, done: this.announceStopped(tracker, all, facts) }))
+    })
+    // Any other tracker may be a replica with the same swarm, so all of them wait for a short time.
+    const grace = Promise.all(
+      stops.map(({ tracker, done }) => within(tracker.joined ? STOPPED_TIMEOUT_MS : UNRESPONSIVE_MS, done)),
+    )
+    const departure: Departure = {
+      acknowledged: this.acknowledged,
+      supersede: () => {
+        if (this.phase === 'leaving') this.phase = 'superseded'
+      },
+      cleared: async (url) => {
+        const isSame = (other: { readonly url: string }): boolean =>
+          trackerOrigin(other.url) === trackerOrigin(url)
+        await Promise.all([grace, ...stops.filter(({ tracker }) => isSame(tracker)).map(({ done }) => done)])
+        await Promise.all([...this.inFlight].filter(isSame).map(({ settled }) => settled))
+      },
+    }
+    const remove = this.shared.departures.add(this.options.infoHashes, departure)
+    for (const exchange of this.inFlight)
+      if (!stops.some(({ tracker }) => tracker.url === exchange.url)) exchange.abort()
+    await Promise.all(stops.map(({ done }) => done))
+    void Promise.all([...this.inFlight].map(({ settled }) => settled))
+      .then(remove)
+      .then(this.onClosed)
+  }
+
+  /**
+   * Sends a pending `completed`, then `stopped`. If the tracker does not respond, `stopped` goes to the next
+   * of `others`: that may be a replica of the same tracker, and any other tracker ignores it.
+   */
+  private async announceStopped(
+    { url, owed }: Tracker,
+    others: readonly string[],
+    facts: AnnounceStats,
+  ): Promise<void> {
+    const isSettled = await this.drain(url)
+    const { event, reply } = this.latest.get(url)!
+    const isUnsent = owed && event !== 'completed' && !this.acknowledged.has(url)
+    if (isUnsent && isSettled && (await reply).kind === 'answered' && this.phase !== 'aborted') {
+      this.send(url, 'completed', facts)
+      await this.drain(url)
+    }
+    const urls = [...new Set([url, ...others])].slice(0, MAX_STOPPED_ATTEMPTS)
+    const timeoutMs = Math.ceil(STOPPED_TIMEOUT_MS / urls.length)
+    for (const next of urls) {
+      await new Promise<void>((go) => this.shared.pace.take(trackerOrigin(next), 'leaving', go))
+      // A later session may have announced to the other trackers by now.
+      if (this.phase === 'aborted' || (this.phase === 'superseded' && next !== url)) return
+      const stopped = this.send(next, 'stopped', facts)
+      if (isUdp(next)) void within(timeoutMs, stopped.settled).then(stopped.abort)
+      if (((await within(timeoutMs, stopped.reply))?.kind ?? 'silent') !== 'silent') return
+    }
+  }
+
+  /**
+   * Waits for the announces in flight to a tracker; returns whether all have ended. UDP requests are
+   * cancelled after a short time. Cancelling an HTTP request would not keep the tracker from processing it
+   * later, so it is awaited until it times out, unless the process is exiting.
+   */
+  private async drain(url: string): Promise<boolean> {
+    const pending = (): Exchange[] => [...this.inFlight].filter((exchange) => exchange.url === url)
+    await Promise.all(
+      pending().map(async ({ event, settled, abort }) => {
+        if (!isUdp(url)) await Promise.race([settled, this.exiting.promise])
+        await within(event === 'completed' ? IN_FLIGHT_COMPLETED_MS : IN_FLIGHT_MS, settled)
+        if (!isUdp(url)) return
+        abort()
+        await settled
+      }),
+    )
+    return pending().length === 0
+  }
+
+  setTiers(tiers: Urls, beside: Urls = [], reset: readonly string[] = []): void {
+    const own = new Set(tiers.flat())
+    this.lists[0]!.set(tiers, trackerUrlError, reset)
+    this.lists[1]!.set(
+      beside.map((urls) => urls.filter((url) => !own.has(url))),
+      trackerUrlError,
+      reset,
+    )
+    this.tick()
+  }
+
+  failing(): boolean {
+    const used = this.lists.filter(({ trackers }) => trackers.length > 0)
+    return used.length === 0 || used.some((tiers) => tiers.failing(this.options.facts()))
+  }
+
+  view(): TrackerView[] {
+    const nowMs = performance.now()
+    const [own, beside] = this.lists as [Tiers, Tiers]
+    const besideFrom = Math.max(-1, ...own.trackers.map(({ tier }) => tier)) + 1
+    return [...own.trackers, ...beside.trackers].map((tracker, i) => {
+      const { url, tier, state, message, answeredBy, seeders, leechers, dueMs } = tracker
+      return {
+        ...{ tracker: trackerOrigin(url), tier: i < own.trackers.length ? tier : besideFrom + tier },
+        ...{ state, message, answeredBy, seeders, leechers },
+        nextMs:
+          state === 'working' || (state === 'failing' && dueMs < 1e15) ? Math.max(0, dueMs - nowMs) : null,
+      }
+    })
+  }
+
+  /** Sends the announces that are due and schedules the next call. */
+  private tick(): void {
+    if (this.phase !== 'running') return
+    const nowMs = performance.now()
+    const facts = this.options.facts()
+    for (const tiers of this.lists)
+      for (const ask of tiers.due(nowMs, facts))
+        this.shared.pace.take(trackerOrigin(ask.tracker.url), facts.left > 0 ? 'leecher' : 'seeder', () => {
+          if (this.phase === 'running') void this.ask(tiers, ask)
+        })
+    // An announce that was sent synchronously has re-entered this method and set a timer.
+    clearTimeout(this.timer)
+    const nextMs = Math.min(...this.lists.map((tiers) => tiers.nextMs(nowMs, facts)))
+    // Align idle checks to whole seconds, so that 1,000 torrents wake the process at most once per second.
+    const idleCheckMs = MAX_SLEEP_MS - (nowMs % 1000)
+    this.timer = setTimeout(() => this.tick(), Math.max(1, Math.min(idleCheckMs, nextMs - nowMs)))
+  }
+
+  private async ask(tiers: Tiers, ask: PendingAnnounce): Promise<void> {
+    const { url, joined } = ask.tracker
+    tiers.asked(ask.tracker, performance.now())
+    this.tick()
+    for (const departure of this.shared.departures.of(this.options.infoHashes)) await departure.cleared(url)
+    if (this.phase !== 'running') return
+    const isRepeat = ask.event === 'completed' && this.acknowledged.has(url)
+    const event = !isRepeat ? ask.event : joined ? '' : 'started'
+    const reply = await this.send(url, event, this.options.facts()).reply
+    if (this.phase !== 'running') return
+    tiers.heard(ask, reply, performance.now(), this.options.facts())
+    this.options.onState?.()
+    this.tick()
+  }
+
+  private send(url: string, event: Event, facts: AnnounceStats): Exchange {
+    const { ways, port, onExternalAddress } = this.shared
+    const { infoHashes, peerId, onPeers, onCompletedAcknowledged } = this.options
+    let trackerIds = this.trackerIds.get(url)
+    if (trackerIds === undefined) this.trackerIds.set(url, (trackerIds = new Map()))
+    const slowTimer = setTimeout(() => ways.hosts.setSilent(trackerOrigin(url), true), UNRESPONSIVE_MS)
+    const cancel = new AbortController()
+    const requests: Promise<unknown>[] = []
+    const reply = announce(ways, {
+      url,
+      infoHashes,
+      peerId,
+      port: port(),
+      event,
+      facts,
+      signal: cancel.signal,
+      trackerIds,
+      private: this.options.private,
+      numwant: event === 'stopped' ? 0 : Math.min(MAX_NUMWANT, facts.wanted),
+      onPeers: (peers) => this.phase === 'running' && onPeers(peers),
+      onExternalAddress,
+      onRequest: (request) => requests.push(request),
+    })
+    const settled = reply.then(async ({ kind }) => {
+      clearTimeout(slowTimer)
+      if (!cancel.signal.aborted) ways.hosts.setSilent(trackerOrigin(url), kind === 'silent')
+      if (event === 'completed' && kind === 'answered') {
+        this.acknowledged.add(url)
+        await onCompletedAcknowledged?.()
+      }
+      await Promise.all(requests)
+      this.inFlight.delete(exchange)
+    })
+    const exchange: Exchange = { url, event, reply, settled, abort: () => cancel.abort() }
+    this.inFlight.add(exchange)
+    this.latest.set(url, { event, reply })
+    return exchange
+  }
+}
+
+/** Resolves to the promise's value, or to undefined after `ms` milliseconds. */
+function within<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {
+  const timeout = Promise.withResolvers<undefined>()
+  const timer = setTimeout(() => timeout.resolve(undefined), ms)
+  return Promise.race([promise, timeout.promise]).finally(() => clearTimeout(timer))
+}
+
+const trackerOrigin = (url: string): string => {
+  const parsed = URL.parse(url)
+  return parsed === null ? 'no URL' : `${parsed.protocol}//${parsed.host}`
+}

@@ -1,0 +1,177 @@
+// Tests UDP tracker requests and retransmissions under packet loss, with data-driven and randomized cases.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { type Case, integerOption, runCases } from '@skep/testing/datadriven.ts'
+import { VirtualClock } from '@skep/testing/sim/clock.ts'
+import { Random } from '@skep/testing/sim/random.ts'
+import { decodeRequest, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
+import { Hosts } from './hosts.ts'
+import { type Endpoint, type Outcome, UdpRequests } from './udp-requests.ts'
+
+type Server = {
+  /** Number of upcoming datagrams to drop. */
+  lost: number
+  roundMs: number
+  /** The only connection ID that the server issues and accepts. */
+  id: bigint
+  /** If not empty, the server responds to requests with this error. */
+  error: string
+  unreachable: boolean
+}
+
+class World {
+  readonly clock = new VirtualClock()
+  readonly lines: string[] = []
+  readonly servers = new Map<string, Server>()
+  readonly hosts = new Hosts()
+  readonly requests: UdpRequests
+  private generation = 0
+  private requestCount = 0
+
+  constructor(random = new Random(1)) {
+    this.requests = new UdpRequests(
+      (to, bytes) => this.sent(to, bytes),
+      () => random.word(),
+      this.hosts,
+    )
+  }
+
+  say(text: string): void {
+    this.lines.push(`${(this.clock.now() / 1000).toFixed(2).padStart(7)}  ${text}`)
+  }
+
+  server(address: string): Server {
+    const known = this.servers.get(address)
+    if (known !== undefined) return known
+    const created: Server = { lost: 0, roundMs: 50, id: 7n, error: '', unreachable: false }
+    this.servers.set(address, created)
+    return created
+  }
+
+  ask(addresses: readonly string[], done: (outcome: Outcome) => void = () => {}): () => void {
+    const name = `#${++this.requestCount}`
+    const cancel = this.requests.ask(this.clock.now(), {
+      endpoints: addresses.map((address) => ({ address, port: 6969 })),
+      make: (connectionId, transactionId) => ({
+        ...{ kind: 'scrape', connectionId, transactionId, infoHashes: [new Uint8Array(20)] },
+      }),
+      done: (outcome) => {
+        const from = 'from' in outcome ? ` by ${outcome.from.address}` : ''
+        this.say(`${name} ${outcome.kind}${from}${outcome.kind === 'error' ? `: ${outcome.message}` : ''}`)
+        done(outcome)
+      },
+    })
+    this.tick()
+    return cancel
+  }
+
+  /** Delivers a datagram from the given endpoint. */
+  hear(bytes: Uint8Array, from: Endpoint): void {
+    this.requests.heard(this.clock.now(), from, bytes)
+    this.tick()
+  }
+
+  private sent(to: Endpoint, bytes: Uint8Array): void {
+    const server = this.server(to.address)
+    const request = decodeRequest(bytes)
+    if (request.kind === 'refused') throw new Error(request.reason)
+    const { kind, transactionId } = request
+    this.say(`${kind === 'connect' ? 'connect' : `request with ID ${request.connectionId}`} to ${to.address}`)
+    if (server.unreachable) {
+      this.clock.after(0, () => {
+        this.requests.unreachable(this.clock.now(), to)
+        this.tick()
+      })
+      return
+    }
+    if (server.lost > 0) server.lost--
+    else if (kind === 'connect' || request.connectionId === server.id) {
+      const counts = [{ seeders: 1, completed: 2, leechers: 3 }]
+      const response =
+        kind === 'connect'
+          ? encodeUdpResponse({ kind, transactionId, connectionId: server.id }, 4)
+          : server.error !== ''
+            ? encodeUdpResponse({ kind: 'error', transactionId, message: server.error }, 4)
+            : encodeUdpResponse({ kind: 'scrape', transactionId, counts }, 4)
+      this.clock.after(server.roundMs, () => this.hear(response, to))
+    }
+  }
+
+  private tick(): void {
+    const generation = ++this.generation
+    const next = this.requests.tick(this.clock.now())
+    if (next < Number.POSITIVE_INFINITY)
+      this.clock.after(next - this.clock.now(), () => generation === this.generation && this.tick())
+  }
+
+  pass(ms: number): void {
+    const end = this.clock.now() + ms
+    this.clock.after(ms, () => {})
+    while (this.clock.next() <= end) this.clock.step()
+  }
+}
+
+test('sends requests, retransmits them and fails over to other replicas', async () => {
+  let world = new World()
+  const commands: Record<string, (c: Case) => void> = {
+    world() {
+      world = new World()
+    },
+    server(c) {
+      const server = world.server(c.words[0]!)
+      server.lost = integerOption(c, 'lost', c.words.includes('silent') ? 1e9 : 0)
+      server.roundMs = integerOption(c, 'round', server.roundMs)
+      server.id = BigInt(integerOption(c, 'id', Number(server.id)))
+      server.error = c.options.get('error') ?? ''
+      server.unreachable = c.words.includes('unreachable')
+    },
+    ask: (c) => void world.ask(c.words),
+    same: (c) => world.say(String(world.hosts.same(c.words[0]!, c.words[1]!))),
+    pass: (c) => world.pass(Number(c.words[0]) * 1000),
+  }
+  await runCases(new URL('testdata/udp-requests.txt', import.meta.url), (c) => {
+    commands[c.command]!(c)
+    return world.lines.splice(0).join('\n')
+  })
+})
+
+/** Sends random requests to unreliable servers, mixed with garbage responses. */
+function randomTraffic(seed: number): void {
+  const random = new Random(seed)
+  const world = new World(random.fork())
+  const addresses = ['1.0.0.1', '1.0.0.2', '1.0.0.3', '1.0.0.4']
+  const ends: number[] = []
+  let requestCount = 0
+  for (let i = 0; i < 100; i++) {
+    const server = world.server(random.pick(addresses))
+    Object.assign(server, {
+      lost: random.chance(0.3) ? random.below(20) : 0,
+      roundMs: random.pick([1, 50, 400, 9000]),
+      id: BigInt(random.below(3)),
+      error: random.chance(0.1) ? 'no' : '',
+      unreachable: random.chance(0.1),
+    })
+    const own = requestCount++
+    const cancel = world.ask(random.shuffle([...addresses]).slice(0, random.between(1, 4)), () => {
+      ends[own] = (ends[own] ?? 0) + 1
+    })
+    if (random.chance(0.1) && ends[own] === undefined) {
+      cancel()
+      ends[own] = 1
+    }
+    world.hear(random.bytes(random.below(40)), { address: random.pick(addresses), port: 6969 })
+    world.pass(random.exponential(random.pick([10, 10_000])))
+  }
+  world.pass(46_000)
+  assert.deepEqual(ends, new Array(requestCount).fill(1), `seed ${seed}: each request ends once`)
+  assert.equal(
+    world.requests.tick(world.clock.now()),
+    Number.POSITIVE_INFINITY,
+    `seed ${seed}: nothing is left`,
+  )
+}
+
+test('every request completes exactly once within 45 s despite packet loss and garbage responses', () => {
+  for (let seed = 1; seed <= 60; seed++) randomTraffic(seed)
+})

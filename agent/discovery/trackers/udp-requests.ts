@@ -1,0 +1,299 @@
+// State machine for UDP tracker requests (BEP 15), without sockets. It schedules transmissions and matches
+// responses to requests.
+//
+// A request has one or more endpoints that serve the same swarms. If one is slow, the next is tried long
+// before BEP 15 allows a retransmission, and the first response wins. Connection IDs are cached for a minute
+// and shared by all requests. Malformed datagrams and responses from unexpected sources are ignored.
+
+import { scopeOf } from '@skep/wire/net/scope.ts'
+import type { Request, UdpAnnounceResponse, UdpScrapeResponse } from '@skep/wire/tracker/udp-tracker.ts'
+import { decodeUdpResponse, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
+import type { Hosts } from './hosts.ts'
+
+/** The n-th retransmission waits this times 2^n (BEP 15). */
+const RETRANSMIT_MS = 15_000
+/** Request timeout. It allows two datagrams per endpoint, and the caller retries later. */
+const REQUEST_TIMEOUT_MS = 45_000
+/** BEP 15: a client may use a connection ID for a minute. */
+const CONNECTION_ID_TTL_MS = 60_000
+/**
+ * Timeout for a request with a cached connection ID, after which the client reconnects. The ID may be invalid
+ * after a tracker restart or a change of our address.
+ */
+const CACHED_ID_TIMEOUT_MS = 2000
+/**
+ * The next endpoint is tried after this many round-trip times of the previous one, within the bounds below.
+ */
+const FAILOVER_RTTS = 4
+const MIN_FAILOVER_MS = 300
+const MAX_FAILOVER_MS = 1000
+/** An unresponsive endpoint is tried last for this long. */
+const PENALTY_MS = 600_000
+/** Maximum number of endpoints remembered. */
+const MAX_SERVERS = 4096
+
+const NEVER = Number.POSITIVE_INFINITY
+const LONG_AGO = Number.NEGATIVE_INFINITY
+
+export type Endpoint = { readonly address: string; readonly port: number }
+
+export type Outcome =
+  | {
+      readonly kind: 'answered'
+      readonly answer: UdpAnnounceResponse | UdpScrapeResponse
+      readonly from: Endpoint
+    }
+  | { readonly kind: 'error'; readonly message: string; readonly from: Endpoint }
+  | { readonly kind: 'silent' | 'unreachable' }
+
+export type UdpRequestSpec = {
+  /** At least one endpoint, without duplicates, with addresses in the OS's canonical form. */
+  readonly endpoints: readonly Endpoint[]
+  make(connectionId: bigint, transactionId: number): Request
+  /** Called once, unless the request was cancelled. */
+  done(outcome: Outcome): void
+}
+
+/** `sent` is the number of transmissions. */
+type Sent = { transaction: number; sentMs: number; dueMs: number; sent: number }
+
+type Server = Endpoint & {
+  /** A group answers from wherever its leader is (docs/operations/lan-discovery.md). */
+  readonly group: boolean
+  id: bigint
+  idUntilMs: number
+  roundMs: number
+  /** Time when the endpoint was last found unresponsive. */
+  silentMs: number
+  connect: Sent | null
+  /** Attempts that are waiting for a connection ID. */
+  readonly waiting: Set<Attempt>
+}
+
+type Attempt = Sent & {
+  readonly request: Pending
+  readonly server: Server
+  /** True if the attempt uses a cached connection ID. */
+  kept: boolean
+}
+
+type Pending = {
+  readonly asking: UdpRequestSpec
+  /** Endpoints not yet tried, in order. */
+  readonly servers: Server[]
+  readonly attempts: Set<Attempt>
+  readonly untilMs: number
+  /** Time to try the next endpoint, or `NEVER` if none is left. */
+  nextMs: number
+}
+
+export class UdpRequests {
+  private readonly servers = new Map<string, Server>()
+  private readonly connecting = new Set<Server>()
+  private readonly pending = new Set<Pending>()
+  private readonly transactions = new Map<number, Attempt | Server>()
+  private readonly send: (to: Endpoint, bytes: Uint8Array) => void
+  private readonly random32: () => number
+  private readonly hosts: Hosts
+  /** Maps a connection ID to the address that last issued it. */
+  private readonly ids = new Map<bigint, string>()
+
+  /** `random32` returns an unpredictable 32-bit number. */
+  constructor(send: (to: Endpoint, bytes: Uint8Array) => void, random32: () => number, hosts: Hosts) {
+    this.send = send
+    this.random32 = random32
+    this.hosts = hosts
+  }
+
+  /** Starts a request. Returns a function that cancels it. */
+  ask(nowMs: number, asking: UdpRequestSpec): () => void {
+    const penalty = ({ silentMs }: Server): number => (nowMs - silentMs < PENALTY_MS ? silentMs : LONG_AGO)
+    const servers = asking.endpoints.map((endpoint) => this.serverOf(endpoint))
+    const request: Pending = {
+      asking,
+      servers: servers.toSorted((a, b) => (penalty(a) === penalty(b) ? 0 : penalty(a) - penalty(b))),
+      ...{ attempts: new Set(), untilMs: nowMs + REQUEST_TIMEOUT_MS, nextMs: nowMs },
+    }
+    this.pending.add(request)
+    this.tryNextEndpoint(request, nowMs)
+    return () => this.forget(request)
+  }
+
+  /** Handles an incoming datagram. It is ignored unless it matches a pending transaction. */
+  heard(nowMs: number, from: Endpoint, bytes: Uint8Array): void {
+    const answer = decodeUdpResponse(bytes, from.address.includes(':') ? 6 : 4, true)
+    if (answer.kind === 'refused') return
+    const owner = this.transactions.get(answer.transactionId)
+    if (owner === undefined) return
+    const attempt = 'server' in owner ? owner : null
+    const server = attempt?.server ?? (owner as Server)
+    if (server.port !== from.port || (server.address !== from.address && !server.group)) return
+    if (attempt === null) {
+      if (answer.kind === 'connect') this.connected(server, answer.connectionId, nowMs)
+      else if (answer.kind === 'error')
+        for (const { request } of [...server.waiting])
+          this.finish(request, { kind: 'error', message: answer.message, from })
+    } else if (answer.kind === 'error' && attempt.kept && /connection/i.test(answer.message))
+      this.renewConnectionId(attempt, nowMs)
+    else if (answer.kind === 'error')
+      this.finish(attempt.request, { kind: 'error', message: answer.message, from })
+    else if (answer.kind !== 'connect') {
+      if (attempt.sent <= 1) server.roundMs = nowMs - attempt.sentMs
+      server.silentMs = LONG_AGO
+      const { attempts } = attempt.request
+      for (const other of attempts) if (other !== attempt) other.server.silentMs = nowMs
+      this.finish(attempt.request, { kind: 'answered', answer, from })
+    }
+  }
+
+  /** Handles a send error for the given endpoint. */
+  unreachable(nowMs: number, to: Endpoint): void {
+    const server = this.servers.get(keyOf(to))
+    if (server === undefined) return
+    server.silentMs = nowMs
+    for (const request of [...this.pending])
+      for (const attempt of request.attempts) {
+        if (attempt.server !== server) continue
+        this.drop(attempt)
+        if (request.servers.length > 0) this.tryNextEndpoint(request, nowMs)
+        else if (request.attempts.size === 0) this.finish(request, { kind: 'unreachable' })
+      }
+  }
+
+  /** Processes due retransmissions and timeouts. Returns the time of the next one. */
+  tick(nowMs: number): number {
+    let next = NEVER
+    for (const request of [...this.pending]) {
+      if (request.untilMs <= nowMs) {
+        for (const { server } of request.attempts) server.silentMs = nowMs
+        this.finish(request, { kind: 'silent' })
+        continue
+      }
+      for (const attempt of request.attempts) {
+        if (attempt.dueMs > nowMs) continue
+        if (attempt.kept || attempt.server.idUntilMs <= nowMs) this.renewConnectionId(attempt, nowMs)
+        else this.sendRequest(attempt, nowMs)
+      }
+      if (request.nextMs <= nowMs) this.tryNextEndpoint(request, nowMs)
+      next = Math.min(next, request.untilMs, request.nextMs)
+      for (const { dueMs } of request.attempts) next = Math.min(next, dueMs)
+    }
+    for (const server of this.connecting) {
+      if (server.connect!.dueMs <= nowMs) this.sendConnect(server, nowMs)
+      next = Math.min(next, server.connect!.dueMs)
+    }
+    return next
+  }
+
+  private serverOf({ address, port }: Endpoint): Server {
+    const key = keyOf({ address, port })
+    const known = this.servers.get(key)
+    if (known !== undefined) return known
+    const server: Server = {
+      ...{ address, port, group: scopeOf(address) === 'multicast', id: 0n, idUntilMs: LONG_AGO },
+      ...{ roundMs: NEVER, silentMs: LONG_AGO, connect: null, waiting: new Set() },
+    }
+    this.servers.set(key, server)
+    // Pending requests hold their own references, so eviction loses only cached state.
+    if (this.servers.size > MAX_SERVERS) this.servers.delete(this.servers.keys().next().value!)
+    return server
+  }
+
+  private tryNextEndpoint(request: Pending, nowMs: number): void {
+    const server = request.servers.shift()!
+    const waitMs = Math.min(MAX_FAILOVER_MS, Math.max(MIN_FAILOVER_MS, server.roundMs * FAILOVER_RTTS))
+    request.nextMs = request.servers.length > 0 ? nowMs + waitMs : NEVER
+    const attempt: Attempt = {
+      ...{ request, server, transaction: -1, sentMs: nowMs, dueMs: NEVER, sent: 0 },
+      kept: server.idUntilMs > nowMs,
+    }
+    attempt.transaction = this.transactionOf(attempt)
+    request.attempts.add(attempt)
+    if (attempt.kept) this.sendRequest(attempt, nowMs)
+    else this.waitForId(attempt, nowMs)
+  }
+
+  /** Retransmissions reuse the transaction ID, so a late response to an earlier one still counts. */
+  private sendRequest(attempt: Attempt, nowMs: number): void {
+    const { server, request, transaction } = attempt
+    attempt.sentMs = nowMs
+    attempt.dueMs = nowMs + (attempt.kept ? CACHED_ID_TIMEOUT_MS : RETRANSMIT_MS * 2 ** attempt.sent++)
+    this.send(server, encodeRequest(request.asking.make(server.id, transaction)))
+  }
+
+  private waitForId(attempt: Attempt, nowMs: number): void {
+    const { server } = attempt
+    attempt.dueMs = NEVER
+    server.waiting.add(attempt)
+    if (server.connect !== null) return
+    server.connect = { transaction: this.transactionOf(server), sentMs: nowMs, dueMs: nowMs, sent: 0 }
+    this.connecting.add(server)
+    this.sendConnect(server, nowMs)
+  }
+
+  private sendConnect(server: Server, nowMs: number): void {
+    const connect = server.connect!
+    connect.sentMs = nowMs
+    connect.dueMs = nowMs + RETRANSMIT_MS * 2 ** connect.sent++
+    this.send(server, encodeRequest({ kind: 'connect', transactionId: connect.transaction }))
+  }
+
+  private connected(server: Server, id: bigint, nowMs: number): void {
+    const { sentMs, sent } = server.connect!
+    if (sent === 1) server.roundMs = nowMs - sentMs
+    // Two addresses that issue the same connection ID share a secret, so they are replicas of one cluster.
+    const other = this.ids.get(id)
+    if (other === undefined && this.ids.size === MAX_SERVERS) this.ids.clear()
+    if (other !== undefined) this.hosts.join(server.address, other)
+    this.ids.set(id, server.address)
+    server.id = id
+    server.idUntilMs = nowMs + CONNECTION_ID_TTL_MS
+    const waiting = [...server.waiting]
+    this.disconnect(server)
+    for (const attempt of waiting) this.sendRequest(attempt, nowMs)
+  }
+
+  /** Retries an attempt whose connection ID may be invalid or has expired. */
+  private renewConnectionId(attempt: Attempt, nowMs: number): void {
+    const { server } = attempt
+    attempt.kept = false
+    // Keep the cached ID if another request obtained it after this attempt was sent.
+    if (server.idUntilMs - CONNECTION_ID_TTL_MS <= attempt.sentMs) server.idUntilMs = LONG_AGO
+    if (server.idUntilMs > nowMs) this.sendRequest(attempt, nowMs)
+    else this.waitForId(attempt, nowMs)
+  }
+
+  private finish(request: Pending, outcome: Outcome): void {
+    if (!this.pending.has(request)) return
+    this.forget(request)
+    request.asking.done(outcome)
+  }
+
+  private forget(request: Pending): void {
+    this.pending.delete(request)
+    for (const attempt of request.attempts) this.drop(attempt)
+  }
+
+  private drop(attempt: Attempt): void {
+    attempt.request.attempts.delete(attempt)
+    this.transactions.delete(attempt.transaction)
+    attempt.server.waiting.delete(attempt)
+    if (attempt.server.waiting.size === 0) this.disconnect(attempt.server)
+  }
+
+  private disconnect(server: Server): void {
+    if (server.connect !== null) this.transactions.delete(server.connect.transaction)
+    server.connect = null
+    this.connecting.delete(server)
+    server.waiting.clear()
+  }
+
+  private transactionOf(owner: Attempt | Server): number {
+    let transaction = this.random32()
+    while (this.transactions.has(transaction)) transaction = (transaction + 1) >>> 0
+    this.transactions.set(transaction, owner)
+    return transaction
+  }
+}
+
+const keyOf = ({ address, port }: Endpoint): string => `${address} ${port}`

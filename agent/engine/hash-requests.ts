@@ -1,0 +1,193 @@
+// Exchanges Merkle hashes with peers (BEP 52). It requests missing piece layers from several peers in
+// parallel, verifies every response against the tree, and serves hash requests. Requests from peers that do
+// not read their responses are dropped.
+
+import { latin1 } from '@skep/wire/bittorrent/bencode.ts'
+import { decodeHashes, encodeHashes } from '@skep/wire/bittorrent/hash-messages.ts'
+import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
+import { type HashRequest, NODE_BYTES } from '@skep/wire/bittorrent/merkle.ts'
+import { type Handshake, MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
+import type { PeerConnection } from '../peer/peer-connection.ts'
+import type { PeerNumber } from '../torrent/state/events.ts'
+import type { PieceRoots } from '../torrent/state/piece-layers.ts'
+
+const BLOCK_HASH_BYTES = 20
+/** Maximum number of outstanding requests, in total and per peer. */
+const MAX_REQUESTS = 64
+const MAX_REQUESTS_PER_PEER = 8
+/** After this time, the request is sent again, possibly to another peer. */
+const REQUEST_TIMEOUT_MS = 10_000
+/** Interval at which rejections are forgotten, since a peer may have obtained the hashes by then. */
+const REJECTION_RESET_MS = 30_000
+/** Requests from a peer are ignored while its send buffer exceeds this size. */
+const MAX_UNSENT_BYTES = 1024 * 1024
+
+/** Maximum number of failed pieces whose leaf hashes are being requested. The oldest is dropped first. */
+const MAX_FAILED_PIECES = 16
+/** Maximum number of queued leaf hash requests from peers. Each one requires reading and hashing a piece. */
+const MAX_QUEUED_READS = 8
+/**
+ * Maximum number of leaf hash requests served per connection. Honest peers send them only after a hash
+ * failure.
+ */
+const MAX_READS_PER_PEER = 32
+
+export type HashEvents = {
+  /** All piece layers are known, so every piece can be verified and the .torrent file is complete. */
+  complete(): void
+  lied(peer: PeerNumber): void
+  /** Delivers the correct 32-byte leaf hashes of a failed piece. */
+  blocks(piece: number, hashes: Uint8Array): void
+  /** Returns the leaf hashes of a piece, or null if the piece is missing or unreadable. */
+  read(piece: number): Promise<Uint8Array | null>
+}
+
+type PendingRequest = { readonly peer: PeerNumber; readonly atMs: number }
+
+export class HashExchange {
+  private readonly infoHashV2: Uint8Array
+  private readonly roots: PieceRoots
+  private readonly peers: ReadonlyMap<PeerNumber, PeerConnection>
+  private readonly on: HashEvents
+  /** Outstanding requests, keyed by pieces root, layer and index. */
+  private readonly pending = new Map<string, PendingRequest>()
+  private rejected = new Set<string>()
+  private readonly failedPieces = new Map<string, { readonly piece: number; readonly request: HashRequest }>()
+  private reading: Promise<void> = Promise.resolve()
+  private reads = 0
+  private readonly readsOf = new WeakMap<PeerConnection, number>()
+  private rejectionsResetAtMs = 0
+
+  constructor(
+    infoHashV2: Uint8Array,
+    roots: PieceRoots,
+    peers: ReadonlyMap<PeerNumber, PeerConnection>,
+    on: HashEvents,
+  ) {
+    this.infoHashV2 = infoHashV2
+    this.roots = roots
+    this.peers = peers
+    this.on = on
+  }
+
+  /** Expires and sends requests. Call it once per second and when a peer connects. */
+  ask(nowMs: number): void {
+    if (this.roots.complete && this.failedPieces.size === 0) return
+    if (nowMs > this.rejectionsResetAtMs + REJECTION_RESET_MS) {
+      this.rejectionsResetAtMs = nowMs
+      this.rejected.clear()
+    }
+    const counts = new Map<PeerNumber, number>()
+    for (const [key, { peer, atMs }] of this.pending)
+      if (!this.peers.has(peer) || nowMs > atMs + REQUEST_TIMEOUT_MS) this.pending.delete(key)
+      else counts.set(peer, 1 + (counts.get(peer) ?? 0))
+    const leafRequests = [...this.failedPieces.values()].map(({ request }) => request)
+    for (const request of [...leafRequests, ...this.roots.wanted(MAX_REQUESTS)]) {
+      const key = keyOf(request)
+      if (this.pending.has(key)) continue
+      const peer = this.bestFor(key, counts)
+      if (peer === null) continue
+      counts.set(peer.number, 1 + (counts.get(peer.number) ?? 0))
+      this.pending.set(key, { peer: peer.number, atMs: nowMs })
+      peer.tellLong(MESSAGE.hashRequest, encodeHashes(request))
+    }
+  }
+
+  /**
+   * Requests the leaf hashes of a failed piece that came from several peers, to identify the sender of the
+   * bad block.
+   */
+  wrongPiece(piece: number, nowMs: number): void {
+    const request = this.roots.blocksOf(piece)
+    if (request === null) return
+    this.failedPieces.set(keyOf(request), { piece, request })
+    if (this.failedPieces.size > MAX_FAILED_PIECES)
+      this.failedPieces.delete(this.failedPieces.keys().next().value!)
+    this.ask(nowMs)
+  }
+
+  /** Stops requesting leaf hashes for a piece that has now passed. */
+  rightPiece(piece: number): void {
+    for (const [key, failed] of this.failedPieces) if (failed.piece === piece) this.failedPieces.delete(key)
+  }
+
+  /** Returns the eligible peer with the fewest outstanding requests, or null if there is none. */
+  private bestFor(key: string, counts: ReadonlyMap<PeerNumber, number>): PeerConnection | null {
+    let [best, fewest]: [PeerConnection | null, number] = [null, MAX_REQUESTS_PER_PEER]
+    for (const peer of this.peers.values()) {
+      const count = counts.get(peer.number) ?? 0
+      if (count >= fewest || !this.supportsV2(peer.handshake) || this.rejected.has(`${peer.number} ${key}`))
+        continue
+      best = peer
+      fewest = count
+    }
+    return best
+  }
+
+  /** True if the peer supports v2. A peer that connects with the v2 info-hash may omit the reserved bit. */
+  private supportsV2({ v2, infoHash }: Handshake): boolean {
+    return v2 || Buffer.compare(infoHash, this.infoHashV2.subarray(0, INFO_HASH_BYTES)) === 0
+  }
+
+  /** Handles a `hash request`, `hashes` or `hash reject` message. `kind` is the message ID. */
+  heard(peer: PeerConnection, kind: number, body: Uint8Array, nowMs: number): void {
+    const decoded = decodeHashes(body)
+    if (decoded === null) return
+    const { request, hashes } = decoded
+    if (kind === MESSAGE.hashRequest) {
+      this.respond(peer, request)
+      return
+    }
+    const key = keyOf(request)
+    if (this.pending.get(key)?.peer !== peer.number) return
+    this.pending.delete(key)
+    const failed = this.failedPieces.get(key)
+    if (kind === MESSAGE.hashReject) this.rejected.add(`${peer.number} ${key}`)
+    else if (failed !== undefined) {
+      if (this.roots.provesBlocks(failed.piece, hashes)) {
+        this.failedPieces.delete(key)
+        this.on.blocks(failed.piece, hashes)
+      } else this.on.lied(peer.number)
+    } else if (!this.roots.take(request, hashes)) this.on.lied(peer.number)
+    else if (this.roots.complete) this.on.complete()
+    this.ask(nowMs)
+  }
+
+  private respond(peer: PeerConnection, request: HashRequest): void {
+    if (peer.messenger.waitingBytes > MAX_UNSENT_BYTES) return
+    const piece = this.roots.pieceAsked(request)
+    const before = this.readsOf.get(peer) ?? 0
+    if (piece === null || this.reads >= MAX_QUEUED_READS || before >= MAX_READS_PER_PEER)
+      sendHashes(peer, request, this.roots.answer(request))
+    else {
+      // Copy the root, because the request points into a reused receive buffer.
+      const kept = { ...request, piecesRoot: Uint8Array.from(request.piecesRoot) }
+      this.reads++
+      this.readsOf.set(peer, before + 1)
+      this.reading = this.reading.then(async () => {
+        const leaves = await this.on.read(piece)
+        this.reads--
+        if (!this.peers.has(peer.number)) return
+        sendHashes(peer, kept, leaves === null ? null : this.roots.answerBlocks(kept, piece, leaves))
+      })
+    }
+  }
+}
+
+/** Sends the hashes, or a `hash reject` if `hashes` is null. */
+function sendHashes(peer: PeerConnection, request: HashRequest, hashes: Uint8Array | null): void {
+  if (hashes === null) peer.tellLong(MESSAGE.hashReject, encodeHashes(request))
+  else peer.tellLong(MESSAGE.hashes, encodeHashes(request, hashes))
+}
+
+const keyOf = ({ piecesRoot, baseLayer, index }: HashRequest): string =>
+  `${latin1(piecesRoot)} ${baseLayer} ${index}`
+
+/** Truncates the first `blocks` leaf hashes to the 20 bytes that the torrent core compares. */
+export function truncateLeafHashes(hashes: Uint8Array, blocks: number): Uint8Array {
+  const count = Math.min(blocks, hashes.length / NODE_BYTES)
+  const sums = new Uint8Array(count * BLOCK_HASH_BYTES)
+  for (let i = 0; i < count; i++)
+    sums.set(hashes.subarray(i * NODE_BYTES, i * NODE_BYTES + BLOCK_HASH_BYTES), i * BLOCK_HASH_BYTES)
+  return sums
+}

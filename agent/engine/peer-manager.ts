@@ -1,0 +1,161 @@
+// The peer networking that all torrents share: the listener, connection limits, global rate limits and a
+// one-second tick. Peer discovery happens elsewhere.
+
+import { randomBytes } from 'node:crypto'
+import { peerIdPrefix } from '@skep/wire/bittorrent/peer-id.ts'
+import type { Disk } from '../storage/disk.ts'
+import { type MagnetOptions, MagnetRun } from './metadata-loop.ts'
+import { Bucket } from '../peer/rate-limit.ts'
+import { type ConnectionLimits, ConnectionManager, type Encryption } from '../peer/connection-manager.ts'
+import { SendScheduler } from '../peer/write-scheduler.ts'
+import { openRun, type RateLimits, type RunOptions, type TorrentRun } from './torrent-loop.ts'
+import type { DhtNode, SwarmResources, TorrentLimits } from './peer-set.ts'
+
+export type PeersOptions = {
+  readonly disk: Disk
+  /** Use `::` for both IPv4 and IPv6. */
+  readonly listenHost?: string
+  /** Use 0 for any free port. */
+  readonly listenPort: number
+  readonly limits?: Partial<ConnectionLimits>
+  readonly torrentLimits?: TorrentLimits
+  readonly encryption?: Encryption
+  /** The program version that is reported to peers. */
+  readonly version?: string
+  /** The user's name for this agent, which other Skep agents display. */
+  readonly name?: string
+}
+
+/** Transfer statistics. Byte counts cover block payloads only. */
+export type Totals = {
+  down: number
+  up: number
+  /** Bytes that were downloaded but discarded as corrupt or duplicate. */
+  wasted: number
+  wrongPieces: number
+  bannedPeers: number
+}
+
+const emptyTotals = (): Totals => ({ down: 0, up: 0, wasted: 0, wrongPieces: 0, bannedPeers: 0 })
+
+function addTotals(totals: Totals, { torrent }: TorrentRun): void {
+  totals.down += torrent.downBytes
+  totals.up += torrent.upBytes
+  totals.wasted += torrent.wastedBytes
+  totals.wrongPieces += torrent.counts.wrongPieces
+  totals.bannedPeers += torrent.counts.banned
+}
+
+export class Peers {
+  readonly switchboard: ConnectionManager
+  private readonly common: SwarmResources
+  private readonly runs = new Set<TorrentRun>()
+  private readonly closedTotals = emptyTotals()
+  private readonly magnets = new Set<MagnetRun>()
+  private readonly tickTimer: NodeJS.Timeout
+
+  constructor(options: PeersOptions) {
+    this.switchboard = new ConnectionManager(options.limits, options.encryption)
+    const { name = '', version = '' } = options
+    this.common = {
+      disk: options.disk,
+      switchboard: this.switchboard,
+      turns: new SendScheduler(),
+      down: new Bucket(),
+      up: new Bucket(),
+      self: {
+        peerId: Buffer.concat([Buffer.from(peerIdPrefix(version), 'latin1'), randomBytes(12)]),
+        ...{ client: `Skep ${version}`.trim(), name, port: 0 },
+      },
+      limits: options.torrentLimits ?? {},
+      dht: null,
+    }
+    options.disk.onRoom = () => {
+      for (const run of this.runs) run.room()
+    }
+    this.tickTimer = setInterval(() => {
+      for (const run of this.runs) run.tick()
+      for (const magnet of this.magnets) magnet.tick()
+    }, 1000)
+  }
+
+  get peerId(): Uint8Array {
+    return this.common.self.peerId
+  }
+
+  /** The listen port, or 0 before the listener is open. */
+  get port(): number {
+    return this.common.self.port
+  }
+
+  async listen(host: string, port: number): Promise<void> {
+    this.common.self.port = await this.switchboard.listen(host, port)
+  }
+
+  /** Starts the metadata download for a magnet link. The result is delivered through `options.on`. */
+  openMagnet(options: MagnetOptions): MagnetRun {
+    const magnet = new MagnetRun(options, this.common)
+    this.magnets.add(magnet)
+    return magnet
+  }
+
+  /** Ends a metadata download. Must also be called after its connections have moved to the torrent. */
+  closeMagnet(magnet: MagnetRun): void {
+    this.magnets.delete(magnet)
+    magnet.stop()
+  }
+
+  get disk(): Disk {
+    return this.common.disk
+  }
+
+  async open(options: RunOptions): Promise<TorrentRun> {
+    const run = await openRun(options, this.common)
+    this.runs.add(run)
+    return run
+  }
+
+  async close(run: TorrentRun): Promise<void> {
+    if (this.runs.delete(run)) addTotals(this.closedTotals, run)
+    await run.stop()
+  }
+
+  /** Returns the totals of all torrents since the process started. They never decrease. */
+  totals(): Totals {
+    const totals = { ...this.closedTotals }
+    for (const run of this.runs) addTotals(totals, run)
+    return totals
+  }
+
+  /**
+   * Enables DHT `port` messages for torrents opened from now on. Peers learn this node's port, and their
+   * nodes are added to it.
+   */
+  useDht(node: DhtNode): void {
+    this.common.dht = node
+  }
+
+  limit({ down, up }: RateLimits): void {
+    this.common.down.limit(down, performance.now())
+    this.common.up.limit(up, performance.now())
+  }
+
+  async stop(): Promise<void> {
+    clearInterval(this.tickTimer)
+    for (const magnet of this.magnets) this.closeMagnet(magnet)
+    this.switchboard.stop()
+    await Promise.all([...this.runs].map((run) => this.close(run)))
+  }
+}
+
+/** Starts peer networking. Rejects if the port cannot be bound. */
+export async function openPeers(options: PeersOptions): Promise<Peers> {
+  const peers = new Peers(options)
+  try {
+    await peers.listen(options.listenHost ?? '::', options.listenPort)
+  } catch (error) {
+    await peers.stop()
+    throw error
+  }
+  return peers
+}

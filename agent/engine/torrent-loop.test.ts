@@ -1,0 +1,162 @@
+// Tests transfers between agents over real sockets and files.
+
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
+import { encode } from '@skep/wire/bittorrent/bencode.ts'
+import { type Contents, readContents } from '@skep/wire/bittorrent/contents.ts'
+import { EXTENDED, encodePex } from '@skep/wire/bittorrent/extensions.ts'
+import { Disk } from '../storage/disk.ts'
+import type { PeerConnection } from '../peer/peer-connection.ts'
+import { openPeers, type Peers, type PeersOptions } from './peer-manager.ts'
+import { hash } from '../session/sources.ts'
+
+const PIECE_BYTES = 256 * 1024
+
+function contentsOf(data: Buffer): Contents {
+  const sums = Array.from({ length: Math.ceil(data.length / PIECE_BYTES) }, (_, i) =>
+    hash('sha1', data.subarray(i * PIECE_BYTES, (i + 1) * PIECE_BYTES)),
+  )
+  const pieces = Buffer.concat(sums)
+  const read = readContents(
+    encode({ length: data.length, name: 'file', 'piece length': PIECE_BYTES, pieces }),
+    hash,
+  )
+  assert.ok(read.ok)
+  return read.contents
+}
+
+async function folder(t: TestContext): Promise<string> {
+  const path = await mkdtemp(join(tmpdir(), 'skep-run-'))
+  t.after(() => rm(path, { recursive: true }))
+  return path
+}
+
+async function agent(t: TestContext, options: Partial<PeersOptions> = {}): Promise<Peers> {
+  const disk = new Disk({ memoryBytes: 8 * 1024 * 1024 })
+  const peers = await openPeers({ disk, listenHost: '127.0.0.1', listenPort: 0, ...options })
+  t.after(async () => {
+    await peers.stop()
+    await disk.close()
+  })
+  return peers
+}
+
+test('downloads from a seeder, and then from the peer that just finished', async (t) => {
+  const data = randomBytes(3 * 1024 * 1024 + 777)
+  const contents = contentsOf(data)
+  const infoHashes = [contents.infoHashV1!]
+  const [seeder, first, second] = [await agent(t), await agent(t), await agent(t)]
+  const source = await folder(t)
+  await writeFile(join(source, 'file'), data)
+  await seeder.open({ infoHashes, contents, folder: source, published: true, on: { complete: () => {} } })
+
+  let from = seeder
+  for (const leecher of [first, second]) {
+    const here = await folder(t)
+    const complete = Promise.withResolvers<void>()
+    const run = await leecher.open({ infoHashes, contents, folder: here, on: { complete: complete.resolve } })
+    run.found('manual', [{ address: '127.0.0.1', port: from.port }])
+    await complete.promise
+    assert.ok((await readFile(join(here, 'file'))).equals(data))
+    from = leecher
+  }
+})
+
+for (const encryption of ['prefer', 'require'] as const)
+  test(`downloads when the leecher's encryption policy is ${encryption}`, async (t) => {
+    const data = randomBytes(700_000)
+    const contents = contentsOf(data)
+    const infoHashes = [contents.infoHashV1!]
+    const seeder = await agent(t, { encryption: 'allow' })
+    const leecher = await agent(t, { encryption, name: 'kitchen' })
+    const [source, here] = [await folder(t), await folder(t)]
+    await writeFile(join(source, 'file'), data)
+    const complete = Promise.withResolvers<void>()
+    const from = await seeder.open({
+      infoHashes,
+      contents,
+      folder: source,
+      published: true,
+      on: { complete() {} },
+    })
+    const to = await leecher.open({ infoHashes, contents, folder: here, on: { complete: complete.resolve } })
+    to.found('manual', [{ address: '127.0.0.1', port: seeder.port }])
+    while (from.connections.size === 0) await setImmediate()
+    const [{ messenger }] = [...from.connections.values()] as [PeerConnection]
+    // With `prefer`, the initiator lets the receiver choose, and the receiver picks plaintext to save CPU.
+    assert.equal(messenger.encrypted, encryption === 'require')
+    await complete.promise
+    assert.ok((await readFile(join(here, 'file'))).equals(data))
+  })
+
+test('fetches the metadata of a magnet link and reuses the connection for the pieces', async (t) => {
+  const data = randomBytes(900_000)
+  const contents = contentsOf(data)
+  const { infoHashV1, infoHashV2 } = contents
+  const infoHashes = [infoHashV1!]
+  const [seeder, leecher] = [await agent(t), await agent(t)]
+  const [source, here] = [await folder(t), await folder(t)]
+  await writeFile(join(source, 'file'), data)
+  const from = await seeder.open({
+    infoHashes,
+    contents,
+    folder: source,
+    published: true,
+    on: { complete() {} },
+  })
+  const learnt = Promise.withResolvers<Contents>()
+  const on = { learnt: learnt.resolve, failed: learnt.reject }
+  const magnet = leecher.openMagnet({ infoHashV1, infoHashV2, on })
+  magnet.found('manual', [{ address: '127.0.0.1', port: seeder.port }])
+  const received = await learnt.promise
+  assert.deepEqual(received, contents)
+  const complete = Promise.withResolvers<void>()
+  await leecher.open({
+    infoHashes,
+    contents: received,
+    folder: here,
+    magnet,
+    on: { complete: complete.resolve },
+  })
+  await complete.promise
+  assert.ok((await readFile(join(here, 'file'))).equals(data))
+  assert.equal(from.lastPeer, 1, 'one connection was enough')
+})
+
+test('sends `have` to the peer that supplied the piece, even if no other message follows', async (t) => {
+  const data = randomBytes(2 * PIECE_BYTES)
+  const contents = contentsOf(data)
+  const infoHashes = [contents.infoHashV1!]
+  const [half, leecher] = [await agent(t), await agent(t)]
+  const [source, here] = [await folder(t), await folder(t)]
+  await writeFile(join(source, 'file'), data.subarray(0, PIECE_BYTES))
+  const from = await half.open({ infoHashes, contents, folder: source, on: { complete() {} } })
+  const to = await leecher.open({ infoHashes, contents, folder: here, on: { complete() {} } })
+  to.found('manual', [{ address: '127.0.0.1', port: half.port }])
+  const heard = (): number => [...from.torrent.peers.values()][0]?.pieces ?? 0
+  while (heard() === 0) await setImmediate()
+  assert.ok(to.has(0))
+})
+
+test('ignores local and private addresses in PEX messages from Internet peers', async (t) => {
+  const contents = contentsOf(randomBytes(100))
+  const peers = await agent(t)
+  const on = { complete() {} }
+  const run = await peers.open({ infoHashes: [contents.infoHashV1!], contents, folder: await folder(t), on })
+  const heard = t.mock.method(run, 'hear', () => {})
+  const named = ['127.0.0.1', '169.254.0.9', '192.168.5.9', '::1', '30.0.0.2']
+  const added = named.map((address) => ({ address, port: 6881, seeder: false }))
+  for (const address of ['30.0.0.1', '192.168.5.1']) {
+    const sender = { number: 1, messenger: { address } } as PeerConnection
+    run.extended(sender, EXTENDED.pex, encodePex(EXTENDED.pex, added, []).subarray(1))
+  }
+  assert.deepEqual(
+    heard.mock.calls.map(({ arguments: [event] }) => event?.kind === 'pex' && event.added),
+    [[added[4]], [added[2], added[4]]],
+  )
+})

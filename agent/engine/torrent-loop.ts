@@ -1,0 +1,434 @@
+// A running torrent's event loop. Events from peers, the disk and the user go one at a time to the `step`
+// state machine, which makes all decisions. This module carries out its effects: messages, disk I/O and
+// connections. Events are never processed reentrantly.
+
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import type { LogRow } from '@skep/wire/agent/control.ts'
+import { decodeMetadata, EXTENDED, encodePex } from '@skep/wire/bittorrent/extensions.ts'
+import { LEAF_BYTES } from '@skep/wire/bittorrent/merkle.ts'
+import { MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
+import { openStore, type Store, type StoreEvents, type StoreOptions } from '../storage/store.ts'
+import { mayReferTo } from '../discovery/address-policy.ts'
+import { HashExchange, truncateLeafHashes } from './hash-requests.ts'
+import type { MagnetRun } from './metadata-loop.ts'
+import { sendExtendedHandshake, sendMetadataPiece } from '../peer/extensions.ts'
+import type { Allowances, PeerConnection, PeerOwner } from '../peer/peer-connection.ts'
+import { Allowance, Bucket } from '../peer/rate-limit.ts'
+import { hash } from '../session/sources.ts'
+import { Swarm, type SwarmResources } from './peer-set.ts'
+import { admits } from '../torrent/admission.ts'
+import { hasBit } from '../torrent/state/bitfield.ts'
+import type { Candidate, Effects, PeerNumber, TorrentEvent } from '../torrent/state/events.ts'
+import { transferPeers } from '../torrent/metadata-handoff.ts'
+import { PieceRoots } from '../torrent/state/piece-layers.ts'
+import { expects, step } from '../torrent/step.ts'
+import { newTorrent, type Torrent } from '../torrent/state/torrent.ts'
+import { WebSeeds, type WebSeedsOptions } from '../web-seeds/web-seeds.ts'
+
+/** Rates in bytes per second. Null means unlimited. */
+export type RateLimits = { readonly down: number | null; readonly up: number | null }
+
+/** Options for running a torrent, including those of its store. */
+export type RunOptions = StoreOptions & {
+  /** The 20-byte info-hashes. Outgoing connections use the first one. */
+  readonly infoHashes: readonly Uint8Array[]
+  readonly contents: Contents
+  /** The download directory, which contains the torrent's file or top-level directory. */
+  readonly folder: string
+  /** Priority per file: 0 skip, 1 low, 2 normal, 3 high. Null means that all files are normal. */
+  readonly wanted?: readonly number[] | null
+  /** The metadata download whose connections this run takes over. */
+  readonly magnet?: MagnetRun | null
+  /** Piece layers from a v2 .torrent file (see `Metainfo`). Missing layers are requested from peers. */
+  readonly pieceLayers?: ReadonlyMap<string, Uint8Array> | undefined
+  /** Web seed URLs (BEP 19) and the policy for which addresses they may reach. */
+  readonly webSeeds?: Pick<WebSeedsOptions, 'urls' | 'reach' | 'userAgent'>
+  readonly on: RunEvents
+}
+
+export type RunEvents = {
+  /** All wanted pieces are downloaded and written. */
+  complete(): void
+  /** The last missing piece of the whole torrent was written. `complete` follows after the read-back. */
+  downloaded?(): void
+  /** Another program has changed or removed a file. The torrent must be closed and opened again. */
+  changed?(): void
+  /** The missing v2 piece layers have been received. */
+  layers?(pieceLayers: ReadonlyMap<string, Uint8Array>): void
+  /** Adds an entry to the torrent's event log. */
+  note?(what: LogRow['what'], about?: string): void
+}
+
+export class TorrentRun extends Swarm implements PeerOwner {
+  readonly contents: Contents
+  protected readonly home = this
+  private readonly on: RunEvents
+  private readonly down = new Bucket()
+  private readonly up = new Bucket()
+  private readonly effects: Effects
+  readonly torrent: Torrent
+  readonly webSeeds: WebSeeds | null
+  private readonly store: Store
+  /**
+   * Callbacks of media streams. They run when a piece is verified, loaded or lost, and when the run stops.
+   */
+  readonly readers = new Set<() => void>()
+  /** Per-address rate limiters. An entry exists while the address is connected or has a limit. */
+  private readonly own = new Map<string, { readonly down: Bucket; readonly up: Bucket }>()
+
+  /** The BEP 52 hash exchange, or null for a v1 torrent. */
+  private readonly hashing: HashExchange | null
+  private readonly roots: PieceRoots | null
+
+  constructor(options: RunOptions, common: SwarmResources, store: Store) {
+    const { roots = null } = options
+    super(options.infoHashes, options.contents.private, roots !== null, common)
+    this.roots = roots
+    this.hashing =
+      roots &&
+      new HashExchange(options.contents.infoHashV2!, roots, this.connections, {
+        complete: () => this.on.layers?.(roots.asPieceLayers()),
+        lied: (peer) => this.hear({ kind: 'bad-hashes', peer }),
+        blocks: (piece, hashes) => {
+          // In a hybrid torrent, a file's last block includes v1 padding, so its hash differs from the tree's
+          // leaf.
+          const round = this.contents.infoHashV1 === null ? Math.ceil : Math.floor
+          const blocks = round(roots.treeBytes(piece) / LEAF_BYTES)
+          this.hear({ kind: 'right-sums', piece, sums: truncateLeafHashes(hashes, blocks) })
+        },
+        read: async (piece) =>
+          this.has(piece) ? await store.leaves(piece, roots.treeBytes(piece)).catch(() => null) : null,
+      })
+    this.contents = options.contents
+    this.on = options.on
+    this.store = store
+    this.effects = this.createEffects()
+    this.torrent = newTorrent(options.contents, store.have, Math.random, {
+      ...common.limits,
+      peerId: common.self.peerId,
+      sha1: (bytes) => hash('sha1', bytes),
+    })
+    const { contents, infoHashes, webSeeds } = options
+    this.webSeeds = webSeeds ? new WebSeeds({ ...webSeeds, contents, infoHash: infoHashes[0]! }, this) : null
+  }
+
+  // Incoming events.
+
+  protected decide(event: TorrentEvent, nowMs: number): void {
+    step(this.torrent, event, nowMs, this.effects)
+  }
+
+  /** True if the torrent is running and still needs pieces. */
+  get wants(): boolean {
+    return !this.stopped && !this.torrent.paused && !this.torrent.complete
+  }
+
+  /** Sets this torrent's limits in bytes per second. With null, only the global limits apply. */
+  limit({ down, up }: RateLimits): void {
+    const nowMs = performance.now()
+    this.down.limit(down, nowMs)
+    this.up.limit(up, nowMs)
+  }
+
+  /** Sets a combined limit for all current and future connections from one address. */
+  limitPeer(address: string, { down, up }: RateLimits): void {
+    const nowMs = performance.now()
+    const buckets = this.bucketsOf(address)
+    buckets.down.limit(down, nowMs)
+    buckets.up.limit(up, nowMs)
+  }
+
+  private bucketsOf(address: string): { readonly down: Bucket; readonly up: Bucket } {
+    const known = this.own.get(address)
+    if (known !== undefined) return known
+    const buckets = { down: new Bucket(), up: new Bucket() }
+    this.own.set(address, buckets)
+    return buckets
+  }
+
+  /**
+   * Sets file priorities as in `RunOptions.wanted`. Rejects if data cannot be restored from the parts file.
+   */
+  async want(files: readonly number[] | null): Promise<void> {
+    const skipped = new Set(files?.flatMap((priority, file) => (priority === 0 ? [file] : [])))
+    await this.store.skip(skipped)
+    this.hear({ kind: 'wanted', files })
+  }
+
+  /** See `Store.scan`. */
+  scan(limit: number): Promise<number> {
+    return this.store.scan(limit)
+  }
+
+  pause(): void {
+    this.hear({ kind: 'pause' })
+  }
+
+  resume(): void {
+    this.hear({ kind: 'resume' })
+  }
+
+  async stop(): Promise<void> {
+    this.leave()
+    for (const connection of [...this.connections.values()]) connection.close('the torrent stopped')
+    this.webSeeds?.stop()
+    for (const changed of this.readers) changed()
+    const closed = this.store.close()
+    this.roots?.end()
+    await closed
+  }
+
+  /** True if all wanted pieces are downloaded and their files have passed the read-back check. */
+  get complete(): boolean {
+    return this.torrent.complete && this.store.proving === null
+  }
+
+  /** Progress of the read-back check at the end of a download, from 0 to 1. Null at any other time. */
+  get checking(): number | null {
+    return this.torrent.complete ? this.store.proving : null
+  }
+
+  /** Called after a read-back check and after the last piece. Reports completion once both are done. */
+  proven(): void {
+    if (this.complete) this.on.complete()
+  }
+
+  // Callbacks for peer connections.
+
+  get memory(): Buffer {
+    return this.common.disk.memory
+  }
+
+  expects(peer: PeerNumber, piece: number, begin: number, length: number): 0 | 1 | 2 {
+    return expects(this.torrent, peer, piece, begin, length)
+  }
+
+  place(piece: number, begin: number): number {
+    return this.store.place(piece, begin)
+  }
+
+  filled(piece: number, begin: number): void {
+    this.store.filled(piece, begin)
+  }
+
+  abandoned(piece: number, begin: number): void {
+    this.store.abandoned(piece, begin)
+  }
+
+  has(piece: number): boolean {
+    return hasBit(this.torrent.have, piece)
+  }
+
+  lend(piece: number, begin: number, length: number): Uint8Array | null {
+    return this.store.lend(piece, begin, length)
+  }
+
+  load(piece: number, begin: number, length: number): void {
+    this.store.load(piece, begin, length)
+  }
+
+  release(bytes: Uint8Array): void {
+    this.common.disk.release(bytes)
+  }
+
+  override extended(connection: PeerConnection, number: number, body: Uint8Array): void {
+    if (number !== EXTENDED.metadata) {
+      super.extended(connection, number, body)
+      return
+    }
+    const message = decodeMetadata(body)
+    if (message?.kind === 'request') sendMetadataPiece(connection, this.contents, message.part)
+  }
+
+  override closed(connection: PeerConnection): void {
+    const { address } = connection.messenger
+    const own = this.own.get(address)
+    const others = [...this.connections.values()].filter((other) => other !== connection)
+    const shared = others.some(({ messenger }) => messenger.address === address)
+    if (!shared && own !== undefined && !own.down.limited && !own.up.limited) this.own.delete(address)
+    super.closed(connection)
+  }
+
+  /** Resumes connections that were waiting for buffer memory. */
+  room(): void {
+    for (const connection of this.connections.values()) connection.room()
+  }
+
+  loaded(piece: number): void {
+    for (const changed of this.readers) changed()
+    for (const connection of this.connections.values()) connection.loaded(piece)
+  }
+
+  lost(piece: number): void {
+    for (const changed of this.readers) changed()
+    for (const connection of this.connections.values()) connection.lost(piece)
+  }
+
+  /**
+   * Handles a verification result. If a failed piece had several senders, its leaf hashes are requested to
+   * find the bad one.
+   */
+  judged(piece: number, ok: boolean): void {
+    if (!ok) this.on.note?.('wrong')
+    if (ok) this.hashing?.rightPiece(piece)
+    else if (this.torrent.isCase(piece)) this.hashing?.wrongPiece(piece, performance.now())
+  }
+
+  override hashes(from: PeerConnection, kind: number, body: Uint8Array): void {
+    this.hashing?.heard(from, kind, body, performance.now())
+  }
+
+  override tick(): void {
+    const { complete, candidates } = this.torrent
+    // Skip idle seeding torrents, so that thousands of them cost almost nothing.
+    if (complete && this.connections.size === 0 && candidates.count === 0) return
+    const nowMs = performance.now()
+    this.hashing?.ask(nowMs)
+    super.tick()
+    this.webSeeds?.tick(nowMs)
+  }
+
+  // Callbacks for the connection manager.
+
+  admits(address: string): boolean {
+    return !this.stopped && admits(this.torrent, address)
+  }
+
+  protected get piecesCount(): number {
+    return this.contents.piecesCount
+  }
+
+  allowancesOf(address: string): Allowances {
+    const own = this.bucketsOf(address)
+    return {
+      down: new Allowance(own.down, this.down, this.common.down),
+      up: new Allowance(own.up, this.up, this.common.up),
+    }
+  }
+
+  /** Takes over the connections of a finished metadata download. */
+  adopt(magnet: MagnetRun): void {
+    for (const connection of magnet.leave()) {
+      connection.moveTo(this, this.allowancesOf(connection.messenger.address), this.piecesCount)
+      this.connections.set(connection.number, connection)
+    }
+    this.lastPeer = magnet.lastPeer
+    const nowMs = this.begin()
+    transferPeers(magnet.metadata, this.torrent, nowMs, this.effects)
+    this.end(nowMs)
+    for (const connection of this.connections.values())
+      sendExtendedHandshake(connection, this.common.self, this.contents, this.torrent.complete)
+    this.hashing?.ask(nowMs)
+  }
+
+  // Carries out the effects of the state machine.
+
+  private createEffects(): Effects {
+    const peer = (number: PeerNumber): PeerConnection | undefined => this.connections.get(number)
+    return {
+      choke: (to) => peer(to)?.choke(),
+      unchoke: (to) => peer(to)?.tell(MESSAGE.unchoke),
+      interested: (to) => peer(to)?.tell(MESSAGE.interested),
+      notInterested: (to) => peer(to)?.tell(MESSAGE.notInterested),
+      greet: (to) => this.greet(peer(to)!),
+      have(to, piece, soon) {
+        if (soon) peer(to)?.tell(MESSAGE.have, piece)
+        else peer(to)?.mention(MESSAGE.have, piece)
+      },
+      request: (to, piece, begin, length) => peer(to)?.ask(piece, begin, length),
+      cancel: (to, piece, begin, length) => peer(to)?.unask(piece, begin, length),
+      serve: (to, piece, begin, length) => peer(to)?.serve(piece, begin, length),
+      withdraw: (to, piece, begin, length) => peer(to)?.withdraw(piece, begin, length),
+      reject: (to, piece, begin, length) => peer(to)?.tell(MESSAGE.reject, piece, begin, length),
+      verify: (piece, withSums) => this.store.verify(piece, withSums),
+      discard: (piece) => this.store.discard(piece),
+      connect: (candidate) => this.common.switchboard.dial(this, candidate),
+      suggest: (to, piece) => peer(to)?.tell(MESSAGE.suggest, piece),
+      allowedFast: (to, piece) => peer(to)?.tell(MESSAGE.allowedFast, piece),
+      pex: (to, added, dropped) => {
+        const connection = peer(to)
+        const number = connection?.said?.pex ?? 0
+        if (connection === undefined || number <= 0) return
+        // Do not disclose local network addresses to Internet peers.
+        const fits = ({ address }: Candidate): boolean => mayReferTo(connection.messenger.address, address)
+        connection.tellLong(MESSAGE.extended, encodePex(number, added.filter(fits), dropped.filter(fits)))
+      },
+      wrongPiece: (from, piece) => this.webSeeds?.wrongPiece(from, piece),
+      disconnect: (to, reason) => this.disconnectPeer(peer(to), reason),
+      complete: () => this.completed(),
+    }
+  }
+
+  private disconnectPeer(from: PeerConnection | undefined, reason: string): void {
+    const { address = '' } = from?.messenger ?? {}
+    if (this.torrent.candidates.isBanned(address)) this.on.note?.('banned', `${address} ${reason}`)
+    from?.close(reason)
+  }
+
+  private greet(to: PeerConnection): void {
+    const { have, havePieces } = this.torrent
+    const all = havePieces === this.contents.piecesCount
+    if (to.handshake.fast && (all || havePieces === 0)) to.tell(all ? MESSAGE.haveAll : MESSAGE.haveNone)
+    else if (havePieces > 0) to.tellLong(MESSAGE.bitfield, have)
+    sendExtendedHandshake(to, this.common.self, this.contents, this.torrent.complete)
+    this.hashing?.ask(performance.now())
+    if (this.handshake.dht && to.handshake.dht) to.tell(MESSAGE.port, this.common.dht!.port)
+  }
+
+  private completed(): void {
+    for (const connection of this.connections.values())
+      sendExtendedHandshake(connection, this.common.self, this.contents, true)
+    if (this.torrent.seeding) this.on.downloaded?.()
+    this.proven()
+  }
+}
+
+/** Checks the torrent's files, then starts the run and accepts peers. */
+export async function openRun(options: RunOptions, common: SwarmResources): Promise<TorrentRun> {
+  const early: TorrentEvent[] = []
+  let run: TorrentRun | null = null
+  const hear = (event: TorrentEvent): void => {
+    if (run === null) early.push(event)
+    else run.hear(event)
+  }
+  const on: StoreEvents = {
+    verified(piece, ok, sums) {
+      hear({ kind: 'verified', piece, ok, sums })
+      run?.judged(piece, ok)
+      if (ok && run !== null) for (const changed of run.readers) changed()
+    },
+    loaded: (piece) => run?.loaded(piece),
+    lost(piece, reason) {
+      // A published file is never repaired, so its pieces are not requested.
+      if (options.published) hear({ kind: 'disk-failed', reason: `cannot read a published file: ${reason}` })
+      hear({ kind: 'lost', piece })
+      run?.lost(piece)
+    },
+    failed(reason) {
+      options.on.note?.('disk', reason)
+      hear({ kind: 'disk-failed', reason })
+    },
+    ready() {
+      options.on.note?.('ready')
+      hear({ kind: 'disk-ready' })
+    },
+    changed: () => options.on.changed?.(),
+    proven: () => run?.proven(),
+    buffers: (pieces) => hear({ kind: 'buffers', pieces }),
+  }
+  const { contents, pieceLayers = new Map(), folder } = options
+  const roots = contents.infoHashV2 === null ? {} : { roots: new PieceRoots(contents, pieceLayers, hash) }
+  const store = await openStore(contents, folder, common.disk, on, { ...options, ...roots })
+  run = new TorrentRun({ ...options, ...roots }, common, store)
+  for (const event of early) run.hear(event)
+  for (const [piece, blocks] of store.partial) run.hear({ kind: 'partial', piece, blocks })
+  try {
+    if (options.wanted) await run.want(options.wanted)
+  } catch (error) {
+    await run.stop()
+    throw error
+  }
+  common.switchboard.join(run)
+  if (options.magnet) run.adopt(options.magnet)
+  return run
+}

@@ -1,0 +1,89 @@
+// Receives one block by copying it from the socket buffer directly into the torrent's piece memory.
+// Permission to write is rechecked for each chunk, because another peer may have completed the block
+// meanwhile. Unrequested blocks are discarded.
+
+import type { PeerNumber } from '../torrent/state/events.ts'
+
+/** The piece memory that a torrent provides for incoming blocks. */
+export type BlockSink = {
+  /** The buffer that the offsets returned by `place` refer to. */
+  readonly memory: Buffer
+  /**
+   * Returns how to receive a block. 0: discard it, since it was not requested from this peer. 1: write it in
+   * place. 2: buffer it first, since another peer may be writing the same block.
+   */
+  expects(peer: PeerNumber, piece: number, begin: number, length: number): 0 | 1 | 2
+  /** Returns the offset in `memory` for byte `begin` of the piece, or -1 if no memory is available. */
+  place(piece: number, begin: number): number
+  filled(piece: number, begin: number): void
+  abandoned(piece: number, begin: number): void
+}
+
+export class IncomingBlock {
+  piece = 0
+  begin = 0
+  length = 0
+  private done = 0
+  /** The result of `expects` when the block began. 0 means discard. */
+  private mode: 0 | 1 | 2 = 0
+  private staging: Buffer | null = null
+  private readonly peer: PeerNumber
+  private readonly sink: BlockSink
+
+  constructor(peer: PeerNumber, sink: BlockSink) {
+    this.peer = peer
+    this.sink = sink
+  }
+
+  begins(piece: number, begin: number, length: number): void {
+    this.piece = piece
+    this.begin = begin
+    this.length = length
+    this.done = 0
+    this.mode = this.expectedMode()
+  }
+
+  private expectedMode(): 0 | 1 | 2 {
+    return this.sink.expects(this.peer, this.piece, this.begin, this.length)
+  }
+
+  /**
+   * Consumes a chunk. Returns false if no memory is available, in which case the caller must offer the same
+   * bytes again.
+   */
+  take(bytes: Buffer, from: number, to: number): boolean {
+    if (this.done > 0 && this.mode !== 0 && this.expectedMode() !== this.mode) this.mode = 0
+    if (this.mode === 1) {
+      const at = this.sink.place(this.piece, this.begin + this.done)
+      if (at < 0) return false
+      bytes.copy(this.sink.memory, at, from, to)
+    } else if (this.mode === 2) {
+      if (this.staging === null || this.staging.length < this.length)
+        this.staging = Buffer.allocUnsafeSlow(this.length)
+      bytes.copy(this.staging, this.done, from, to)
+    }
+    this.done += to - from
+    return true
+  }
+
+  /** Finishes the block. Returns true if it was stored in piece memory. */
+  ends(): boolean {
+    const mode = this.mode
+    this.mode = 0
+    if (mode === 0) return false
+    if (mode === 2) {
+      if (this.expectedMode() !== 2) return false
+      const at = this.sink.place(this.piece, this.begin)
+      if (at < 0) return false
+      this.staging!.copy(this.sink.memory, at, 0, this.length)
+    }
+    this.sink.filled(this.piece, this.begin)
+    return true
+  }
+
+  /** Releases a partly written block when the connection closes. */
+  abandon(): void {
+    if (this.mode === 1 && this.done > 0) this.sink.abandoned(this.piece, this.begin)
+    this.mode = 0
+  }
+}

@@ -1,0 +1,247 @@
+// The Message Stream Encryption (MSE) handshake. The peers exchange Diffie-Hellman keys followed by random
+// padding, identify the torrent by an obfuscated infohash, and negotiate plaintext or RC4 for the rest of the
+// stream. Rejects unknown torrents and padding longer than the protocol allows.
+
+import { randomBytes, randomInt } from 'node:crypto'
+import type { PeerTransport, TransportListener } from '../transport.ts'
+import {
+  hashOf,
+  KeyPair,
+  type Keys,
+  maskWithSecret,
+  obfuscatedInfoHash,
+  PUBLIC_KEY_BYTES,
+  streamsOf,
+} from './keys.ts'
+import { EncryptedTransport } from './rc4-transport.ts'
+import type { Rc4 } from './rc4.ts'
+
+const MAX_PADDING_BYTES = 512
+const HASH_BYTES = 20
+/** Length of the verification constant (VC), which is all zeros. */
+const VC_BYTES = 8
+/** Bits of `crypto_provide` and `crypto_select`. */
+const PLAIN = 1
+const ENCRYPTED = 2
+
+export type MseCallbacks = {
+  /**
+   * Called on success. `first` holds decrypted bytes that have already arrived and must be processed first.
+   */
+  agreed(messenger: PeerTransport, first: Buffer): void
+  failed(reason: string): void
+}
+
+const randomPadding = (): Buffer => randomBytes(randomInt(MAX_PADDING_BYTES + 1))
+
+/** Shared by both sides of the handshake. Buffers input until the next step has enough. */
+abstract class MseHandshake implements TransportListener {
+  protected readonly messenger: PeerTransport
+  protected readonly result: MseCallbacks
+  protected readonly keys: Keys
+  protected secret: Buffer = Buffer.alloc(0)
+  protected here: Buffer = Buffer.alloc(0)
+  /** The next step. It consumes buffered input and returns false if it needs more. */
+  protected next: (() => boolean) | null = () => this.readKey()
+
+  constructor(messenger: PeerTransport, result: MseCallbacks, keys: Keys) {
+    this.messenger = messenger
+    this.result = result
+    this.keys = keys
+    messenger.hears = this
+  }
+
+  protected abstract keyHeard(): void
+
+  bytes(bytes: Buffer, from: number, to: number): void {
+    this.here = Buffer.concat([this.here, bytes.subarray(from, to)])
+    while (this.next?.()) {}
+  }
+
+  closed(reason: string): void {
+    if (this.next !== null) this.result.failed(reason)
+    this.next = null
+  }
+
+  protected fail(reason: string): false {
+    this.next = null
+    this.messenger.close()
+    this.result.failed(reason)
+    return false
+  }
+
+  private readKey(): boolean {
+    if (this.here.length < PUBLIC_KEY_BYTES) return false
+    const secret = this.keys.secretWith(this.take(PUBLIC_KEY_BYTES))
+    if (secret === null) return this.fail('invalid MSE public key')
+    this.secret = secret
+    this.keyHeard()
+    return true
+  }
+
+  protected take(bytes: number): Buffer {
+    const taken = this.here.subarray(0, bytes)
+    this.here = this.here.subarray(bytes)
+    return taken
+  }
+
+  /** Skips the padding up to and including `mark`. Returns false if the mark has not been found. */
+  protected find(mark: Uint8Array): boolean {
+    const at = this.here.indexOf(mark)
+    if (at > MAX_PADDING_BYTES || (at < 0 && this.here.length > MAX_PADDING_BYTES + mark.length))
+      return this.fail('the peer does not support MSE')
+    if (at >= 0) this.take(at + mark.length)
+    return at >= 0
+  }
+
+  protected decrypt(stream: Rc4, bytes: number): Buffer {
+    const taken = this.take(bytes)
+    stream.apply(taken, 0, taken.length)
+    return taken
+  }
+
+  protected write(stream: Rc4, ...parts: readonly Uint8Array[]): void {
+    const bytes = Buffer.concat(parts)
+    stream.apply(bytes, 0, bytes.length)
+    this.messenger.write(bytes)
+  }
+
+  /** Completes the handshake. `already` is decrypted payload that precedes the remaining buffered bytes. */
+  protected goOn(method: number, reading: Rc4, writing: Rc4, already: Buffer): false {
+    this.next = null
+    const rest = this.here
+    if (method === PLAIN) this.result.agreed(this.messenger, Buffer.concat([already, rest]))
+    else {
+      reading.apply(rest, 0, rest.length)
+      const first = Buffer.concat([already, rest])
+      this.result.agreed(new EncryptedTransport(this.messenger, reading, writing), first)
+    }
+    return false
+  }
+}
+
+const number = (value: number, bytes: 2 | 4): Buffer => {
+  const buffer = Buffer.alloc(bytes)
+  buffer.writeUIntBE(value, 0, bytes)
+  return buffer
+}
+
+/** The initiator's side. The receiver selects the crypto method. */
+export class MseInitiator extends MseHandshake {
+  private readonly infoHash: Uint8Array
+  private readonly methods: number
+
+  /** If `always` is true, only RC4 is offered. */
+  constructor(
+    messenger: PeerTransport,
+    infoHash: Uint8Array,
+    always: boolean,
+    result: MseCallbacks,
+    keys: Keys = new KeyPair(),
+  ) {
+    super(messenger, result, keys)
+    this.infoHash = infoHash
+    this.methods = always ? ENCRYPTED : PLAIN | ENCRYPTED
+    messenger.write(Buffer.concat([this.keys.publicKey, randomPadding()]))
+  }
+
+  protected keyHeard(): void {
+    const { secret, infoHash } = this
+    const { dialler, dialled } = streamsOf(secret, infoHash)
+    this.messenger.write(
+      Buffer.concat([hashOf('req1', secret), maskWithSecret(obfuscatedInfoHash(infoHash), secret)]),
+    )
+    const padding = randomPadding()
+    this.write(
+      dialler,
+      ...[Buffer.alloc(VC_BYTES), number(this.methods, 4)],
+      ...[number(padding.length, 2), padding, number(0, 2)],
+    )
+    const check = new Uint8Array(VC_BYTES)
+    dialled.apply(check, 0, VC_BYTES)
+    this.next = () => {
+      if (!this.find(check)) return false
+      this.next = () => this.readCryptoSelect(dialler, dialled)
+      return true
+    }
+  }
+
+  private readCryptoSelect(dialler: Rc4, dialled: Rc4): boolean {
+    if (this.here.length < 6) return false
+    const header = this.decrypt(dialled, 6)
+    const [method, paddingBytes] = [header.readUInt32BE(0), header.readUInt16BE(4)]
+    if (
+      (method !== PLAIN && method !== ENCRYPTED) ||
+      (method & this.methods) === 0 ||
+      paddingBytes > MAX_PADDING_BYTES
+    )
+      return this.fail('the peer selected an MSE method that was not offered')
+    this.next = () => {
+      if (this.here.length < paddingBytes) return false
+      this.decrypt(dialled, paddingBytes)
+      return this.goOn(method, dialled, dialler, Buffer.alloc(0))
+    }
+    return true
+  }
+}
+
+/**
+ * The receiver's side. `torrentNamed` maps HASH('req2', infohash) to the infohash, or to null for an unknown
+ * torrent.
+ */
+export class MseReceiver extends MseHandshake {
+  private readonly torrentNamed: (name: Buffer) => Uint8Array | null
+  private readonly always: boolean
+
+  constructor(
+    messenger: PeerTransport,
+    torrentNamed: (name: Buffer) => Uint8Array | null,
+    always: boolean,
+    result: MseCallbacks,
+    keys: Keys = new KeyPair(),
+  ) {
+    super(messenger, result, keys)
+    this.torrentNamed = torrentNamed
+    this.always = always
+  }
+
+  protected keyHeard(): void {
+    this.messenger.write(Buffer.concat([this.keys.publicKey, randomPadding()]))
+    const mark = hashOf('req1', this.secret)
+    this.next = () => {
+      if (!this.find(mark)) return false
+      this.next = () => this.readCryptoProvide()
+      return true
+    }
+  }
+
+  private readCryptoProvide(): boolean {
+    if (this.here.length < HASH_BYTES + VC_BYTES + 6) return false
+    const infoHash = this.torrentNamed(maskWithSecret(this.take(HASH_BYTES), this.secret))
+    if (infoHash === null) return this.fail('unknown info-hash')
+    const { dialler, dialled } = streamsOf(this.secret, infoHash)
+    const header = this.decrypt(dialler, VC_BYTES + 6)
+    const methods = header.readUInt32BE(VC_BYTES)
+    const paddingBytes = header.readUInt16BE(VC_BYTES + 4)
+    const method = (methods & PLAIN) !== 0 && !this.always ? PLAIN : methods & ENCRYPTED
+    if (header.subarray(0, VC_BYTES).some((byte) => byte !== 0) || paddingBytes > MAX_PADDING_BYTES)
+      return this.fail('invalid MSE handshake')
+    if (method === 0) return this.fail('the peer offers no acceptable MSE method')
+    this.next = () => {
+      if (this.here.length < paddingBytes + 2) return false
+      const firstBytes = this.decrypt(dialler, paddingBytes + 2).readUInt16BE(paddingBytes)
+      this.next = () => this.readInitialPayload(method, firstBytes, dialler, dialled)
+      return true
+    }
+    return true
+  }
+
+  /** Reads the initial payload (IA), which is encrypted regardless of the selected method. */
+  private readInitialPayload(method: number, bytes: number, dialler: Rc4, dialled: Rc4): boolean {
+    if (this.here.length < bytes) return false
+    const first = this.decrypt(dialler, bytes)
+    const padding = randomPadding()
+    this.write(dialled, Buffer.alloc(VC_BYTES), number(method, 4), number(padding.length, 2), padding)
+    return this.goOn(method, dialler, dialled, first)
+  }
+}

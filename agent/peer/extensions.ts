@@ -1,0 +1,71 @@
+// Sends extension protocol messages (BEP 10): the extended handshake, and metadata for peers that have only a
+// magnet link (BEP 9). Metadata requests are rejected if a peer asks too often or reads too slowly.
+
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import {
+  EXTENDED,
+  encodeExtendedHandshake,
+  encodeMetadata,
+  METADATA_PART_BYTES,
+  type MetadataMessage,
+} from '@skep/wire/bittorrent/extensions.ts'
+import { MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
+import { mayUse } from '../torrent/private-sources.ts'
+import type { PeerConnection } from './peer-connection.ts'
+import { MAX_QUEUED_REQUESTS } from './upload-queue.ts'
+
+/** This agent's identity, the same for all peers. */
+export type LocalIdentity = {
+  /** 20 bytes. */
+  readonly peerId: Uint8Array
+  /** Client name and version. */
+  readonly client: string
+  /** User-assigned agent name, or empty. */
+  readonly name: string
+  /** Listen port, or 0 if the agent is not listening. */
+  port: number
+}
+
+/**
+ * Sends the extended handshake, initially or after a change. `contents` is null while the metadata is
+ * unknown. `uploadOnly` is defined in BEP 21.
+ */
+export function sendExtendedHandshake(
+  to: PeerConnection,
+  { client, name, port }: LocalIdentity,
+  contents: Contents | null,
+  uploadOnly: boolean,
+): void {
+  if (!to.handshake.extended) return
+  const body = encodeExtendedHandshake({
+    ...{ client, name, port, uploadOnly },
+    metadata: EXTENDED.metadata,
+    // PEX is disabled for private torrents (BEP 27).
+    pex: mayUse('pex', contents?.private ?? false) ? EXTENDED.pex : 0,
+    requestsMost: MAX_QUEUED_REQUESTS,
+    yourAddress: to.messenger.address,
+    metadataBytes: contents?.infoBytes.length ?? 0,
+  })
+  to.tellLong(MESSAGE.extended, body)
+}
+
+/** A peer may download the metadata this many times. */
+const MAX_METADATA_COPIES = 2
+/** Metadata requests are rejected while this many bytes are buffered for the peer. */
+const MAX_BUFFERED_BYTES = 256 * 1024
+
+/** Responds to a metadata request with the piece or a reject message. */
+export function sendMetadataPiece(to: PeerConnection, { infoBytes }: Contents, part: number): void {
+  const number = to.said?.metadata ?? 0
+  if (number === 0) return
+  const parts = Math.ceil(infoBytes.length / METADATA_PART_BYTES)
+  const begin = part * METADATA_PART_BYTES
+  const willing =
+    part < parts && to.waitingBytes < MAX_BUFFERED_BYTES && to.partsTold < MAX_METADATA_COPIES * parts
+  if (willing) to.partsTold++
+  const bytes = infoBytes.subarray(begin, begin + METADATA_PART_BYTES)
+  const message: MetadataMessage = willing
+    ? { kind: 'data', part, totalBytes: infoBytes.length, bytes }
+    : { kind: 'reject', part }
+  to.tellLong(MESSAGE.extended, encodeMetadata(number, message))
+}

@@ -1,0 +1,174 @@
+// The TCP transport. All sockets read into one shared buffer, and listeners copy what they need. This uses a
+// quarter of the CPU of allocating a chunk per read, and no memory for idle peers.
+
+import { createServer, connect as dial, type Server, Socket } from 'node:net'
+import type { PeerTransport, TransportListener } from './transport.ts'
+
+/**
+ * Size of the shared buffer. It fits in a core's cache together with the copy's destination. Twice the size
+ * costs three times the CPU.
+ */
+const READ_BYTES = 256 * 1024
+/**
+ * Maximum number of full reads per socket and event loop iteration. Node would do 32, which starves the
+ * hashing and disk threads until the next iteration.
+ */
+const MAX_READS_PER_TICK = 4
+let sharedReadBuffer: Buffer | null = null
+
+/** Prefix of IPv4-mapped addresses on a dual-stack socket. */
+const MAPPED = /^::ffff:(?=\d+\.)/i
+
+class TcpTransport implements PeerTransport {
+  address: string
+  port: number
+  readonly incoming: boolean
+  readonly encrypted = false
+  hears: TransportListener
+  private readonly socket: Socket
+  /** Number of consecutive reads that filled the buffer. */
+  private reads = 0
+  private paused = false
+  private closeReason = 'the peer closed the connection'
+
+  constructor(socket: Socket, address: string, port: number, incoming: boolean, listener: TransportListener) {
+    this.socket = socket
+    this.address = address
+    this.port = port
+    this.incoming = incoming
+    this.hears = listener
+    socket.on('error', (error: NodeJS.ErrnoException) => {
+      this.closeReason = error.code ?? error.message
+    })
+    socket.on('close', () => this.hears.closed(this.closeReason))
+  }
+
+  get waitingBytes(): number {
+    return this.socket.writableLength
+  }
+
+  gather(): void {
+    this.socket.cork()
+  }
+
+  send(): void {
+    this.socket.uncork()
+  }
+
+  write(bytes: Uint8Array, taken?: () => void): void {
+    this.socket.write(bytes, taken)
+  }
+
+  /** Passes received bytes to the listener. */
+  read(buffer: Buffer, count: number): void {
+    this.hears.bytes(buffer, 0, count)
+    if (count < READ_BYTES) this.reads = 0
+    else if (++this.reads === MAX_READS_PER_TICK) {
+      this.socket.pause()
+      setImmediate(this.resumeReading)
+    }
+  }
+
+  private readonly resumeReading = (): void => {
+    this.reads = 0
+    if (!this.paused) this.socket.resume()
+  }
+
+  pause(): void {
+    this.paused = true
+    this.socket.pause()
+  }
+
+  resume(): void {
+    this.paused = false
+    this.socket.resume()
+  }
+
+  close(): void {
+    this.closeReason = 'closed locally'
+    this.socket.destroy()
+  }
+}
+
+/** Returns the `onread` option for the shared buffer. `of` is filled in after the socket is created. */
+function sharedOnRead(of: { messenger: TcpTransport | null }) {
+  sharedReadBuffer ??= Buffer.allocUnsafeSlow(READ_BYTES)
+  const buffer = sharedReadBuffer
+  const callback = (count: number): boolean => {
+    of.messenger?.read(buffer, count)
+    return true
+  }
+  return { buffer, callback }
+}
+
+/**
+ * Connects to a peer. Calls `opened` on success, or the listener's `closed` with the reason on failure or
+ * timeout.
+ */
+export function dialTcp(
+  address: string,
+  port: number,
+  timeoutMs: number,
+  listener: TransportListener,
+  opened: () => void,
+): PeerTransport {
+  const of: { messenger: TcpTransport | null } = { messenger: null }
+  const socket = dial({ host: address, port, noDelay: true, onread: sharedOnRead(of) })
+  const messenger = new TcpTransport(socket, address, port, false, listener)
+  of.messenger = messenger
+  const timeout = setTimeout(() => socket.destroy(new Error('no response')), timeoutMs)
+  socket.once('connect', () => {
+    clearTimeout(timeout)
+    opened()
+  })
+  socket.once('close', () => clearTimeout(timeout))
+  return messenger
+}
+
+/** Listens on `host`, dual-stack if it is `::`. Rejects if binding fails. */
+export function listenTcp(
+  host: string,
+  port: number,
+  accept: (messenger: PeerTransport) => void,
+): Promise<Server> {
+  const server = createServer({ pauseOnConnect: true, noDelay: true }, (accepted) => {
+    const address = accepted.remoteAddress?.replace(MAPPED, '')
+    const remotePort = accepted.remotePort
+    if (address === undefined || remotePort === undefined) accepted.destroy()
+    else {
+      const of: { messenger: TcpTransport | null } = { messenger: null }
+      const socket = withSharedBuffer(accepted, of)
+      of.messenger = new TcpTransport(socket, address, remotePort, true, NOOP_LISTENER)
+      accept(of.messenger)
+      socket.resume()
+    }
+  })
+  return new Promise((resolve, reject) => {
+    server.once('error', reject)
+    server.listen({ host, port }, () => {
+      server.off('error', reject)
+      // Ignore accept errors, such as running out of file descriptors. Later connections may succeed.
+      server.on('error', () => {})
+      resolve(server)
+    })
+  })
+}
+
+const NOOP_LISTENER: TransportListener = { bytes: () => {}, closed: () => {} }
+
+type WithHandle = { _handle?: object | null }
+
+/**
+ * Node supports `onread` only when a socket is constructed, so this moves the accepted connection's handle to
+ * a new socket. If the private `_handle` is unavailable, it falls back to ordinary `data` events.
+ */
+function withSharedBuffer(accepted: Socket, of: { messenger: TcpTransport | null }): Socket {
+  const handle = (accepted as WithHandle)._handle
+  if (handle === undefined || handle === null) {
+    accepted.on('data', (chunk: Buffer) => of.messenger?.hears.bytes(chunk, 0, chunk.length))
+    return accepted
+  }
+  ;(accepted as WithHandle)._handle = null
+  accepted.destroy()
+  return new Socket({ handle, onread: sharedOnRead(of) } as ConstructorParameters<typeof Socket>[0])
+}

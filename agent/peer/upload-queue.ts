@@ -1,0 +1,149 @@
+// The upload queue of one peer. Blocks are borrowed from the disk cache and written without copying, each
+// after its message header. The batch size adapts to the peer's speed, so a slow peer pins little memory.
+
+import { BLOCK_HEAD_BYTES, encodeBlockHead } from '@skep/wire/bittorrent/peer-wire.ts'
+import { BlockQueue } from './block-queue.ts'
+import type { PeerTransport } from './transport.ts'
+import type { Allowance } from './rate-limit.ts'
+
+/** The torrent's source of blocks to upload. */
+export type BlockSource = {
+  /**
+   * Borrows a block from the cache. Returns null if it is not in memory. In that case call `load` and wait
+   * for the connection's `loaded`.
+   */
+  lend(piece: number, begin: number, length: number): Uint8Array | null
+  load(piece: number, begin: number, length: number): void
+  release(bytes: Uint8Array): void
+}
+
+/** Maximum number of queued requests per peer (`reqq`, BEP 10). */
+export const MAX_QUEUED_REQUESTS = 1000
+/** Bounds of the batch size. Fast peers get large batches and slow peers small ones. */
+const MIN_BATCH_BYTES = 32 * 1024
+const MAX_BATCH_BYTES = 512 * 1024
+const BATCH_BLOCKS = 64
+/** The batch size doubles if the OS accepted the last batch within this time. */
+const QUICK_MS = 20
+const SLOW_MS = 200
+/** Disk read-ahead per peer. */
+const READ_AHEAD_BYTES = 1024 * 1024
+
+export class UploadQueue {
+  private readonly queue = new BlockQueue(MAX_QUEUED_REQUESTS)
+  private readonly messenger: PeerTransport
+  private readonly source: BlockSource
+  private readonly allowance: Allowance
+  private readonly served: (blocks: number, bytes: number) => void
+  private readonly lent: Uint8Array[] = []
+  private lentBytes = 0
+  private headers: Buffer | null = null
+  private batchBytes = MIN_BATCH_BYTES
+  private sentMs = 0
+  /** The piece being read from disk, or -1 if none. */
+  awaits = -1
+
+  constructor(
+    messenger: PeerTransport,
+    source: BlockSource,
+    allowance: Allowance,
+    served: (blocks: number, bytes: number) => void,
+  ) {
+    this.messenger = messenger
+    this.source = source
+    this.allowance = allowance
+    this.served = served
+  }
+
+  get waiting(): number {
+    return this.queue.count
+  }
+
+  /** Queues a request. Returns false if the queue is full. */
+  add(piece: number, begin: number, length: number): boolean {
+    return this.queue.push(piece, begin, length)
+  }
+
+  /** Cancels a request. Returns false if it is no longer queued. */
+  withdraw(piece: number, begin: number, length: number): boolean {
+    return this.queue.remove(piece, begin, length)
+  }
+
+  waitingOf(piece: number): readonly { readonly begin: number; readonly length: number }[] {
+    const found: { begin: number; length: number }[] = []
+    this.queue.each((of, begin, length) => of !== piece || found.push({ begin, length }) > 0)
+    return found
+  }
+
+  /** Empties the queue, calling `each` for every request. */
+  clear(each: (piece: number, begin: number, length: number) => void): void {
+    this.queue.each((piece, begin, length) => {
+      each(piece, begin, length)
+      return true
+    })
+    this.queue.clear()
+  }
+
+  /**
+   * Sends the next batch once the previous one has been written. Returns the rate limit's wait in
+   * milliseconds, or 0 if it does not apply.
+   */
+  transfer(nowMs: number): number {
+    if (this.queue.count === 0 || this.lent.length > 0 || this.awaits >= 0) return 0
+    const wait = this.allowance.waitMs(nowMs)
+    if (wait > 0) return wait
+    const maxBytes = this.allowance.limited ? 1 : this.batchBytes
+    while (this.queue.count > 0 && this.lentBytes < maxBytes && this.lent.length < BATCH_BLOCKS)
+      if (!this.lendNext()) break
+    if (this.lent.length === 0) this.readAhead()
+    else {
+      this.sentMs = nowMs
+      this.allowance.spend(this.lentBytes)
+      this.write()
+    }
+    return 0
+  }
+
+  private lendNext(): boolean {
+    const { piece, begin, length } = this.queue
+    const bytes = this.source.lend(piece, begin, length)
+    if (bytes === null) return false
+    this.headers ??= Buffer.allocUnsafeSlow(BATCH_BLOCKS * BLOCK_HEAD_BYTES)
+    encodeBlockHead(this.headers, this.lent.length * BLOCK_HEAD_BYTES, piece, begin, length)
+    this.lent.push(bytes)
+    this.lentBytes += length
+    this.queue.shift()
+    return true
+  }
+
+  private write(): void {
+    const [headers, last] = [this.headers!, this.lent.length - 1]
+    this.messenger.gather()
+    for (let i = 0; i <= last; i++) {
+      this.messenger.write(headers.subarray(i * BLOCK_HEAD_BYTES, (i + 1) * BLOCK_HEAD_BYTES))
+      this.messenger.write(this.lent[i]!, i === last ? this.onWritten : undefined)
+    }
+    this.messenger.send()
+  }
+
+  private readonly onWritten = (): void => {
+    const [blocks, bytes] = [this.lent.length, this.lentBytes]
+    for (const block of this.lent) this.source.release(block)
+    this.lent.length = 0
+    this.lentBytes = 0
+    const took = performance.now() - this.sentMs
+    if (took < QUICK_MS) this.batchBytes = Math.min(MAX_BATCH_BYTES, this.batchBytes * 2)
+    else if (took > SLOW_MS) this.batchBytes = Math.max(MIN_BATCH_BYTES, this.batchBytes / 2)
+    this.served(blocks, bytes)
+  }
+
+  private readAhead(): void {
+    this.awaits = this.queue.piece
+    let ahead = 0
+    this.queue.each((piece, begin, length) => {
+      this.source.load(piece, begin, length)
+      ahead += length
+      return ahead < READ_AHEAD_BYTES
+    })
+  }
+}

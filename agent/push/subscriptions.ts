@@ -1,0 +1,151 @@
+// Manages Web Push subscriptions and sends notifications to them. The VAPID key is created on first use and
+// stored with the subscriptions in a file that only the agent's user can read. Subscriptions and pending
+// retries are limited, and a revoked device loses its subscription.
+
+import { createHash } from 'node:crypto'
+import {
+  newPushKeys,
+  type PushKeys,
+  type PushOptions,
+  type PushResult,
+  type PushSubscriptionInfo,
+  push,
+} from '@skep/cli/push.ts'
+import type { Notice } from '@skep/wire/agent/notification.ts'
+import type { PushApi } from '../api/agent.ts'
+import { CommandError } from '../api/command-error.ts'
+
+const MAX_SUBSCRIPTIONS = 200
+/** Maximum number of notifications waiting for a retry. */
+const MAX_PENDING_RETRIES = 200
+/** Delays between retries while a push service is unavailable, in milliseconds. */
+const RETRY_DELAYS_MS = [10_000, 60_000, 600_000] as const
+
+export type StoredSubscription = PushSubscriptionInfo & {
+  /** The device that subscribed, or null for the local user. */
+  readonly device: string | null
+}
+
+export type StoredPushState = { readonly keys: PushKeys; readonly browsers: readonly StoredSubscription[] }
+
+export type PushNotifierOptions = Omit<PushOptions, 'keys'> & {
+  /** The persisted state, or null if there is none yet. */
+  readonly known: StoredPushState | null
+  /** Persists the state. Resolves once it is on disk, or rejects with a command error. */
+  readonly save: (kept: StoredPushState) => Promise<void>
+  /** The agent's name, included in notifications to tell several agents apart. */
+  readonly from: string | null
+  readonly note: (text: string) => void
+}
+
+export class PushNotifier implements PushApi {
+  private readonly o: PushNotifierOptions
+  private keys: PushKeys | null
+  private browsers: readonly StoredSubscription[]
+  private readonly retryTimers = new Set<NodeJS.Timeout>()
+
+  constructor(options: PushNotifierOptions) {
+    this.o = options
+    this.keys = options.known?.keys ?? null
+    this.browsers = options.known?.browsers ?? []
+  }
+
+  async key(): Promise<string> {
+    if (this.keys === null) {
+      this.keys = newPushKeys()
+      await this.save()
+    }
+    return this.keys.publicKey
+  }
+
+  async begin(subscription: PushSubscriptionInfo, device: string | null): Promise<void> {
+    // A device has one subscription, so a new one replaces the old.
+    const others = this.browsers.filter(
+      (known) => known.endpoint !== subscription.endpoint && (device === null || known.device !== device),
+    )
+    if (others.length >= MAX_SUBSCRIPTIONS)
+      throw new CommandError(
+        'busy',
+        `${MAX_SUBSCRIPTIONS} browsers are subscribed, which is the limit; disable notifications on one first`,
+      )
+    this.browsers = [...others, { ...subscription, device }]
+    await this.key()
+    await this.save()
+  }
+
+  async end(endpoint: string): Promise<void> {
+    await this.retain((known) => known.endpoint !== endpoint)
+  }
+
+  /** Removes a revoked device's subscription. Save errors are ignored. */
+  revoked(device: string): void {
+    void this.retain((known) => known.device !== device).catch(() => {})
+  }
+
+  async test(endpoint: string): Promise<void> {
+    const browser = this.browsers.find((known) => known.endpoint === endpoint)
+    if (browser === undefined)
+      throw new CommandError('unknown', 'this browser is not subscribed to notifications')
+    const pushed = await this.send(browser, { kind: 'test' })
+    if (pushed.kind === 'gone')
+      throw new CommandError('impossible', 'the push subscription of this browser has expired')
+    if (pushed.kind !== 'sent') throw new CommandError('impossible', pushed.reason)
+  }
+
+  /** Sends a notification to all subscriptions, retrying temporary failures. */
+  tell(notification: Notice): void {
+    for (const browser of this.browsers) void this.sendWithRetry(browser, notification, 0)
+  }
+
+  stop(): void {
+    for (const timer of this.retryTimers) clearTimeout(timer)
+  }
+
+  private async sendWithRetry(
+    browser: StoredSubscription,
+    notification: Notice,
+    tries: number,
+  ): Promise<void> {
+    const pushed = await this.send(browser, notification)
+    if (pushed.kind === 'failed') this.o.note(pushed.reason)
+    if (pushed.kind !== 'later') return
+    const afterMs = RETRY_DELAYS_MS[tries]
+    if (afterMs === undefined || this.retryTimers.size >= MAX_PENDING_RETRIES)
+      return this.o.note(pushed.reason)
+    const timer = setTimeout(() => {
+      this.retryTimers.delete(timer)
+      if (this.browsers.includes(browser)) void this.sendWithRetry(browser, notification, tries + 1)
+    }, afterMs)
+    timer.unref()
+    this.retryTimers.add(timer)
+  }
+
+  private async send(browser: StoredSubscription, notification: Notice): Promise<PushResult> {
+    const { from } = this.o
+    const text = JSON.stringify(from === null ? notification : { ...notification, from })
+    const pushed = await push(browser, text, topicOf(notification), { ...this.o, keys: this.keys! })
+    if (pushed.kind === 'gone') await this.end(browser.endpoint).catch(() => {})
+    return pushed
+  }
+
+  private async retain(which: (known: StoredSubscription) => boolean): Promise<void> {
+    const left = this.browsers.filter(which)
+    if (left.length === this.browsers.length) return
+    this.browsers = left
+    await this.save()
+  }
+
+  private save(): Promise<void> {
+    return this.o.save({ keys: this.keys!, browsers: this.browsers })
+  }
+}
+
+/**
+ * Returns the push topic, so that a torrent's newer notification replaces an undelivered one. It is hashed to
+ * hide the infohash from the push service.
+ */
+const topicOf = (notification: Notice): string =>
+  createHash('sha256')
+    .update('infoHash' in notification ? notification.infoHash : notification.kind)
+    .digest('base64url')
+    .slice(0, 32)

@@ -1,0 +1,36 @@
+// The type of the services that all torrents in a session share.
+
+import type { Logger } from '@skep/cli/log.ts'
+import type { Dht } from '../discovery/dht/dht.ts'
+import type { Clusters } from '../discovery/local/clusters.ts'
+import type { LocalPeers } from '../discovery/local/local.ts'
+import type { Reach } from '../discovery/address-policy.ts'
+import type { Signer } from '../discovery/trackers/signer.ts'
+import type { Trackers } from '../discovery/trackers/trackers.ts'
+import type { TorrentRecord, TorrentRecordStore } from './state-store.ts'
+import type { Peers } from '../engine/peer-manager.ts'
+
+export type Shared = {
+  readonly log: Logger
+  readonly keeping: TorrentRecordStore
+  readonly peers: Peers
+  readonly trackers: Trackers
+  /** Signs requests with the agent's client key. Null if there is no key. */
+  readonly signer: Signer | null
+  /** Policy for which addresses the URLs in torrents may reach. */
+  readonly reach: Reach
+  /** The `User-Agent` header of HTTP requests. */
+  readonly userAgent: string
+  /** The DHT node, or null if the DHT is disabled. */
+  readonly dht: Dht | null
+  /** Local service discovery (BEP 14), or null if it is disabled. */
+  readonly local: LocalPeers | null
+  /** Discovery of trackers on the local network, or null if it is disabled. */
+  readonly clusters: Clusters | null
+  /** Trackers from `--tracker`, which are used for all public torrents. */
+  readonly extraTrackers: readonly string[]
+  /** Returns Unix time in milliseconds. */
+  readonly now: () => number
+}
+
+export type { TorrentRecord }

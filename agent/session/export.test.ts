@@ -1,0 +1,103 @@
+// Passkeys stay out of what `export` and `publish` return, unless the user asks for them.
+
+import assert from 'node:assert/strict'
+import { hash } from 'node:crypto'
+import { readFile, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
+import type { Link } from '../commands/connection.ts'
+import { readTorrent } from './sources.ts'
+import { agent, folder } from '../whole.case.ts'
+
+const KEY = 'Zq7secretkey'
+const HOST = '127.0.0.1:1'
+const PLAIN = `udp://${HOST}/announce`
+const PERSONAL = [
+  `http://${HOST}/${KEY}/announce`,
+  `http://${HOST}/announce/${KEY}`,
+  `http://${HOST}/announce.php?pid=${KEY}`,
+  `http://me:${KEY}@${HOST}/announce`,
+  `udp://${HOST}/announce#${KEY}`,
+]
+
+/** Adds a paused torrent with these top-level fields, and exports it with and without passkeys. */
+async function exported(link: Link, name: string, isPrivate: boolean, fields: Record<string, Encodable>) {
+  const pieces = hash('sha1', 'a', 'buffer')
+  const info = { name, length: 1, 'piece length': 16_384, pieces, private: Number(isPrivate) }
+  const original = encode({ ...fields, info }).toBase64()
+  const source = { kind: 'torrent', torrent: original } as const
+  const { infoHash } = await link.ask({ command: 'add', source, start: 'paused' })
+  const result = await link.ask({ command: 'export', torrent: infoHash })
+  const read = readTorrent(Uint8Array.fromBase64(result.torrent))
+  assert.equal(read.infoHashV1!.toHex(), infoHash)
+  assert.doesNotMatch(JSON.stringify(result) + atob(result.torrent), new RegExp(KEY), name)
+  const full = await link.ask({ command: 'export', torrent: infoHash, tickets: true })
+  assert.deepEqual([full.torrent, full.ticketsLeftOut, full.fieldsLeftOut], [original, 0, []])
+  return { ...result, original, tiers: read.tiers }
+}
+
+test('`export` leaves out every field of a private torrent that can hold a passkey', async (t) => {
+  const { link } = await agent(await folder(t))
+  const result = await exported(link, 'private', true, {
+    announce: `http://${KEY}.invalid/announce`,
+    'announce-list': [PERSONAL, [` ${PLAIN}`]],
+    comment: `https://site.invalid/details?id=1&key=${KEY}`,
+    'creation date': 1,
+    httpseeds: [PERSONAL[0]!],
+    'url-list': [PERSONAL[0]!],
+    'x-user': { key: KEY },
+  })
+  assert.deepEqual(result.tiers, [])
+  assert.equal(result.ticketsLeftOut, 7)
+  assert.deepEqual(result.fieldsLeftOut, ['comment', 'httpseeds', 'url-list', 'x-user'])
+})
+
+test('`export` of a public torrent keeps only the tracker URLs that have no room for a passkey', async (t) => {
+  const { link } = await agent(await folder(t))
+  for (const [i, url] of PERSONAL.entries()) {
+    const listed = await exported(link, `listed ${i}`, false, {
+      'announce-list': [[url], [PLAIN]],
+      comment: url,
+    })
+    assert.deepEqual([listed.tiers, listed.ticketsLeftOut], [[[PLAIN]], 1])
+    await exported(link, `ignored ${i}`, false, { announce: url, 'announce-list': [[PLAIN]] })
+  }
+  const fields = { 'announce-list': [[PLAIN]], comment: 'Hello', 'url-list': `http://${HOST}/files/` }
+  const ordinary = await exported(link, 'ordinary', false, fields)
+  assert.equal(ordinary.torrent, ordinary.original)
+})
+
+test('a magnet link cannot be exported while it is unknown whether the torrent is private', async (t) => {
+  const { link } = await agent(await folder(t))
+  const magnet = `magnet:?xt=urn:btih:${'ab'.repeat(20)}&tr=${encodeURIComponent(PERSONAL[0]!)}`
+  const { infoHash: torrent } = await link.ask({ command: 'add', source: { kind: 'magnet', magnet } })
+  await assert.rejects(link.ask({ command: 'export', torrent }))
+  const shown = await link.ask({ command: 'show', torrent, parts: ['trackers', 'log'] })
+  assert.doesNotMatch(JSON.stringify([shown, await link.ask({ command: 'list' })]), new RegExp(KEY))
+})
+
+test('`publish` includes passkeys only when asked, also for a torrent that it published before', async (t) => {
+  const home = await folder(t)
+  const { link } = await agent(home, { trackers: [...PERSONAL, PLAIN] })
+  assert.doesNotMatch(JSON.stringify(await link.ask({ command: 'list' })), new RegExp(KEY))
+  const path = join(home, 'files/film')
+  await writeFile(path, 'a')
+  for (const isPrivate of [false, true])
+    for (const tickets of [false, true, false]) {
+      const result = await link.ask({
+        command: 'publish',
+        path,
+        private: isPrivate,
+        tickets,
+        comment: 'Mine',
+      })
+      const file = await readFile(result.torrent, 'latin1')
+      assert.deepEqual([file.includes(KEY), result.magnet.includes(KEY)], [tickets, tickets])
+      assert.deepEqual([file.includes(PLAIN), file.includes('Mine')], [true, true])
+      assert.doesNotMatch(result.magnet, /btmh/, 'the default is v1')
+      assert.equal(result.ticketsLeftOut, tickets ? 0 : PERSONAL.length)
+      const full = await link.ask({ command: 'export', torrent: result.infoHash, tickets: true })
+      for (const url of PERSONAL) assert.ok(atob(full.torrent).includes(url), url)
+    }
+})

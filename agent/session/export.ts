@@ -1,0 +1,90 @@
+// Builds the .torrent file and the magnet link that `export` and `publish` give to the user. A passkey can be
+// anywhere in a URL or a comment, so the default output keeps only what cannot hold one.
+
+import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
+import { type Bencode, decodeMembers, encode } from '@skep/wire/bittorrent/bencode.ts'
+import { type Contents, sizeOf } from '@skep/wire/bittorrent/contents.ts'
+import type { Exported } from '@skep/wire/agent/control.ts'
+import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
+import type { TorrentRecord } from './state-store.ts'
+import { STORED_LIMITS } from './sources.ts'
+
+const TRACKER_FIELDS = ['announce', 'announce-list']
+/** The top-level fields that describe the content. All others can contain a passkey. */
+const CONTENT_FIELDS = ['info', 'piece layers', 'encoding', 'creation date']
+const MAX_FIELDS_REPORTED = 20
+const MAX_FIELD_NAME_LENGTH = 40
+
+export type Original = {
+  /** A valid .torrent file. */
+  readonly bytes: Uint8Array
+  readonly contents: Contents
+  /** The announce URLs, which replace those in the file. */
+  readonly tiers: TorrentRecord['tiers']
+  /** True if this agent created the file: its comment and tracker URLs are the user's own text. */
+  readonly isOwn: boolean
+}
+
+export type Sharing = Pick<Exported, 'magnet' | 'ticketsLeftOut' | 'fieldsLeftOut'> & {
+  readonly bytes: Uint8Array
+}
+
+/**
+ * Returns the torrent as others may have it; the info-hash never changes. Unless `withPasskeys` is set:
+ *
+ * - A private torrent (BEP 27) loses all tracker URLs, unless `isOwn` is set: it has no other way to find
+ *   peers. All other torrents keep the URLs that `shareableUrl` accepts.
+ * - A private torrent, or one that lost a tracker URL, also loses its web seeds, comment and unknown fields.
+ */
+export function share({ bytes, contents, tiers, isOwn }: Original, withPasskeys: boolean): Sharing {
+  const decoded = decodeMembers(bytes, STORED_LIMITS)
+  if (!decoded.ok) throw new RangeError(decoded.reason)
+  const shared = (url: string): string | null =>
+    withPasskeys ? url : contents.private && !isOwn ? null : shareableUrl(url)
+  const sharedTiers = tiers
+    .map((urls) => urls.flatMap((url) => shared(url) ?? []))
+    .filter((urls) => urls.length)
+  const urls = sharedTiers.flat()
+  // The file can have URLs that the agent ignores, such as `announce` beside `announce-list`.
+  const inFile = TRACKER_FIELDS.flatMap((field) => stringsIn(decoded.value.get(field)?.value))
+  const ticketsLeftOut = [...new Set([...tiers.flat(), ...inFile])].filter(
+    (url) => shared(url) !== url,
+  ).length
+  const isPersonal = !withPasskeys && !isOwn && (contents.private || ticketsLeftOut > 0)
+  const fields = new Map([...decoded.value].map(([field, { raw }]) => [field, raw]))
+  const leftOut = isPersonal
+    ? [...fields.keys()].filter((field) => !CONTENT_FIELDS.includes(field) && !TRACKER_FIELDS.includes(field))
+    : []
+  const isUnchanged = ticketsLeftOut === 0 && !isPersonal && urls.every((url) => inFile.includes(url))
+  for (const field of [...leftOut, ...TRACKER_FIELDS]) fields.delete(field)
+  if (urls.length > 0) fields.set('announce', encode(urls[0]!))
+  if (urls.length > 1) fields.set('announce-list', encode(sharedTiers))
+  const { infoHashV1, infoHashV2, name } = contents
+  return {
+    bytes: isUnchanged ? bytes : dictionaryOf(fields),
+    magnet: magnetLink({
+      infoHashV1,
+      infoHashV2,
+      name,
+      sizeBytes: sizeOf(contents).sizeBytes,
+      trackers: urls,
+    }),
+    ticketsLeftOut,
+    fieldsLeftOut: leftOut
+      .slice(0, MAX_FIELDS_REPORTED)
+      .map((field) => field.slice(0, MAX_FIELD_NAME_LENGTH)),
+  }
+}
+
+/** Returns the trimmed, non-empty strings in a value and in the lists nested in it. */
+function stringsIn(value: Bencode | undefined): string[] {
+  if (value instanceof Uint8Array) return [Buffer.from(value).toString().trim()].filter(Boolean)
+  return Array.isArray(value) ? value.flatMap(stringsIn) : []
+}
+
+/** Encodes a dictionary whose values are already bencoded. Keys have one byte per character. */
+function dictionaryOf(fields: ReadonlyMap<string, Uint8Array>): Uint8Array {
+  const sorted = [...fields].sort(([a], [b]) => (a < b ? -1 : 1))
+  const parts = sorted.flatMap(([key, raw]) => [Buffer.from(`${key.length}:${key}`, 'latin1'), raw])
+  return Buffer.concat([Buffer.from('d'), ...parts, Buffer.from('e')])
+}

@@ -1,0 +1,273 @@
+// Executes control protocol commands against the session. Paths are checked against the allowed directories
+// before they are used.
+
+import { existsSync } from 'node:fs'
+import { publicUrl, shareableUrl, skepPasskeyOf, withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
+import type { AgentRow, Command, Details, DetailsPart, Results, TorrentRow } from '@skep/wire/agent/control.ts'
+import type { ControlledAgent, MediaFile, OwnCommand } from '../api/agent.ts'
+import { CommandError } from '../api/command-error.ts'
+import type { Reach } from '../discovery/address-policy.ts'
+import type { Origin } from './state-store.ts'
+import { makeTorrent } from '../create/create.ts'
+import type { AllowedPaths } from './allowed-paths.ts'
+import type { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
+import { keptFiles } from './status.ts'
+import { reportPublication, servicesOf } from './tracker-api.ts'
+import { DEFAULT_ADD_OPTIONS, type Session } from './session.ts'
+import type { Shared } from './context.ts'
+import { share } from './export.ts'
+import { findSource, readTorrent } from './sources.ts'
+import { candidateOf } from './priorities.ts'
+
+type HandledCommand = Exclude<Command, { command: OwnCommand }>
+type CommandOf<C extends HandledCommand['command']> = Extract<HandledCommand, { command: C }>
+type Result = Results[keyof Results] | null
+
+export type CommandHandlerOptions = {
+  readonly session: Session
+  readonly places: AllowedPaths
+  readonly downloadDir: string
+  /** Free space monitor for the disk of `downloadDir`. */
+  readonly room: FreeSpaceMonitor
+  /** Returns the network access policy for a user-supplied URL. */
+  readonly reach: (url: string) => Reach
+  readonly shared: Pick<
+    Shared,
+    'peers' | 'dht' | 'keeping' | 'extraTrackers' | 'signer' | 'now' | 'log' | 'userAgent'
+  >
+  readonly name: string
+  readonly version: string
+  /** API URLs of the trackers in `extraTrackers`. */
+  readonly services: readonly string[]
+  /** True if a tracker cluster runs alongside the agent and is available to the web UI. */
+  readonly hasCluster: boolean
+  /** Aborted at shutdown. Long-running commands then reject with the signal's reason. */
+  readonly signal: AbortSignal
+}
+
+export class CommandHandler implements ControlledAgent {
+  private readonly o: CommandHandlerOptions
+  /** Masked tracker URLs. The array is never replaced, so state patches do not resend it. */
+  private readonly trackers: readonly string[]
+
+  constructor(options: CommandHandlerOptions) {
+    this.o = options
+    this.trackers = options.shared.extraTrackers.map(maskedUrl)
+  }
+
+  agentRow(): AgentRow {
+    const { session, name, version, room, shared, hasCluster } = this.o
+    const { peers, dht } = shared
+    const nodes = dht?.view()
+    return {
+      ...{ name, version, listenPort: peers.port, freeBytes: room.freeBytes(), cluster: hasCluster },
+      trackers: this.trackers,
+      dhtNodes: nodes === undefined ? null : (nodes[4]?.nodes.good ?? 0) + (nodes[6]?.nodes.good ?? 0),
+      ...session.sums(),
+    }
+  }
+
+  torrentRows(): Iterable<TorrentRow> {
+    return this.o.session.rows()
+  }
+
+  details(infoHash: string, parts: readonly DetailsPart[]): Details | null {
+    return this.o.session.entries.get(infoHash)?.details(parts) ?? null
+  }
+
+  mediaFile(infoHash: string, file: number): MediaFile | null {
+    return this.o.session.entries.get(infoHash)?.mediaFile(file) ?? null
+  }
+
+  /**
+   * Runs a command. System call errors, such as a full disk or a missing permission, are reported to the user
+   * as `impossible` rather than treated as bugs.
+   */
+  async run(command: HandledCommand, progress: (share: number) => void): Promise<Result> {
+    try {
+      return await this.dispatch(command, progress)
+    } catch (error) {
+      const { syscall, message } = error as NodeJS.ErrnoException
+      throw syscall === undefined ? error : new CommandError('impossible', message)
+    }
+  }
+
+  private async dispatch(command: HandledCommand, progress: (share: number) => void): Promise<Result> {
+    const { session, places } = this.o
+    switch (command.command) {
+      case 'add':
+        return await this.add(command)
+      case 'pause':
+        await session.pause(session.find(command.torrents))
+        return null
+      case 'resume':
+        await session.resume(session.find(command.torrents))
+        return null
+      case 'remove':
+        if (command.adopted && !command.data)
+          throw new CommandError('malformed', '`adopted` also needs `data`')
+        return await session.remove(session.find(command.torrents), command.data, command.adopted)
+      case 'label':
+        await session.label(session.find(command.torrents), command.add, command.remove)
+        return null
+      case 'limit':
+        return await this.limit(command)
+      case 'settings': {
+        const { down, up, alternative, slowSeeding } = command
+        return await session.set({ down, up, alternative, slowSeeding })
+      }
+      case 'list':
+        return { agent: this.agentRow(), torrents: [...this.torrentRows()] }
+      case 'show':
+        return session.find([command.torrent])[0]!.details(command.parts)
+      case 'export':
+        return await this.export(command)
+      case 'publish':
+        return await this.publish(command, progress)
+      case 'browse':
+        return await places.browse(command.path)
+      case 'verify':
+        for (const entry of session.find(command.torrents)) entry.verify(command.overwrite)
+        return null
+      case 'prioritize':
+        await session.find([command.torrent])[0]!.prioritize(command)
+        return null
+      case 'add-peers':
+        session.find([command.torrent])[0]!.connect(command.peers.map(candidateOf))
+        return null
+      case 'move':
+        return keptFiles(await session.find([command.torrent])[0]!.move(await places.inside(command.folder)))
+      case 'rename':
+        return keptFiles(await session.find([command.torrent])[0]!.rename(command.file, command.name))
+    }
+  }
+
+  private async add({
+    source,
+    start,
+    folder,
+    trackers = [],
+    sequential,
+    labels,
+    overwrite,
+  }: CommandOf<'add'>): Promise<Result> {
+    const { session, places, downloadDir, reach } = this.o
+    const into = await places.inside(folder ?? downloadDir)
+    const found = await findSource(source, reach, this.o.shared.userAgent)
+    return await session.add(found, {
+      ...{ folder: into, sequential, trackers, labels, overwrite, whole: false },
+      ...{ paused: start === 'paused', untilMetadata: start === 'metadata' },
+    })
+  }
+
+  /**
+   * Publishes an entry of --publish-dir as v1; resolves to its magnet link. If its files still have
+   * `hybridHash`, the info-hash that an earlier version gave them, it stays a hybrid and links keep working.
+   */
+  async publishFromDir(origin: Origin, hybridHash: string | undefined): Promise<string> {
+    const { path } = origin
+    const { shared, signal } = this.o
+    const hybrid =
+      hybridHash === undefined
+        ? null
+        : await makeTorrent({ path, version: 'hybrid', hashing: shared.peers.disk.hashing, signal })
+    const version = hybrid?.ok && hybrid.metainfo.infoHashV1!.toHex() === hybridHash ? 'hybrid' : 'v1'
+    return (await this.publish({ path, version, private: false, tickets: false }, () => {}, origin)).magnet
+  }
+
+  private async publish(
+    command: Omit<CommandOf<'publish'>, 'command' | 'id'>,
+    progress: (share: number) => void,
+    origin: Origin | null = null,
+  ): Promise<Results['publish']> {
+    const { session, places, shared, version, signal } = this.o
+    const { name, comment, pieceLengthBytes } = command
+    // The web UI sends the agent's own trackers back as `AgentRow` shows them.
+    const trackers = (command.trackers ?? []).map((url) =>
+      url.endsWith(MASK) ? (shared.extraTrackers[this.trackers.indexOf(url)] ?? url) : url,
+    )
+    const named = trackers.length > 0 ? trackers : shared.extraTrackers
+    const path = await places.inside(command.path)
+    if (await places.boundary.containsReserved(path))
+      throw new CommandError(
+        'forbidden',
+        `cannot publish ${command.path}: it contains Skep's data directory, with its secret keys`,
+      )
+    if (!existsSync(path)) throw new CommandError('unknown', `${command.path}: no such file or directory`)
+    const writer = session.entries.values().find(({ files }) => files?.isDownloadingInto(path))
+    if (writer !== undefined)
+      throw new CommandError(
+        'impossible',
+        `cannot publish ${command.path}: ${writer.kept.name} is still downloading there. Wait until it is complete, or remove it`,
+      )
+    const hashedSinceMs = Date.now()
+    const made = await makeTorrent({
+      ...{ path, version: command.version, private: command.private },
+      ...{ name, comment, pieceLengthBytes, progress, signal, hashing: shared.peers.disk.hashing },
+      createdBy: `Skep ${version}`,
+      createdAt: Math.floor(shared.now() / 1000),
+    })
+    if (!made.ok) throw new CommandError('impossible', made.reason)
+    const original = {
+      bytes: made.bytes,
+      contents: made.metainfo,
+      tiers: named.map((url) => [url]),
+      isOwn: true,
+    }
+    const { bytes, ...sharing } = share(original, command.tickets)
+    // Announces restore the passkeys from the current options, so a renewed passkey takes effect.
+    const tiers = named.map((url) => [skepPasskeyOf(url) === null ? url : publicUrl(url)])
+    const found = { ...readTorrent(bytes), tiers }
+    const { infoHash, known } = await session.add(found, {
+      ...DEFAULT_ADD_OPTIONS,
+      folder: made.folder,
+      whole: true,
+      names: Object.fromEntries(made.names),
+      trackers,
+      hashedSinceMs,
+      origin,
+    })
+    // The result names the stored file, and an earlier one may contain passkeys.
+    if (known) await shared.keeping.saveTorrent(infoHash, bytes)
+    // Wait until the torrent is seeding before its link is handed out.
+    const entry = session.find([infoHash])[0]!
+    await entry.settle()
+    const { state, problem } = entry.toRow()
+    if (state === 'failed')
+      throw new CommandError('impossible', `cannot seed ${command.path} as ${infoHash}: ${problem}`)
+    const localServices = trackers.length > 0 ? [] : this.o.services
+    reportPublication(shared, servicesOf(localServices, named), made.metainfo)
+    return { ...sharing, infoHash, torrent: shared.keeping.torrentPath(infoHash) }
+  }
+
+  private async limit({ torrents, peer, down, up }: CommandOf<'limit'>): Promise<Result> {
+    const { session } = this.o
+    if (torrents === undefined && peer !== undefined)
+      throw new CommandError('malformed', 'a peer limit needs at least one torrent')
+    if (torrents === undefined) await session.set({ down, up })
+    else if (peer !== undefined)
+      for (const entry of session.find(torrents)) await entry.limitPeer(candidateOf(peer), { down, up })
+    else for (const entry of session.find(torrents)) await entry.limit({ down, up })
+    return null
+  }
+
+  private async export({ torrent, tickets }: CommandOf<'export'>): Promise<Result> {
+    const [entry] = this.o.session.find([torrent])
+    const { contents, bytes } = await entry!.torrentFile()
+    const { name, tiers, trackers, whole } = entry!.kept
+    const personal = whole ? withPersonalUrls(tiers, [...trackers, ...this.o.shared.extraTrackers]) : tiers
+    const { bytes: file, ...sharing } = share(
+      { bytes, contents, tiers: personal, isOwn: whole && !contents.private },
+      tickets,
+    )
+    return { ...sharing, name, torrent: file.toBase64() }
+  }
+}
+
+const MASK = '/…'
+
+/** Returns an announce URL for display: only its scheme and host if the rest can contain a passkey. */
+function maskedUrl(url: string): string {
+  const { protocol = '', host = '' } = URL.parse(url) ?? {}
+  return shareableUrl(url) ?? `${protocol}//${host}${MASK}`
+}

@@ -1,0 +1,346 @@
+// The set of all torrents, and the global settings. Changes are saved before they are acknowledged, so they
+// survive restarts and crashes. Per-torrent state is in torrent-handle.ts.
+
+import { join } from 'node:path'
+import type { Added, AgentRow, KeptFile, Removed, Settings, TorrentRow } from '@skep/wire/agent/control.ts'
+import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
+import { slowLimit } from '@skep/wire/agent/seeding.ts'
+import { type ActiveLimits, limitsNow } from './speed-schedule.ts'
+import { CommandError } from '../api/command-error.ts'
+import { exists } from '../storage/fs/file-state.ts'
+import type { Deletion } from '../storage/ownership/remove.ts'
+import { Entry } from './torrent-handle.ts'
+import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
+import { RECORD_DEFAULTS, type TorrentRecord, withTrackers, withWebSeeds } from './state-store.ts'
+import { agentStoppingError } from './errors.ts'
+import { keptFiles } from './status.ts'
+import type { Shared } from './context.ts'
+import { readTorrent, STORED_LIMITS, type TorrentSource } from './sources.ts'
+import type { LimitsSet } from './priorities.ts'
+
+/** Interval at which the alternative limit schedule and slow seeding are reevaluated, in milliseconds. */
+const SCHEDULE_MS = 10_000
+/** Interval between saves of the transfer counters, in milliseconds. */
+const SAVE_COUNTERS_MS = 5 * 60_000
+/**
+ * Every `SCAN_MS`, up to `SCAN_FILES` files of running torrents are checked for changes by other programs.
+ */
+const SCAN_MS = 2000
+const SCAN_FILES = 100
+const MAX_TORRENTS = 100_000
+const MAX_LABELS = 20
+
+const NO_LIMITS: Settings = {
+  ...{ down: null, up: null },
+  alternative: { down: null, up: null, on: false, schedule: null },
+  slowSeeding: null,
+}
+
+/** A settings update. Undefined fields stay unchanged. */
+type SettingsSet = LimitsSet & {
+  readonly alternative?: Settings['alternative'] | undefined
+  readonly slowSeeding?: Settings['slowSeeding'] | undefined
+}
+
+export type AddOptions = {
+  readonly folder: string
+  readonly paused: boolean
+  readonly untilMetadata: boolean
+  readonly sequential: boolean
+  readonly trackers: readonly string[]
+  readonly labels: readonly string[]
+  /** True if the torrent was just created from local files (`publish`). */
+  readonly whole: boolean
+  /** With `whole`: when the hashing of the files began, in milliseconds since the Unix epoch. */
+  readonly hashedSinceMs?: number
+  /** The first start may overwrite existing files. */
+  readonly overwrite?: boolean
+  readonly names?: TorrentRecord['names'] & {}
+  readonly origin?: TorrentRecord['origin']
+}
+
+/** Default options: start immediately, with no overrides. */
+export const DEFAULT_ADD_OPTIONS: Omit<AddOptions, 'folder'> = {
+  ...{ paused: false, untilMetadata: false, sequential: false, trackers: [], labels: [], whole: false },
+}
+
+export type SessionOptions = {
+  readonly shared: Shared
+  readonly dataDir: string
+  /** Limits from the startup options. They apply until limits are set at runtime. */
+  readonly limits: Pick<Settings, 'down' | 'up'>
+}
+
+export class Session {
+  readonly entries = new Map<string, Entry>()
+  settings: Settings
+  private readonly shared: Shared
+  private readonly settingsPath: string
+  private activeLimits: ActiveLimits
+  /** Torrents that are being removed, by info-hash: until that is done, they cannot be added again. */
+  private readonly removing = new Map<string, Promise<unknown>>()
+  private readonly timers: NodeJS.Timeout[] = []
+  /** Removals run one at a time, so that torrents with shared files see each other's outcome. */
+  private removals: Promise<unknown> = Promise.resolve()
+  /** The torrents that the current round of `scan` has not finished, last one first. */
+  private unscanned: Entry[] = []
+  private scanTimer: NodeJS.Timeout | undefined
+  private stopped = false
+
+  constructor({ shared, dataDir, limits }: SessionOptions) {
+    this.shared = shared
+    this.settingsPath = join(dataDir, 'settings.json')
+    this.settings = { ...NO_LIMITS, ...limits }
+    this.activeLimits = limitsNow(this.settings, new Date(shared.now()))
+  }
+
+  /** Loads the settings and all torrents. The torrents then start one at a time in the background. */
+  async open(): Promise<void> {
+    const { log, keeping } = this.shared
+    const saved = await readFileIfExists(this.settingsPath)
+    if (saved !== null) this.settings = { ...this.settings, ...(JSON.parse(String(saved)) as Settings) }
+    this.applyLimits()
+    const all = await keeping.all((path, why) => log.error({ path, why }, 'cannot load a torrent'))
+    for (const kept of all) {
+      const bytes = await keeping.torrent(kept.infoHash)
+      try {
+        const contents = bytes === null ? null : readTorrent(bytes, STORED_LIMITS).file!.contents
+        const entry = new Entry(kept, contents, this.shared)
+        await entry.files?.load()
+        this.entries.set(kept.infoHash, entry)
+      } catch (error) {
+        log.error({ torrent: kept.name, why: (error as Error).message }, 'cannot load a torrent')
+      }
+    }
+    this.timers.push(setInterval(() => this.applyLimits(), SCHEDULE_MS))
+    this.timers.push(setInterval(() => void this.saveCounters(), SAVE_COUNTERS_MS))
+    // `--adopted` is not repeated: the user may have put files there since.
+    const interrupted = [...this.entries.values()].filter(({ kept }) => kept.removing)
+    this.remove(interrupted, true).catch(({ message }: Error) => log.warn(message))
+    this.scanTimer = setTimeout(() => void this.scan(), SCAN_MS)
+    void this.startAll()
+  }
+
+  private async startAll(): Promise<void> {
+    for (const entry of this.entries.values()) await entry.settle()
+  }
+
+  private async scan(): Promise<void> {
+    if (this.unscanned.length === 0) this.unscanned = [...this.entries.values()].reverse()
+    for (let left = SCAN_FILES; left > 0 && this.unscanned.length > 0; ) {
+      const checked = await this.unscanned.at(-1)!.scan(left)
+      if (checked < left) this.unscanned.pop()
+      left -= checked
+    }
+    if (!this.stopped) this.scanTimer!.refresh()
+  }
+
+  private async saveCounters(): Promise<void> {
+    for (const entry of this.entries.values()) await entry.keepCounts()
+  }
+
+  /**
+   * Adds a torrent, or merges it into an existing one. Rejects if the agent is stopping, the torrent limit is
+   * reached or saving fails.
+   */
+  async add(found: TorrentSource, options: AddOptions): Promise<Added> {
+    const { infoHashV1, infoHashV2, name, tiers, webSeeds, file, link } = found
+    const infoHash = (infoHashV1 ?? infoHashV2!.subarray(0, INFO_HASH_BYTES)).toHex()
+    while (this.removing.has(infoHash)) await this.removing.get(infoHash)
+    if (this.stopped) throw agentStoppingError()
+    const [known, ...duplicates] = this.matching(found)
+    if (known !== undefined) return await this.addAgain(known, duplicates, found, options)
+    if (this.entries.size >= MAX_TORRENTS)
+      throw new CommandError('busy', `the limit of ${MAX_TORRENTS} torrents is reached; remove some first`)
+    const { folder, untilMetadata, sequential, whole, names = {}, origin = null } = options
+    // A .torrent file already has the metadata, so `untilMetadata` means pausing immediately.
+    const paused = options.paused || (untilMetadata && file !== null)
+    const kept: TorrentRecord = {
+      ...RECORD_DEFAULTS,
+      ...{ infoHash, infoHashV2: infoHashV2?.toHex() ?? null, name: name || infoHash, link },
+      ...{ tiers, webSeeds, trackers: options.trackers, addedAt: this.shared.now() },
+      ...{ folder, paused, untilMetadata, sequential, whole, origin, names, labels: options.labels },
+      overwrite: options.overwrite ?? false,
+      hasLedger: true,
+    }
+    const entry = new Entry(kept, file?.contents ?? null, this.shared)
+    entry.hashedSinceMs = options.hashedSinceMs ?? null
+    // Register before the first await, so that concurrent adds create only one entry.
+    this.entries.set(infoHash, entry)
+    try {
+      if (file !== null) await this.shared.keeping.saveTorrent(infoHash, file.bytes)
+      await this.shared.keeping.save(kept)
+    } catch (error) {
+      this.entries.delete(infoHash)
+      await entry.files?.release().catch(() => {})
+      throw error
+    }
+    void entry.settle()
+    return { infoHash, name, known: false }
+  }
+
+  /** The entries for this torrent, those with metadata first. Either hash identifies a hybrid torrent. */
+  private matching({ infoHashV1, infoHashV2 }: TorrentSource): Entry[] {
+    const [v1, v2] = [infoHashV1?.toHex(), infoHashV2?.toHex()]
+    const keys = [v1, v2?.slice(0, 2 * INFO_HASH_BYTES)]
+    const matches = ({ kept, contents }: Entry): boolean =>
+      keys.includes(kept.infoHash) ||
+      (v1 === undefined && kept.infoHashV2 === v2) ||
+      (v2 === undefined && kept.infoHashV2 !== null && contents?.infoHashV1?.toHex() === v1)
+    const all = [...this.entries.values()].filter(matches)
+    return all.sort((a, b) => Number(a.contents === null) - Number(b.contents === null))
+  }
+
+  /** Gives an existing torrent what it lacks: metadata, trackers and web seeds. */
+  private async addAgain(
+    entry: Entry,
+    duplicates: readonly Entry[],
+    found: TorrentSource,
+    options: AddOptions,
+  ): Promise<Added> {
+    const { folder, whole, names = {}, origin = null } = options
+    // A hybrid torrent can have been added twice, by one magnet link for each hash.
+    const waiting = duplicates.filter(({ contents }) => contents === null)
+    await this.remove(waiting, false)
+    const metadataAdded =
+      found.file !== null &&
+      (await entry.supply(found, found.file.contents.private, {
+        ...((options.paused || options.untilMetadata) && { paused: true }),
+        // Published files are seeded from where they are.
+        ...(whole && { folder, whole, names, origin, files: {} }),
+        ...(options.overwrite && { overwrite: true }),
+      }))
+    // A private torrent accepts new trackers only from the user.
+    const urls = entry.contents?.private === true ? RECORD_DEFAULTS : found
+    const more = withTrackers(entry.kept, options.trackers, urls.tiers)
+    if (more !== null) await entry.change(more)
+    const webSeeds = withWebSeeds(entry.kept, found.webSeeds)
+    if (webSeeds !== null) await entry.change({ webSeeds })
+    const { infoHash, name } = entry.kept
+    return { infoHash, name, known: true, ...(metadataAdded && { metadataAdded }) }
+  }
+
+  /**
+   * Returns the entries for the info-hashes. Throws an `unknown` error for the first one that does not exist.
+   */
+  find(infoHashes: readonly string[]): Entry[] {
+    return infoHashes.map((infoHash) => {
+      const entry = this.entries.get(infoHash)
+      if (entry === undefined) throw new CommandError('unknown', `unknown torrent ${infoHash}`)
+      return entry
+    })
+  }
+
+  async label(entries: readonly Entry[], add: readonly string[], remove: readonly string[]): Promise<void> {
+    const all = entries.map(({ kept }) =>
+      [...new Set([...kept.labels, ...add])].filter((label) => !remove.includes(label)),
+    )
+    if (all.some(({ length }) => length > MAX_LABELS))
+      throw new CommandError('busy', `a torrent can have at most ${MAX_LABELS} labels`)
+    await Promise.all(entries.map((entry, i) => entry.change({ labels: all[i]! })))
+  }
+
+  async pause(entries: readonly Entry[]): Promise<void> {
+    await Promise.all(entries.map((entry) => entry.pause()))
+  }
+
+  /** Resumes torrents. Resolves once the change is saved, without waiting for them to start. */
+  async resume(entries: readonly Entry[]): Promise<void> {
+    await Promise.all(
+      entries.map((entry) => {
+        const kept = entry.change({ paused: false, untilMetadata: false })
+        void entry.settle()
+        return kept
+      }),
+    )
+  }
+
+  /**
+   * Removes torrents. With `data`, it deletes the files that the agent created, and with `adopted` their
+   * other files too. Rejects if a file cannot be deleted; the torrents are removed even then.
+   */
+  async remove(entries: readonly Entry[], data: boolean, adopted = false): Promise<Removed> {
+    if (data) for (const entry of entries) entry.requireOutsidePublishDir('delete the data of')
+    const removals = [...new Set(entries)].map((entry) => {
+      const { infoHash } = entry.kept
+      this.entries.delete(infoHash)
+      const removal = Promise.all([entry.end(), this.removals]).then(() => entry.remove(data, adopted))
+      this.removals = removal.catch(() => {})
+      this.removing.set(
+        infoHash,
+        this.removals.then(() => this.removing.delete(infoHash)),
+      )
+      return removal
+    })
+    await Promise.allSettled(removals)
+    return await summarize((await Promise.all(removals)).filter((deletion) => deletion !== null))
+  }
+
+  async set(changed: SettingsSet): Promise<Settings> {
+    const { down, up, alternative, slowSeeding } = this.settings
+    this.settings = {
+      down: changed.down === undefined ? down : changed.down,
+      up: changed.up === undefined ? up : changed.up,
+      alternative: changed.alternative ?? alternative,
+      slowSeeding: changed.slowSeeding === undefined ? slowSeeding : changed.slowSeeding,
+    }
+    this.applyLimits()
+    await writeFileAtomic(this.settingsPath, JSON.stringify(this.settings))
+    return this.settings
+  }
+
+  private applyLimits(): void {
+    this.activeLimits = limitsNow(this.settings, new Date(this.shared.now()))
+    this.shared.peers.limit(this.activeLimits)
+    for (const entry of this.entries.values())
+      entry.slowTo(slowLimit(this.settings.slowSeeding, entry.toRow()))
+  }
+
+  /** Returns the total transfer rates and the active limits for an `AgentRow`. */
+  sums(): Pick<
+    AgentRow,
+    'downBytesPerSecond' | 'upBytesPerSecond' | 'downLimit' | 'upLimit' | 'alternative'
+  > {
+    let [down, up] = [0, 0]
+    for (const row of this.rows()) {
+      down += row.downBytesPerSecond
+      up += row.upBytesPerSecond
+    }
+    const { activeLimits: inForce } = this
+    return {
+      ...{ downBytesPerSecond: down, upBytesPerSecond: up },
+      ...{ downLimit: inForce.down, upLimit: inForce.up, alternative: inForce.alternative },
+    }
+  }
+
+  *rows(): Iterable<TorrentRow> {
+    for (const entry of this.entries.values()) yield entry.toRow()
+  }
+
+  /** Stops all torrents and saves their transfer counters. */
+  async stop(): Promise<void> {
+    this.stopped = true
+    for (const timer of this.timers) clearInterval(timer)
+    clearTimeout(this.scanTimer)
+    await Promise.all([...this.entries.values()].map((entry) => entry.end()))
+    await this.removals
+  }
+}
+
+/** Combines the results of several deletions. Throws if any of them failed. */
+async function summarize(deletions: readonly Deletion[]): Promise<Removed> {
+  const error = deletions.find((deletion) => deletion.error !== null)?.error
+  if (error)
+    throw new CommandError(
+      'impossible',
+      `the torrent was removed, but not all of its files: ${error.message}`,
+    )
+  const kept = new Map<string, KeptFile>()
+  // A later torrent of the same command may have deleted a file that an earlier one kept.
+  for (const file of deletions.flatMap((deletion) => deletion.kept))
+    if (file.reason !== 'shared' || (await exists(file.path))) kept.set(file.path, file)
+  return {
+    deleted: deletions.reduce((sum, { deleted }) => sum + deleted, 0),
+    ...keptFiles([...kept.values()]),
+  }
+}

@@ -1,0 +1,181 @@
+// Sources of metadata and peers: a .torrent file for a magnet link, `xs`, redirects and DHT `nodes`.
+
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { createSocket, type Socket } from 'node:dgram'
+import { once } from 'node:events'
+import { readFile, writeFile } from 'node:fs/promises'
+import { createServer, type RequestListener } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
+import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
+import type { Link } from '../commands/connection.ts'
+import { newReach } from '../discovery/address-policy.ts'
+import { findSource, hash, peersOf, readTorrent } from './sources.ts'
+import { agent, folder, seeding, until } from '../whole.case.ts'
+
+const DATA = randomBytes(1000)
+
+function torrent(name: string, top: Record<string, Encodable> = {}, isPrivate = false) {
+  const pieces = hash('sha1', DATA)
+  const info = { name, length: DATA.length, 'piece length': 16_384, pieces, private: Number(isPrivate) }
+  const bytes = encode({ ...top, info })
+  const infoHash = readTorrent(bytes).infoHashV1!.toHex()
+  return { bytes, infoHash, magnet: `magnet:?xt=urn:btih:${infoHash}` }
+}
+
+const addFile = (link: Link, bytes: Uint8Array, start: 'now' | 'paused' = 'now') =>
+  link.ask({ command: 'add', source: { kind: 'torrent', torrent: bytes.toBase64() }, start })
+const addLink = (link: Link, magnet: string, start: 'now' | 'paused' = 'now') =>
+  link.ask({ command: 'add', source: { kind: 'magnet', magnet }, start })
+const rows = async (link: Link) => (await link.ask({ command: 'list' })).torrents
+
+async function serve(t: TestContext, listener: RequestListener): Promise<string> {
+  const server = createServer(listener).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  t.after(() => server.close().closeAllConnections())
+  return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+}
+
+test('a .torrent file completes a waiting magnet link, with its private flag, trackers and web seeds', async (t) => {
+  const origin = await serve(t, (_, response) => response.end(DATA))
+  const home = await folder(t)
+  const first = await agent(home, { trackers: [`${origin}/all`] })
+  const top = { announce: `${origin}/own`, 'url-list': `${origin}/data` }
+  const { bytes, infoHash, magnet } = torrent('film', top, true)
+  await addLink(first.link, `${magnet}&tr=http://127.0.0.1:1/public`)
+  const added = await addFile(first.link, bytes)
+  assert.deepEqual(added, { infoHash, name: 'film', known: true, metadataAdded: true })
+  assert.equal((await until(first.link, seeding)).private, true)
+  await first.stop()
+
+  const { link } = await agent(home)
+  await until(link, seeding)
+  const { trackers } = await link.ask({ command: 'show', torrent: infoHash, parts: ['trackers'] })
+  assert.deepEqual(
+    trackers!.map(({ url }) => url),
+    [origin],
+  )
+})
+
+test('the magnet link stays paused, and a file that is added paused does not start it', async (t) => {
+  const { link } = await agent(await folder(t))
+  for (const [first, second] of [
+    ['paused', 'now'],
+    ['now', 'paused'],
+  ] as const) {
+    const { bytes, infoHash, magnet } = torrent(first)
+    await addLink(link, magnet, first)
+    await addFile(link, bytes, second)
+    const row = (await rows(link)).find((one) => one.infoHash === infoHash)!
+    assert.deepEqual([row.name, row.state, row.sizeBytes], [first, 'paused', DATA.length])
+  }
+})
+
+test('a hybrid torrent is one torrent, whichever hash its magnet links name', async (t) => {
+  const bytes = await readFile(new URL('../../wire/testdata/metainfo/hybrid.torrent', import.meta.url))
+  const { infoHashV1, infoHashV2, name } = readTorrent(bytes)
+  const v1 = magnetLink({ infoHashV1, infoHashV2: null })
+  const v2 = magnetLink({ infoHashV1: null, infoHashV2 })
+  const { link } = await agent(await folder(t))
+  for (const links of [[v2], [v1], [v2, v1]]) {
+    for (const magnet of links) await addLink(link, magnet)
+    const { infoHash } = await addFile(link, bytes)
+    for (const magnet of [v1, v2])
+      assert.deepEqual(await addLink(link, magnet), { infoHash, name, known: true })
+    assert.deepEqual(
+      (await rows(link)).map((row) => row.name),
+      [name],
+    )
+    await link.ask({ command: 'remove', torrents: [infoHash] })
+  }
+})
+
+test('publishing the files of a waiting magnet link seeds them', async (t) => {
+  const home = await folder(t)
+  const { link } = await agent(home)
+  const path = join(home, 'files/film')
+  await writeFile(path, DATA)
+  const { infoHash, magnet } = await link.ask({ command: 'publish', path })
+  await link.ask({ command: 'remove', torrents: [infoHash] })
+  await link.ask({ command: 'add', source: { kind: 'magnet', magnet }, folder: join(home, 'files/other') })
+  await link.ask({ command: 'publish', path })
+  assert.equal((await rows(link))[0]!.state, 'seeding')
+})
+
+test('a web seed of a torrent that is added again is used', async (t) => {
+  const origin = await serve(t, (_, response) => response.end(DATA))
+  const { link } = await agent(await folder(t), { trackers: [origin] })
+  const { bytes, magnet } = torrent('film')
+  await addFile(link, bytes)
+  await until(link, ({ state }) => state === 'downloading')
+  await addLink(link, `${magnet}&ws=${origin}/data`)
+  await until(link, seeding)
+})
+
+test('xs supplies the metadata; a forbidden address and a wrong file are reported and skipped', async (t) => {
+  const { bytes, infoHash, magnet } = torrent('film')
+  const forbidden = await serve(t, () => assert.fail('a loopback address was requested'))
+  const origin = await serve(t, ({ url }, response) =>
+    response.end(url === '/a' ? bytes : torrent('b').bytes),
+  )
+  const { link } = await agent(await folder(t), { trackers: [origin] })
+  await addLink(link, `${magnet}&xs=${forbidden}/a&xs=${origin}/b&xs=${origin}/a`)
+  await until(link, ({ name }) => name === 'film')
+  const { log } = await link.ask({ command: 'show', torrent: infoHash, parts: ['log'] })
+  const errors = log!.filter(({ what }) => what === 'source').map(({ about }) => about)
+  assert.match(errors.join('\n'), /is a loopback address.*\n.*not the .torrent file of this link$/)
+})
+
+test('a torrent without any bytes gives its metadata to a magnet link', async (t) => {
+  const [seed, other] = [await agent(await folder(t)), await agent(await folder(t))]
+  const info = { name: 'empty', length: 0, 'piece length': 16_384, pieces: '' }
+  const { infoHash } = await addFile(seed.link, encode({ info }))
+  await until(seed.link, seeding)
+  const { listenPort } = (await seed.link.ask({ command: 'list' })).agent
+  await addLink(other.link, `magnet:?xt=urn:btih:${infoHash}&x.pe=127.0.0.1:${listenPort}`)
+  assert.equal((await until(other.link, seeding)).name, 'empty')
+})
+
+test('a URL can redirect to a magnet link', async (t) => {
+  const { magnet, infoHash } = torrent('film')
+  const origin = await serve(t, ({ url, headers }, response) => {
+    assert.equal(headers['user-agent'], 'Skep/1')
+    const location = url === '/get' ? '/next' : `${magnet}&dn=film&x.pe=127.0.0.1:1&x.pe=224.0.0.1:1`
+    response.writeHead(302, { location }).end()
+  })
+  const found = await findSource({ kind: 'url', url: `${origin}/get` }, (url) => newReach([url]), 'Skep/1')
+  assert.deepEqual([found.infoHashV1!.toHex(), found.name], [infoHash, 'film'])
+  assert.deepEqual(peersOf(found.link), [{ address: '127.0.0.1', port: 1 }])
+})
+
+test('a server that switches protocols fails the request', async (t) => {
+  const url = await serve(t, ({ socket }) =>
+    socket.end('HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: h2c\r\n\r\n'),
+  )
+  await assert.rejects(
+    findSource({ kind: 'url', url }, () => newReach([url]), 'test'),
+    /switches to another protocol/,
+  )
+})
+
+test('DHT nodes of a torrent are contacted, unless it is private or their address is forbidden', async (t) => {
+  const sockets = [0, 1, 2].map(() => createSocket('udp4').bind(0, '127.0.0.1'))
+  t.after(() => sockets.map((socket) => socket.close()))
+  await Promise.all(sockets.map((socket) => once(socket, 'listening')))
+  const [allowed, ofPrivate, forbidden] = sockets as [Socket, Socket, Socket]
+  const node = (socket: Socket) => ['127.0.0.1', socket.address().port]
+  const isDht = (message: Buffer): boolean => message.includes('1:y1:q')
+  for (const socket of [ofPrivate, forbidden]) socket.on('message', (message) => assert.ok(!isDht(message)))
+  const contacted = new Promise<void>((resolve) =>
+    allowed.on('message', (bytes) => isDht(bytes) && resolve()),
+  )
+  const trackers = [allowed, ofPrivate].map((socket) => `udp://${node(socket).join(':')}`)
+  const { link } = await agent(await folder(t), { dht: 'on', dhtBootstrap: [], trackers })
+  await addFile(link, torrent('private', { nodes: [node(ofPrivate)] }, true).bytes)
+  await until(link, ({ state }) => state === 'downloading')
+  await addFile(link, torrent('public', { nodes: ['junk', node(forbidden), node(allowed)] }).bytes)
+  await contacted
+})

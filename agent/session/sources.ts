@@ -1,0 +1,188 @@
+// Resolves the source of a torrent: a magnet link, a .torrent file, or the URL of one. Rejects invalid input
+// with a reason. Downloads obey the address policy in agent/discovery/address-policy.ts.
+
+import { createHash } from 'node:crypto'
+import { isIP } from 'node:net'
+import { setTimeout } from 'node:timers/promises'
+import { encode } from '@skep/wire/bittorrent/bencode.ts'
+import { type Contents, type Hash, METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
+import type { Command } from '@skep/wire/agent/control.ts'
+import { magnetLink, readMagnet } from '@skep/wire/bittorrent/magnet.ts'
+import { type Metainfo, readMagnetStub, readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
+import { CommandError } from '../api/command-error.ts'
+import { fetchWithin } from '../discovery/fetch.ts'
+import { mayReferTo, type Reach } from '../discovery/address-policy.ts'
+import type { TorrentRecord } from './state-store.ts'
+import type { Candidate } from '../torrent/state/events.ts'
+
+export const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()
+
+/**
+ * For the agent's own copies of .torrent files. Metadata from peers can reach `METAINFO_LIMITS` by itself,
+ * and is stored with the trackers and piece layers around it.
+ */
+export const STORED_LIMITS = {
+  depth: METAINFO_LIMITS.depth + 1,
+  bytes: Infinity,
+  values: Infinity,
+  lenient: true,
+}
+const FETCH_MS = 30_000
+const MAX_EXACT_SOURCES = 8
+const MIN_RETRY_MS = 30_000
+const MAX_RETRY_MS = 3_600_000
+
+export type TorrentSource = {
+  readonly infoHashV1: Uint8Array | null
+  readonly infoHashV2: Uint8Array | null
+  readonly name: string
+  readonly tiers: readonly (readonly string[])[]
+  /** Web seed URLs (BEP 19). */
+  readonly webSeeds: readonly string[]
+  /** The magnet link, or null if the source is a .torrent file. */
+  readonly link: string | null
+  /** The bytes and parsed contents of the .torrent file, or null for a magnet link. */
+  readonly file: { readonly bytes: Uint8Array; readonly contents: Metainfo } | null
+}
+
+type Source = Extract<Command, { command: 'add' }>['source']
+
+/**
+ * Resolves a source. `reach` returns the address policy for a user-supplied URL. Rejects if the source is
+ * invalid or cannot be downloaded.
+ */
+export async function findSource(
+  source: Source,
+  reach: (url: string) => Reach,
+  userAgent: string,
+): Promise<TorrentSource> {
+  switch (source.kind) {
+    case 'magnet':
+      return readLink(source.magnet)
+    case 'torrent':
+      return readTorrent(Uint8Array.fromBase64(source.torrent))
+    case 'url':
+      return await fetchSource(source.url, { reach: reach(source.url), userAgent })
+  }
+}
+
+type FetchOptions = { readonly reach: Reach; readonly userAgent: string; readonly signal?: AbortSignal }
+
+/**
+ * Downloads a .torrent file, or follows a redirect to a magnet link. Rejects if the download fails or the
+ * result is invalid.
+ */
+async function fetchSource(url: string, { userAgent, ...options }: FetchOptions): Promise<TorrentSource> {
+  const headers = { 'user-agent': userAgent }
+  const got = await fetchWithin(url, {
+    ...options,
+    headers,
+    bytesMost: METAINFO_LIMITS.bytes,
+    timeoutMs: FETCH_MS,
+  })
+  if (!got.ok && got.magnet !== undefined)
+    return readLink(withAllowedPeers(got.magnet.link, got.magnet.address))
+  if (!got.ok) throw new CommandError('impossible', `cannot download the .torrent file: ${got.reason}`)
+  if (got.status !== 200)
+    throw new CommandError('impossible', `cannot download the .torrent file: HTTP status ${got.status}`)
+  return readTorrent(got.bytes)
+}
+
+/** Removes the `x.pe` peers that `server` may not name: the user has not seen a link from a redirect. */
+function withAllowedPeers(link: string, server: string): string {
+  const read = readMagnet(link)
+  if (!read.ok) return link
+  const peers = read.magnet.peers.filter(({ address }) => isIP(address) !== 0 && mayReferTo(server, address))
+  return magnetLink({ ...read.magnet, peers })
+}
+
+/**
+ * Downloads the .torrent file that a magnet link names in `xs`. Tries the URLs in order and retries with
+ * backoff. Resolves with null if the link has no HTTP source or `signal` aborts. Never rejects.
+ */
+export async function fetchExactSource(
+  link: string | null,
+  options: Required<FetchOptions>,
+  onError: (reason: string) => void,
+): Promise<TorrentSource | null> {
+  const read = link === null ? null : readMagnet(link)
+  if (!read?.ok) return null
+  const { signal } = options
+  const { exactSources, infoHashV1, infoHashV2 } = read.magnet
+  const urls = exactSources.filter((url) => /^https?:/i.test(url)).slice(0, MAX_EXACT_SOURCES)
+  const equals = (wanted: Uint8Array | null, got: Uint8Array | null): boolean =>
+    wanted === null || wanted.toHex() === got?.toHex()
+  for (let waitMs = MIN_RETRY_MS; urls.length > 0; waitMs = Math.min(2 * waitMs, MAX_RETRY_MS)) {
+    for (const url of urls) {
+      const found = await fetchSource(url, options).catch((error: Error) => error)
+      if (signal.aborted) return null
+      const failed = found instanceof Error
+      if (
+        !failed &&
+        found.file &&
+        equals(infoHashV1, found.infoHashV1) &&
+        equals(infoHashV2, found.infoHashV2)
+      )
+        return found
+      // Only the host is reported: the path can contain a passkey.
+      onError(
+        `${URL.parse(url)?.host ?? 'xs'}: ${failed ? found.message : 'not the .torrent file of this link'}`,
+      )
+    }
+    if (!(await setTimeout(waitMs, true, { signal }).catch(() => false))) break
+  }
+  return null
+}
+
+/** Parses a magnet link. Throws a `malformed` error if it is invalid. */
+export function readLink(link: string): TorrentSource {
+  const read = readMagnet(link)
+  if (!read.ok) throw new CommandError('malformed', `invalid magnet link: ${read.reason}`)
+  const { infoHashV1, infoHashV2, name, trackers, webSeeds } = read.magnet
+  const tiers = trackers.map((url) => [url])
+  return { infoHashV1, infoHashV2, name, tiers, webSeeds, link, file: null }
+}
+
+/**
+ * Returns the peers in a link's `x.pe` parameters. Host names are ignored, so that a link cannot trigger
+ * arbitrary DNS lookups.
+ */
+export function peersOf(link: string | null): readonly Candidate[] {
+  const read = link === null ? null : readMagnet(link)
+  return read?.ok ? read.magnet.peers.filter(({ address }) => isIP(address) !== 0) : []
+}
+
+/** Returns file priorities that skip all files outside the link's `so` selection (BEP 53). */
+export function filesOf(link: string | null, { files }: Contents): TorrentRecord['files'] {
+  const read = link === null ? null : readMagnet(link)
+  const runs = read?.ok ? read.magnet.files : null
+  if (runs === null) return {}
+  const skipped = files.flatMap(({ padding }, file) =>
+    padding || runs.some(([first, last]) => file >= first && file <= last) ? [] : [[file, 'skip'] as const],
+  )
+  // If the selection matches no file, download all files.
+  return skipped.length === files.filter(({ padding }) => !padding).length ? {} : Object.fromEntries(skipped)
+}
+
+/** Builds a .torrent file from metadata that peers sent. The info dictionary is copied byte for byte. */
+export function torrentOf(
+  { infoBytes, pieceLayers = new Map() }: Contents & Partial<Pick<Metainfo, 'pieceLayers'>>,
+  tiers: TorrentRecord['tiers'],
+): Uint8Array {
+  const before = encode(tiers.length === 0 ? {} : { announce: tiers[0]![0]!, 'announce-list': tiers })
+  const after = encode(pieceLayers.size === 0 ? {} : { 'piece layers': pieceLayers })
+  return Buffer.concat([before.subarray(0, -1), Buffer.from('4:info'), infoBytes, after.subarray(1)])
+}
+
+/** Parses a .torrent file. Throws a `malformed` error if it is invalid. */
+export function readTorrent(bytes: Uint8Array, limits = METAINFO_LIMITS): TorrentSource {
+  const read = readMetainfo(bytes, hash, limits)
+  if (!read.ok) {
+    const link = readMagnetStub(bytes)
+    if (link !== null) return readLink(link)
+    throw new CommandError('malformed', `invalid .torrent file: ${read.reason}`)
+  }
+  const { infoHashV1, infoHashV2, name, tiers, webSeeds } = read.metainfo
+  const file = { bytes, contents: read.metainfo }
+  return { infoHashV1, infoHashV2, name, tiers, webSeeds, link: null, file }
+}

@@ -1,0 +1,46 @@
+// Tests when the alternative rate limits apply.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { isScheduled, limitsNow } from './speed-schedule.ts'
+
+const [SUNDAY, FRIDAY, SATURDAY] = [0, 5, 6]
+const at = (hour: number, minute = 0): number => hour * 60 + minute
+
+test('a schedule can span midnight and the end of the week', () => {
+  const night = { fromMinute: at(22), toMinute: at(6, 30), days: [FRIDAY, SATURDAY] }
+  const when: [day: number, minute: number, holds: boolean][] = [
+    [FRIDAY, at(21, 59), false],
+    [FRIDAY, at(22), true],
+    [SATURDAY, at(6, 29), true],
+    [SATURDAY, at(6, 30), false],
+    [SUNDAY, at(3), true],
+    [SUNDAY, at(23), false],
+    // Thursday night is not scheduled.
+    [FRIDAY, at(3), false],
+  ]
+  for (const [day, minute, holds] of when)
+    assert.equal(isScheduled(night, day, minute), holds, `${day} ${minute}`)
+})
+
+test('a schedule with equal start and end times lasts 24 hours', () => {
+  const sunday = { fromMinute: at(8), toMinute: at(8), days: [SUNDAY] }
+  assert.ok(isScheduled(sunday, SUNDAY, at(8)) && isScheduled(sunday, 1, at(7, 59)))
+  assert.ok(!isScheduled(sunday, SUNDAY, at(7, 59)) && !isScheduled(sunday, 1, at(8)))
+})
+
+test('the lower of the normal and the alternative limit applies, by switch and by schedule', () => {
+  const always = { fromMinute: 0, toMinute: 0, days: [0, 1, 2, 3, 4, 5, 6] }
+  for (const [normal, other, expected] of [
+    [100, null, 100],
+    [100, 500, 100],
+    [100, 50, 50],
+    [null, 50, 50],
+    [null, null, null],
+  ] as const)
+    for (const schedule of [null, always]) {
+      const alternative = { down: other, up: other, on: schedule === null, schedule }
+      const active = limitsNow({ down: normal, up: normal, alternative, slowSeeding: null }, new Date())
+      assert.deepEqual(active, { down: expected, up: expected, alternative: true })
+    }
+})

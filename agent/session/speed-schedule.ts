@@ -1,0 +1,41 @@
+// Selects the active rate limits: the normal ones, or the alternative ones if they are switched on or
+// scheduled.
+
+import type { Settings } from '@skep/wire/agent/control.ts'
+
+type Schedule = NonNullable<Settings['alternative']['schedule']>
+
+const DAY_MINUTES = 24 * 60
+const WEEK_DAYS = 7
+
+/**
+ * True if the schedule covers the given local time. `day` is 0 for Sunday, and `minute` counts from midnight.
+ */
+export function isScheduled({ fromMinute, toMinute, days }: Schedule, day: number, minute: number): boolean {
+  // If the end is not after the start, the period ends on the next day.
+  const durationMinutes = toMinute > fromMinute ? toMinute - fromMinute : toMinute - fromMinute + DAY_MINUTES
+  const yesterday = (day + WEEK_DAYS - 1) % WEEK_DAYS
+  return (
+    (days.includes(day) && minute >= fromMinute && minute < fromMinute + durationMinutes) ||
+    (days.includes(yesterday) && minute + DAY_MINUTES < fromMinute + durationMinutes)
+  )
+}
+
+export type ActiveLimits = {
+  readonly down: number | null
+  readonly up: number | null
+  readonly alternative: boolean
+}
+
+/** Returns the lower of two rate limits; null means unlimited. */
+const lowerLimit = (a: number | null, b: number | null): number | null =>
+  a === null || b === null ? (a ?? b) : Math.min(a, b)
+
+/** Returns the active rate limits. The alternative limits can only lower the normal ones. */
+export function limitsNow({ down, up, alternative }: Settings, now: Date): ActiveLimits {
+  const { schedule, on } = alternative
+  const minute = now.getHours() * 60 + now.getMinutes()
+  if (on || (schedule !== null && isScheduled(schedule, now.getDay(), minute)))
+    return { down: lowerLimit(down, alternative.down), up: lowerLimit(up, alternative.up), alternative: true }
+  return { down, up, alternative: false }
+}

@@ -1,0 +1,155 @@
+// Connects a torrent of the session to its files: it loads the ledger, and moves, renames and deletes files
+// while the torrent is closed. The rules are in disk/ownership/.
+
+import { sep } from 'node:path'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import type { KeptFile } from '@skep/wire/agent/control.ts'
+import type { Disk } from '../storage/disk.ts'
+import { directoryId, fileAt } from '../storage/fs/file-state.ts'
+import { Layout } from '../storage/fs/layout.ts'
+import type { TorrentData } from '../storage/ownership/inspect.ts'
+import { isWritable, Ledger } from '../storage/ownership/ledger.ts'
+import { importLegacy } from '../storage/ownership/legacy.ts'
+import { moveFiles, renamedPath, renameTorrentFile } from '../storage/ownership/move.ts'
+import { deletePartsFile } from '../storage/ownership/paths.ts'
+import { defaultPaths } from '../storage/ownership/place.ts'
+import { type Deletion, deleteFiles } from '../storage/ownership/remove.ts'
+import { type DataOptions, loadData, loadResume, type StoreOptions } from '../storage/store.ts'
+import type { TorrentRecord, TorrentRecordStore } from './state-store.ts'
+import { hash } from './sources.ts'
+import { PieceRoots } from '../torrent/state/piece-layers.ts'
+
+/** Metadata with the v2 piece layers, if they are known. */
+type Metadata = Contents & { readonly pieceLayers?: ReadonlyMap<string, Uint8Array> }
+
+/** The torrent as it is now. */
+export type Owner = { readonly kept: TorrentRecord; readonly contents: Metadata | null }
+
+export type Operation = Pick<DataOptions, 'signal' | 'progress'>
+
+export class TorrentFiles {
+  readonly ledger: Ledger
+  private readonly owner: Owner
+  private readonly disk: Disk
+  private readonly stateFile: string
+
+  /** `owner.contents` must not be null. */
+  constructor(owner: Owner, disk: Disk, keeping: TorrentRecordStore) {
+    const { infoHash } = owner.kept
+    this.owner = owner
+    this.disk = disk
+    this.stateFile = keeping.statePath(infoHash)
+    this.ledger = new Ledger(owner.contents!, keeping.ledgerPath(infoHash))
+    disk.registry.ledgers.add(this.ledger)
+  }
+
+  /** Reads the stored ledger, or derives one from the state of an earlier version. */
+  async load(): Promise<void> {
+    const { ledger } = this
+    const { hasLedger, folder, from, whole } = this.owner.kept
+    await ledger.load()
+    if (ledger.placed) return
+    if (!hasLedger) {
+      const torrent = { root: folder, previousRoots: from, names: this.names, published: whole }
+      await importLegacy(ledger, torrent, await loadResume(ledger.contents, this.stateFile))
+    } else if (whole) {
+      // A crash has interrupted `publish`. Other torrents must see these files before this one has started.
+      ledger.propose(folder, await defaultPaths(ledger.contents, folder, this.names), 'published')
+      ledger.placed = true
+    }
+  }
+
+  /** The options that open the torrent's storage with this ledger. */
+  get storeOptions(): StoreOptions {
+    const { kept } = this.owner
+    return {
+      ledger: this.ledger,
+      stateFile: this.stateFile,
+      history: kept,
+      names: this.names,
+      published: kept.whole,
+      isWanted: (file) => kept.files[file] !== 'skip',
+    }
+  }
+
+  /** The paths of all files below the download directory. Empty until the torrent has started. */
+  get paths(): string[] {
+    return this.ledger.files.map(({ path }) => path)
+  }
+
+  /** True if the torrent has an incomplete file at or below `path` that it would continue to write. */
+  isDownloadingInto(path: string): boolean {
+    const { ledger } = this
+    const { contents, have } = ledger
+    const { completedAt, files: priorities } = this.owner.kept
+    const layout = new Layout(contents)
+    return contents.files.some((_, file) => {
+      if (!ledger.placed || !isWritable(ledger.files[file]!.role) || priorities[file] === 'skip') return false
+      const isComplete = have === null ? completedAt !== null : layout.hasAllPieces(file, have)
+      return !isComplete && (ledger.pathOf(file) + sep).startsWith(path + sep)
+    })
+  }
+
+  /** Returns the pieces in the resume data, high bit first, or null if there is none. */
+  async savedPieces(): Promise<Uint8Array | null> {
+    return (await loadResume(this.ledger.contents, this.stateFile))?.have ?? null
+  }
+
+  /** Returns a file's path below the download directory, with `/` as separator, once it is known. */
+  savedPath(file: number): string | undefined {
+    const path = this.ledger.placed ? this.ledger.files[file]!.path : this.owner.kept.names[file]
+    return path?.replaceAll(sep, '/')
+  }
+
+  /** See `moveFiles`. */
+  async move(root: string, operation: Operation, onPlanned: () => Promise<void>): Promise<KeptFile[]> {
+    return await moveFiles(await this.data(operation), root, onPlanned)
+  }
+
+  /** Renames a file. For a torrent that has no files yet, it calls `onPlanned` with the path to use later. */
+  async rename(
+    file: number,
+    name: string,
+    operation: Operation,
+    onPlanned: (path: string) => Promise<void>,
+  ): Promise<KeptFile[]> {
+    if (this.ledger.placed) return await renameTorrentFile(await this.data(operation), file, name)
+    const { folder } = this.owner.kept
+    await onPlanned(
+      await renamedPath(folder, await defaultPaths(this.ledger.contents, folder, this.names), file, name),
+    )
+    return []
+  }
+
+  /** See `deleteFiles`. */
+  async delete(adopted: boolean): Promise<Deletion> {
+    return await deleteFiles(await this.data({}), this.owner.kept.folder, { adopted, names: this.names })
+  }
+
+  /** Gives up all files for good. Only the parts file is deleted, since no other program can use it. */
+  async release(): Promise<void> {
+    this.disk.registry.ledgers.delete(this.ledger)
+    await deletePartsFile(this.ledger).catch(() => {})
+    await this.ledger.delete()
+  }
+
+  private get names(): Map<number, string> {
+    return new Map(Object.entries(this.owner.kept.names).map(([file, path]) => [Number(file), path]))
+  }
+
+  private data(operation: Operation): Promise<TorrentData> {
+    const contents = this.owner.contents!
+    const { infoHashV2, pieceLayers = new Map() } = contents
+    const roots = infoHashV2 === null ? {} : { roots: new PieceRoots(contents, pieceLayers, hash) }
+    return loadData(contents, this.disk, { ...this.storeOptions, ...operation, ...roots })
+  }
+}
+
+/** Returns a text that changes when one of the files or directories appears, disappears or is modified. */
+export async function fingerprintOf(paths: readonly string[]): Promise<string> {
+  const describe = async (path: string): Promise<string | null> => {
+    const file = await fileAt(path)
+    return file === null ? await directoryId(path) : `${file.id} ${file.sizeBytes} ${file.ctimeNs}`
+  }
+  return (await Promise.all(paths.map(describe))).join()
+}

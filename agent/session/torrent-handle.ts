@@ -1,0 +1,743 @@
+// One torrent in the session. It owns the torrent's persisted state, its event loop while it runs, and its
+// peer discovery. Private torrents are announced only to their own trackers (BEP 27). It has no timers; the
+// session drives periodic work.
+
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import type {
+  Command,
+  Details,
+  DetailsPart,
+  FileRow,
+  KeptFile,
+  TorrentRow,
+  TorrentState,
+} from '@skep/wire/agent/control.ts'
+import { type Metainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
+import type { MediaFile } from '../api/agent.ts'
+import { CommandError } from '../api/command-error.ts'
+import { EventLog } from './event-log.ts'
+import { DataUnavailable } from '../storage/ownership/errors.ts'
+import type { Deletion } from '../storage/ownership/remove.ts'
+import { hashesOf, type TorrentRecord, withFileUrls } from './state-store.ts'
+import type { MagnetRun } from '../engine/metadata-loop.ts'
+import { mediaOf } from './stream-reader.ts'
+import { agentStoppingError, metadataUnknownError, notRunningError } from './errors.ts'
+import {
+  countsOf,
+  fileRows,
+  peerRows,
+  pieceMap,
+  reuseUnchangedRows,
+  torrentRow,
+  trackerRows,
+} from './status.ts'
+import type { RunEvents, TorrentRun } from '../engine/torrent-loop.ts'
+import {
+  addDhtNodes,
+  announceStatsOf,
+  type PeerDiscovery,
+  peersToRemember,
+  startPeerDiscovery,
+  watchSwarm,
+} from './peer-sources.ts'
+import type { Shared } from './context.ts'
+import { fetchExactSource, filesOf, peersOf, type TorrentSource, torrentOf } from './sources.ts'
+import type { Candidate, Source } from '../torrent/state/events.ts'
+import { fingerprintOf, type Operation, TorrentFiles } from './torrent-files.ts'
+import {
+  applyPeerSettings,
+  applySavedSettings,
+  candidateOf,
+  type LimitsSet,
+  type PeerSettings,
+  shownFiles,
+  wantedFiles,
+  withFiles,
+  withPeerSettings,
+} from './priorities.ts'
+
+type Priorities = Pick<Extract<Command, { command: 'prioritize' }>, 'files' | 'peers' | 'sequential'>
+
+/** Torrent metadata. A torrent from a magnet link initially has no piece layers. */
+type KnownMetadata = Contents & Partial<Pick<Metainfo, 'pieceLayers' | 'nodes'>>
+
+export class Entry {
+  kept: TorrentRecord
+  /** The metadata, or null while only the info-hash is known. */
+  contents: KnownMetadata | null
+  /** Null until the metadata is known. */
+  files: TorrentFiles | null
+  /** Set by `publish` for the first start, which then need not hash the files again. */
+  hashedSinceMs: number | null = null
+  private readonly shared: Shared
+  private readonly eventLog: EventLog
+  private run: TorrentRun | null = null
+  /** The metadata download, which runs while only the info-hash is known. */
+  private magnet: MagnetRun | null = null
+  private discovery: PeerDiscovery | null = null
+  /** Set while the files are being checked or moved. Aborting it cancels the operation. */
+  private opening: AbortController | null = null
+  /** Progress of that operation, from 0 to 1. */
+  private checked = 0
+  /**
+   * The missing or changed paths that caused `failure`. `failed` and `last` are their fingerprints at the
+   * failure and at the last scan.
+   */
+  private awaited: { readonly paths: readonly string[]; readonly failed: string; last?: string } | null = null
+  /** Another program has changed a file of the running torrent. The next `scan` restarts the torrent. */
+  private stale = false
+  /** The error that stops the torrent, or null if there is none. */
+  private failure: string | null = null
+  /** Additional upload limit for slow seeding, in bytes per second. Null if slow seeding does not apply. */
+  private slowUp: number | null = null
+  private row: TorrentRow | null = null
+  /** Number of verified pieces when `row` was built. */
+  private rowPieces = -1
+  /** Bitfield of the verified pieces while the torrent is stopped, or null if it is not known. */
+  private stoppedHave: Uint8Array | null = null
+  private ended = false
+  /** Set once the torrent is removed. Its state is no longer saved. */
+  private removed = false
+  /** Set by `verify`: the next start hashes all files. */
+  private recheck: { readonly overwrite: boolean } | null = null
+  /** True if the torrent must be reopened to check or move its files, whether it is running or paused. */
+  private needsReopen: boolean
+  /** Bytes transferred in this run as of the last `keepCounts` call. */
+  private countedBytes = 0
+  /** Tail of the queue that serializes lifecycle operations. */
+  private queue: Promise<void> = Promise.resolve()
+
+  constructor(kept: TorrentRecord, contents: KnownMetadata | null, shared: Shared) {
+    this.kept = kept
+    this.contents = contents
+    this.shared = shared
+    this.eventLog = new EventLog(shared.now)
+    this.needsReopen = contents !== null && kept.from.length > 0
+    this.files = contents === null ? null : new TorrentFiles(this, shared.peers.disk, shared.keeping)
+  }
+
+  /** The 20-byte info-hashes used in handshakes. A hybrid torrent has two. */
+  get infoHashes(): Uint8Array[] {
+    return this.contents === null ? hashesOf(this.kept) : swarmHashes(this.contents)
+  }
+
+  /**
+   * Updates the persisted state and resolves once it is on disk. If saving fails, it rejects, but the change
+   * still applies until the agent exits.
+   */
+  async change(changed: Partial<TorrentRecord>): Promise<void> {
+    this.kept = { ...this.kept, ...changed }
+    this.row = null
+    if (changed.trackers !== undefined) this.discovery?.tell(this.kept)
+    if (changed.webSeeds !== undefined) this.run?.webSeeds?.add(changed.webSeeds)
+    if (!this.removed) await this.shared.keeping.save(this.kept)
+  }
+
+  /**
+   * Like `change`, but logs a failure instead of rejecting. A full disk must not crash the agent, and the
+   * next save writes the whole state.
+   */
+  private async saveInBackground(changed: Partial<TorrentRecord>): Promise<void> {
+    await this.change(changed).catch(({ message }: Error) =>
+      this.shared.log.warn({ torrent: this.kept.name }, message),
+    )
+  }
+
+  /**
+   * Starts or stops the torrent to match its persisted state. Never rejects; errors become the torrent's
+   * state. After a stop, no more data is transferred, but trackers may still be contacted.
+   */
+  settle(): Promise<void> {
+    if (this.ended) this.opening?.abort()
+    this.queue = this.queue.then(async () => {
+      if (this.needsReopen && this.run !== null) await this.close(this.run)
+      if (this.contents === null && this.shouldRun) this.fetchMetadata()
+      else if ((this.shouldRun || (this.needsReopen && !this.ended)) && this.run === null)
+        await this.open(this.contents!)
+      if (!this.shouldRun) await this.deactivate()
+      this.row = null
+    })
+    return this.queue
+  }
+
+  /** Resolves once the torrent has stopped and that is stored. It interrupts a check or a move. */
+  async pause(): Promise<void> {
+    const saved = this.change({ paused: true })
+    if (!this.needsReopen) this.opening?.abort()
+    if (this.awaited !== null) this.failure = null
+    this.awaited = null
+    await Promise.all([saved, this.settle()])
+  }
+
+  /**
+   * Starts a recheck of all files. Missing files are downloaded again. With `overwrite`, files that differ
+   * are repaired in place. Throws if the metadata is unknown, or if `overwrite` is set for a published
+   * torrent.
+   */
+  verify(overwrite: boolean): void {
+    if (this.contents === null) throw metadataUnknownError()
+    if (overwrite && this.kept.whole)
+      throw new CommandError(
+        'impossible',
+        `cannot overwrite the files of ${this.kept.name}: published files are read-only`,
+      )
+    this.recheck = { overwrite }
+    this.restart()
+  }
+
+  /**
+   * Checks up to `limit` files for changes by other programs, and restarts the torrent if there are any.
+   * Returns the number of checked files, which is less than `limit` when the torrent's last file was reached.
+   */
+  async scan(limit: number): Promise<number> {
+    const { run, awaited } = this
+    if (run !== null) {
+      const checked = await run.scan(limit)
+      if (this.stale && this.run === run) this.restart()
+      return checked
+    }
+    if (awaited === null) return 0
+    const fingerprint = await fingerprintOf(awaited.paths)
+    // A file that is being restored must not be checked before it is whole.
+    const isStable = fingerprint === awaited.last
+    awaited.last = fingerprint
+    if (isStable && fingerprint !== awaited.failed && this.awaited === awaited) this.restart()
+    return 0
+  }
+
+  private restart(): void {
+    this.needsReopen = true
+    this.row = null
+    void this.settle()
+  }
+
+  /**
+   * Moves the files to `folder`, and returns those that also stay behind. Rejects if the move is not allowed
+   * or fails.
+   */
+  async move(folder: string): Promise<KeptFile[]> {
+    this.requireOutsidePublishDir('move')
+    if (this.files === null) {
+      await this.change({ folder })
+      return []
+    }
+    if (folder === this.kept.folder && this.kept.from.length === 0 && this.opening === null) return []
+    return await this.whileClosed((files, operation) => this.moveFiles(files, folder, operation))
+  }
+
+  /**
+   * Renames one file, and returns it if it also stays under its old name. Rejects if the rename is not
+   * allowed or fails.
+   */
+  async rename(file: number, name: string): Promise<KeptFile[]> {
+    this.requireOutsidePublishDir('rename a file of')
+    if (this.contents === null) throw metadataUnknownError()
+    const at = shownFiles(this.contents)[file]
+    if (at === undefined) throw new CommandError('unknown', `file ${file} not found in the torrent`)
+    const onPlanned = (path: string): Promise<void> =>
+      this.change({ names: { ...this.kept.names, [at]: path } })
+    return await this.whileClosed((files, operation) => files.rename(at, name, operation, onPlanned))
+  }
+
+  /** Throws a `forbidden` error for a torrent from --publish-dir, whose files the agent never changes. */
+  requireOutsidePublishDir(operation: string): void {
+    const { origin, name } = this.kept
+    if (origin === null) return
+    throw new CommandError(
+      'forbidden',
+      `cannot ${operation} ${name}: the agent never changes files in --publish-dir. Move or delete ${origin.path} yourself, and the torrent follows`,
+    )
+  }
+
+  /** The new folder is stored before the first file moves, so that the next start finishes the move. */
+  private async moveFiles(files: TorrentFiles, folder: string, operation: Operation): Promise<KeptFile[]> {
+    const from = [...new Set([...this.kept.from, this.kept.folder])]
+    const kept = await files.move(folder, operation, () => this.change({ folder, from }))
+    await this.change({ from: [] })
+    this.eventLog.note('moved', folder)
+    return kept
+  }
+
+  /** Closes the torrent, runs `work` on its files, and starts the torrent again unless it is paused. */
+  private async whileClosed<T>(work: (files: TorrentFiles, operation: Operation) => Promise<T>): Promise<T> {
+    const done = this.queue.then(async () => {
+      if (this.ended) throw agentStoppingError()
+      const operation = this.beginOperation()
+      try {
+        if (this.run !== null) await this.close(this.run)
+        return await work(this.files!, operation)
+      } catch (error) {
+        const { aborted } = operation.signal
+        const reason = aborted
+          ? 'the operation was interrupted; run it again to finish'
+          : (error as Error).message
+        throw error instanceof CommandError ? error : new CommandError('impossible', reason)
+      } finally {
+        this.opening = null
+      }
+    })
+    this.queue = done.then(() => {}).catch(() => {})
+    try {
+      return await done
+    } finally {
+      await this.settle()
+    }
+  }
+
+  /** Enters the state `checking`. The caller leaves it by clearing `opening`. */
+  private beginOperation(): Required<Operation> {
+    this.opening = new AbortController()
+    this.checked = 0
+    this.failure = null
+    this.awaited = null
+    this.row = null
+    return {
+      signal: this.opening.signal,
+      progress: (count, all) => {
+        this.checked = count / all
+      },
+    }
+  }
+
+  private get shouldRun(): boolean {
+    return !this.ended && !this.kept.paused
+  }
+
+  /** Starts to fetch the metadata from peers (BEP 9) and from the link's `xs` URL. */
+  private fetchMetadata(): void {
+    if (this.magnet !== null) return
+    const { infoHash, infoHashV2, link } = this.kept
+    const isV2 = infoHashV2?.startsWith(infoHash) === true
+    this.failure = null
+    this.magnet = this.shared.peers.openMagnet({
+      infoHashV1: isV2 ? null : Uint8Array.fromHex(infoHash),
+      infoHashV2: infoHashV2 === null ? null : Uint8Array.fromHex(infoHashV2),
+      on: {
+        learnt: (contents) => void this.onMetadata(contents),
+        failed: (reason) => this.fail(new Error(reason)),
+      },
+    })
+    this.startDiscovery(false)
+    this.magnet.found('manual', peersOf(link))
+    const { reach, userAgent } = this.shared
+    const options = { reach, userAgent, signal: this.magnet.signal }
+    void fetchExactSource(link, options, (reason) => this.eventLog.note('source', reason)).then(
+      (found) => found && this.onMetadata(found),
+    )
+  }
+
+  /** Peers have sent the metadata, or the link's `xs` URL has delivered the .torrent file. */
+  private async onMetadata(source: Contents | TorrentSource): Promise<void> {
+    try {
+      if ('file' in source) await this.supply(source, false)
+      else await this.setMetadata(source, torrentOf(source, this.kept.tiers), () => ({}))
+    } catch (error) {
+      if (this.contents === null) this.fail(error as Error)
+      else this.shared.log.warn({ torrent: this.kept.name }, (error as Error).message)
+    }
+  }
+
+  /**
+   * Takes the metadata, trackers and web seeds of a magnet link from its .torrent file. Resolves with false
+   * if the metadata is already known. Rejects if they cannot be saved.
+   */
+  supply(
+    found: TorrentSource,
+    replaceTrackers: boolean,
+    changed: Partial<TorrentRecord> = {},
+  ): Promise<boolean> {
+    const { contents, bytes } = found.file!
+    return this.setMetadata(contents, bytes, () => {
+      // Discovery restarts with the file's trackers. A private torrent drops the peers found so far (BEP 27).
+      this.discovery?.stop()
+      this.discovery = null
+      if (contents.private && this.magnet !== null) {
+        this.shared.peers.closeMagnet(this.magnet)
+        this.magnet = null
+      }
+      return { ...withFileUrls(this.kept, found, replaceTrackers), ...changed }
+    })
+  }
+
+  /**
+   * Shares a queue with `settle`, so the first of several sources wins. `accepted` is called only for that
+   * source.
+   */
+  private setMetadata(
+    contents: KnownMetadata,
+    torrent: Uint8Array,
+    accepted: () => Partial<TorrentRecord>,
+  ): Promise<boolean> {
+    if (this.contents !== null) return Promise.resolve(false)
+    const done = this.queue.then(async () => {
+      if (this.contents !== null || this.ended) return false
+      await this.shared.keeping.saveTorrent(this.kept.infoHash, torrent)
+      const { link, paused, untilMetadata } = this.kept
+      this.contents = contents
+      this.files = new TorrentFiles(this, this.shared.peers.disk, this.shared.keeping)
+      this.failure = null
+      this.shared.log.info({ torrent: contents.name }, 'metadata received')
+      this.eventLog.note('learnt')
+      const saved = this.change({
+        hasLedger: true,
+        name: contents.name,
+        paused: paused || untilMetadata,
+        files: filesOf(link, contents),
+        infoHashV2: contents.infoHashV2?.toHex() ?? null,
+        ...accepted(),
+      })
+      // Not awaited, because it is queued behind this operation.
+      void this.settle()
+      await saved
+      return true
+    })
+    this.queue = done.then(() => {}).catch(() => {})
+    return done
+  }
+
+  /** Saves the piece layers of a v2 torrent. They complete the .torrent file for restarts and exports. */
+  private async onPieceLayers(contents: KnownMetadata): Promise<void> {
+    this.contents = contents
+    // The existing files can be checked now.
+    if (!this.files!.ledger.placed) this.restart()
+    const { infoHash, tiers } = this.kept
+    // If this fails, the layers are requested from peers again after a restart.
+    await this.shared.keeping.saveTorrent(infoHash, torrentOf(contents, tiers)).catch(() => {})
+  }
+
+  private async deactivate(): Promise<void> {
+    this.discovery?.stop()
+    this.discovery = null
+    if (this.magnet !== null) this.shared.peers.closeMagnet(this.magnet)
+    this.magnet = null
+    if (this.run !== null) await this.close(this.run)
+    if (this.ended) return
+    this.eventLog.note('paused')
+    this.stoppedHave ??= (await this.files?.savedPieces()) ?? null
+    this.discovery = watchSwarm(this.shared, {
+      ...{ infoHashes: this.infoHashes, isPrivate: this.contents?.private ?? false, kept: this.kept },
+      changed: () => {
+        this.row = null
+      },
+    })
+  }
+
+  private async open(contents: KnownMetadata): Promise<void> {
+    const { magnet, recheck } = this
+    const files = this.files!
+    const operation = this.beginOperation()
+    this.recheck = null
+    this.needsReopen = false
+    this.stale = false
+    try {
+      if (this.kept.from.length > 0) await this.moveFiles(files, this.kept.folder, operation)
+      if (this.shouldRun || recheck !== null) await this.start(contents, operation, recheck)
+    } catch (error) {
+      if (!files.ledger.placed) files.ledger.files = []
+      if (operation.signal.aborted) this.recheck ??= recheck
+      else this.fail(error as Error)
+      if (error instanceof DataUnavailable)
+        this.awaited = { paths: error.paths, failed: await fingerprintOf(error.paths) }
+    }
+    if (magnet !== null) this.shared.peers.closeMagnet(magnet)
+    this.magnet = null
+    this.opening = null
+  }
+
+  private runEvents(contents: KnownMetadata): RunEvents {
+    return {
+      complete: () => void this.completed(),
+      downloaded: () => {
+        if (this.kept.completedEvent === 'waiting') void this.saveInBackground({ completedEvent: 'due' })
+      },
+      note: this.eventLog.note,
+      changed: () => {
+        this.stale = true
+      },
+      layers: (pieceLayers) => void this.onPieceLayers({ ...contents, pieceLayers }),
+    }
+  }
+
+  private onConflict(from: string, to: string): void {
+    const message = `${from} is taken by other data and was left as it is; the torrent uses ${to}`
+    this.eventLog.note('conflict', message)
+    this.shared.log.warn({ torrent: this.kept.name }, message)
+  }
+
+  private async start(
+    contents: KnownMetadata,
+    operation: Operation,
+    recheck: Entry['recheck'],
+  ): Promise<void> {
+    const { infoHashes, magnet, hashedSinceMs, shared } = this
+    const priorities = this.kept.files
+    this.hashedSinceMs = null
+    this.run = await shared.peers.open({
+      ...this.files!.storeOptions,
+      ...operation,
+      infoHashes,
+      contents,
+      magnet,
+      hashedSinceMs,
+      folder: this.kept.folder,
+      recheck: recheck !== null,
+      overwrite: this.kept.overwrite || recheck?.overwrite === true,
+      wanted: wantedFiles(contents, this.kept.files),
+      pieceLayers: contents.pieceLayers,
+      webSeeds: { urls: this.kept.webSeeds, reach: shared.reach, userAgent: shared.userAgent },
+      on: this.runEvents(contents),
+      onConflict: (from, to) => this.onConflict(from, to),
+    })
+    // A `prioritize` command may have arrived while the files were being checked.
+    if (this.kept.files !== priorities) await this.run.want(wantedFiles(contents, this.kept.files))
+    // The permission covers the files that were there at the first start, and no later ones.
+    if (this.kept.overwrite && this.files!.ledger.placed) await this.saveInBackground({ overwrite: false })
+    if (this.shouldRun) this.eventLog.note('started')
+    this.limitRun()
+    applySavedSettings(this.run, this.kept)
+    const found = this.run.complete && this.run.torrent.seeding && this.kept.completedAt === null
+    if (this.shouldRun) this.startDiscovery(contents.private)
+    if (this.shouldRun) addDhtNodes(this.shared, contents)
+    this.run.found('manual', peersOf(this.kept.link))
+    this.run.found('resume', this.kept.met)
+    // Announce `completed` only for data that was downloaded, not for files that already existed.
+    if (this.run.torrent.seeding && this.kept.completedEvent === 'waiting')
+      await this.saveInBackground({
+        completedEvent: 'done',
+        ...(found && { completedAt: this.shared.now() }),
+      })
+    else if (found) await this.saveInBackground({ completedAt: this.shared.now() })
+  }
+
+  private fail({ message }: Error): void {
+    this.failure = message
+    this.eventLog.note('failed', message)
+    this.shared.log.warn({ torrent: this.kept.name, why: this.failure }, 'torrent failed')
+  }
+
+  private async close(run: TorrentRun): Promise<void> {
+    this.discovery?.stop()
+    this.discovery = null
+    this.run = null
+    // Update progress and counters before closing, so that they never appear to decrease.
+    this.stoppedHave = run.torrent.have
+    const noted = this.saveInBackground({ ...countsOf(this.kept, run), met: peersToRemember(run) })
+    await this.shared.peers.close(run)
+    await noted
+  }
+
+  /** Saves the transfer counters, so that a crash loses little of them. */
+  async keepCounts(): Promise<void> {
+    const { run } = this
+    if (run === null || run.torrent.downBytes + run.torrent.upBytes === this.countedBytes) return
+    this.countedBytes = run.torrent.downBytes + run.torrent.upBytes
+    const counted = { ...countsOf(this.kept, run), met: peersToRemember(run) }
+    await this.shared.keeping.save({ ...this.kept, ...counted }).catch(() => {})
+  }
+
+  /** Stops the torrent permanently. */
+  async end(): Promise<void> {
+    this.ended = true
+    await this.settle()
+  }
+
+  /**
+   * Forgets a torrent that has ended. With `data`, it deletes the files first and returns the outcome; see
+   * `deleteFiles`.
+   */
+  async remove(data: boolean, adopted: boolean): Promise<Deletion | null> {
+    // A full disk must not prevent the deletion that frees it, so a failed save is only logged.
+    if (data) await this.saveInBackground({ removing: true })
+    this.removed = true
+    const failed = (error: Error): Deletion => ({ deleted: 0, kept: [], error })
+    const deletion = data ? await this.files?.delete(adopted).catch(failed) : null
+    await this.files?.release()
+    await this.shared.keeping.forget(this.kept.infoHash)
+    return deletion ?? null
+  }
+
+  async limit({ down = this.kept.downLimit, up = this.kept.upLimit }: LimitsSet): Promise<void> {
+    const kept = this.change({ downLimit: down, upLimit: up })
+    this.limitRun()
+    await kept
+  }
+
+  /** Sets the slow seeding limit in bytes per second. With null, only the torrent's own limit applies. */
+  slowTo(up: number | null): void {
+    if (up === this.slowUp) return
+    this.slowUp = up
+    this.row = null
+    this.limitRun()
+  }
+
+  private limitRun(): void {
+    const { downLimit: down, upLimit } = this.kept
+    const up = this.slowUp === null ? upLimit : Math.min(upLimit ?? this.slowUp, this.slowUp)
+    this.run?.limit({ down, up })
+  }
+
+  async limitPeer(peer: Candidate, { down, up }: LimitsSet): Promise<void> {
+    await this.updatePeerSettings(peer, {
+      ...(down !== undefined && { down }),
+      ...(up !== undefined && { up }),
+    })
+  }
+
+  /** Applies the given priorities and leaves the others unchanged. Rejects if a file does not exist. */
+  async prioritize({ files = [], peers = [], sequential }: Priorities): Promise<void> {
+    const { contents, run } = this
+    if (files.length > 0) {
+      if (contents === null) throw metadataUnknownError()
+      const updated = withFiles(contents, this.kept.files, files)
+      await this.change({ files: updated })
+      // The missing files may be skipped now.
+      if (this.awaited !== null) this.restart()
+      await run?.want(wantedFiles(contents, updated)).catch((error: Error) => {
+        throw new CommandError('impossible', error.message)
+      })
+    }
+    if (sequential !== undefined) {
+      run?.hear({ kind: 'sequential', on: sequential })
+      await this.change({ sequential })
+    }
+    for (const { peer, priority } of peers) await this.updatePeerSettings(candidateOf(peer), { priority })
+  }
+
+  private async updatePeerSettings(peer: Candidate, updated: Partial<PeerSettings>): Promise<void> {
+    const { peers: before } = this.kept
+    const peers = withPeerSettings(before, peer, updated)
+    if (this.run !== null)
+      applyPeerSettings(this.run, peer.address, peers[peer.address], before[peer.address])
+    await this.change({ peers })
+  }
+
+  /** Connects to peers that the user specified. Throws if the torrent is paused. */
+  connect(peers: readonly Candidate[]): void {
+    if (!this.shouldRun) throw notRunningError()
+    void this.queue.then(() => this.found('manual', peers))
+  }
+
+  /**
+   * Returns a file for streaming, or null if there is no such file. Throws if its data cannot arrive, for
+   * example because the torrent is paused.
+   */
+  mediaFile(file: number): MediaFile | null {
+    const { run, contents, kept } = this
+    const at = contents === null ? undefined : shownFiles(contents)[file]
+    if (contents === null || at === undefined) return null
+    if (run === null) throw notRunningError()
+    return mediaOf(run, contents, kept, at)
+  }
+
+  /** Returns the .torrent file and its metadata. Rejects while only the info-hash is known. */
+  async torrentFile(): Promise<{ readonly contents: Contents; readonly bytes: Uint8Array }> {
+    const bytes = await this.shared.keeping.torrent(this.kept.infoHash)
+    if (bytes === null || this.contents === null) throw metadataUnknownError()
+    return { contents: this.contents, bytes }
+  }
+
+  /**
+   * Starts peer discovery with all permitted sources. Discovery that was started for the magnet link
+   * continues if it still applies.
+   */
+  private startDiscovery(isPrivate: boolean): void {
+    const { infoHashes, discovery: seeking } = this
+    if (seeking?.isPrivate === isPrivate && seeking.infoHashes.length === infoHashes.length) return
+    seeking?.stop()
+    this.discovery = startPeerDiscovery(this.shared, {
+      ...{ infoHashes, isPrivate, kept: this.kept },
+      completed: this.owesCompleted,
+      onCompletedAcknowledged: () => this.saveInBackground({ completedEvent: 'done' }),
+      facts: () => announceStatsOf(this.run, this.magnet?.connections.size ?? 0),
+      found: (source, peers) => this.found(source, peers),
+      changed: () => {
+        this.row = null
+        this.eventLog.hear(this.discovery?.trackers() ?? [])
+      },
+    })
+  }
+
+  private found(source: Source, peers: readonly Candidate[]): void {
+    const target = this.run ?? this.magnet
+    target?.found(source, peers)
+  }
+
+  private get owesCompleted(): boolean {
+    return this.kept.completedEvent === 'due' && this.run?.torrent.seeding === true
+  }
+
+  private async completed(): Promise<void> {
+    if (this.owesCompleted) this.discovery?.completed()
+    if (this.kept.completedAt !== null) return
+    this.shared.log.info({ torrent: this.kept.name }, 'complete')
+    this.eventLog.note('complete')
+    await this.saveInBackground({ completedAt: this.shared.now() })
+  }
+
+  private get state(): TorrentState {
+    if (this.opening !== null || this.needsReopen) return 'checking'
+    if (this.failure !== null) return 'failed'
+    if (this.kept.paused) return 'paused'
+    if (this.contents === null) return 'metadata'
+    if (this.run === null) return this.shouldRun ? 'checking' : 'paused'
+    if (this.run.checking !== null) return 'checking'
+    return this.run.torrent.complete ? 'seeding' : 'downloading'
+  }
+
+  /** True if the torrent is idle, so that the cached row is still accurate. */
+  private isIdle({ state, problem, uploadedBytes }: TorrentRow): boolean {
+    if (this.opening !== null || this.magnet !== null) return false
+    const torrent = this.run?.torrent
+    if (torrent === undefined) return true
+    // A peer can connect, download and disconnect between two calls.
+    if (this.kept.uploadedBytes + torrent.upBytes !== uploadedBytes) return false
+    return (
+      torrent.peers.size === 0 && torrent.complete === (state === 'seeding') && torrent.diskFault === problem
+    )
+  }
+
+  /** Returns the torrent's status row. Returns the same object as long as nothing changes. */
+  toRow(): TorrentRow {
+    const { run, row } = this
+    const pieces = run?.torrent.havePieces ?? -1
+    if (row !== null && row.peers === 0 && this.isIdle(row) && pieces === this.rowPieces) return row
+    this.rowPieces = pieces
+    const { kept, contents, stoppedHave: rested, state, failure } = this
+    const checked = run?.checking ?? this.checked
+    const swarm = this.discovery?.trackers() ?? []
+    const peers = run?.torrent.peers.size ?? this.magnet?.connections.size ?? 0
+    const next = torrentRow({
+      ...{ kept, contents, run, rested, state, checked, failure, swarm, peers, ...countsOf(kept, run) },
+      slowed: this.slowUp !== null,
+    })
+    if (row === null || Object.entries(next).some(([key, value]) => row[key as keyof TorrentRow] !== value))
+      this.row = next
+    return this.row!
+  }
+
+  details(parts: readonly DetailsPart[]): Details {
+    const { kept, contents, run } = this
+    const wants = (part: DetailsPart): boolean => parts.includes(part)
+    return {
+      infoHash: kept.infoHash,
+      ...(wants('files') && { files: contents === null ? [] : this.fileRows(contents) }),
+      ...(wants('peers') && { peers: run === null ? [] : peerRows(run, kept) }),
+      ...(wants('trackers') && {
+        trackers: trackerRows(this.discovery?.trackers() ?? [], this.shared.now()),
+      }),
+      ...(wants('trackers') && { webSeeds: run?.webSeeds?.view ?? [] }),
+      ...(wants('log') && { log: this.eventLog.lines }),
+      ...(wants('pieces') && contents !== null && pieceMap(contents, run, this.stoppedHave)),
+    }
+  }
+
+  private lastFileRows: readonly FileRow[] = []
+
+  /** Returns the file rows. Unchanged rows keep their object identity. */
+  private fileRows(contents: Contents): readonly FileRow[] {
+    const have = this.run?.torrent.have ?? this.stoppedHave
+    const rows = fileRows(contents, have, this.kept, (file) => this.files?.savedPath(file))
+    this.lastFileRows = reuseUnchangedRows(this.lastFileRows, rows)
+    return this.lastFileRows
+  }
+}

@@ -1,0 +1,104 @@
+// What a cluster is told by its typed service (docs/reference/tracker-api.md), so that it shows more than
+// hashes and addresses: name and size of what was published here, and the agent's own name. Refuses: to
+// insist: other trackers have no such service, and a cluster may let nobody in.
+
+import { setTimeout } from 'node:timers/promises'
+import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
+import type { TorrentRow } from '@skep/wire/agent/control.ts'
+import { type Metainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
+import { publishedName } from '@skep/wire/tracker/published-name.ts'
+import type { Shared } from './context.ts'
+
+const SERVICE_PATH = '/skep.tracker.v1.Tracker/'
+const TIMEOUT_MS = 10_000
+/**
+ * Initial retry delay for reporting the name, and the maximum delay while there is no torrent to announce, in
+ * milliseconds. The delay doubles each time.
+ */
+const [FIRST_RETRY_MS, MAX_IDLE_RETRY_MS] = [500, 60_000]
+/** Not Found, Method Not Allowed, Not Implemented. */
+const UNSUPPORTED_STATUSES: readonly unknown[] = [404, 405, 501]
+/** Interval at which the name is reported again. A replica forgets it after three intervals. */
+const NAME_REFRESH_MS = 10 * 60_000
+
+type Caller = Pick<Shared, 'peers' | 'signer' | 'log'>
+
+/** An API endpoint: its origin, such as `http://127.0.0.1:8168`, and in `ticket` its passkey or null. */
+export type Service = { readonly origin: string; readonly ticket: string | null }
+
+/** Returns the distinct endpoints among `origins` and the origins of the HTTP trackers in `urls`. */
+export function servicesOf(origins: readonly string[], urls: readonly string[]): Service[] {
+  const passkeys = new Map<string, string | null>(origins.map((origin) => [origin, null]))
+  for (const url of urls)
+    if (/^https?:/i.test(url) && URL.canParse(url)) passkeys.set(new URL(url).origin, skepPasskeyOf(url))
+  return [...passkeys].map(([origin, ticket]) => ({ origin, ticket }))
+}
+
+export function reportPublication(caller: Caller, services: readonly Service[], metainfo: Metainfo): void {
+  const { sizeBytes, pieceLengthBytes, filesCount } = metainfo
+  const request = {
+    ...{ name: publishedName(metainfo.name), sizeBytes: String(sizeBytes), pieceLengthBytes, filesCount },
+    ...{ private: metainfo.private, port: caller.peers.port },
+  }
+  for (const service of services)
+    for (const infoHash of swarmHashes(metainfo))
+      void call(caller, service, 'Publish', { ...request, infoHash: infoHash.toBase64() })
+}
+
+/**
+ * Periodically reports the agent's name until the returned function is called. It sends a query-only
+ * `Announce` (port 0) for a torrent that these trackers already know. After a failure it retries with backoff
+ * and the next torrent. It gives up on servers that lack the method.
+ */
+export function reportAgentName(
+  caller: Caller,
+  services: readonly Service[],
+  peerName: string,
+  torrents: () => Iterable<TorrentRow>,
+): () => void {
+  const ended = new AbortController()
+  const reportTo = async (service: Service): Promise<void> => {
+    let [waitMs, failures] = [FIRST_RETRY_MS, 0]
+    while (await setTimeout(waitMs, true, { signal: ended.signal }).catch(() => false)) {
+      const announced = [...torrents()].filter(isAnnounced)
+      const infoHash = announced[failures % announced.length]?.infoHash.slice(0, 40)
+      if (infoHash === undefined) {
+        waitMs = Math.min(2 * waitMs, MAX_IDLE_RETRY_MS)
+        continue
+      }
+      const outcome = await call(caller, service, 'Announce', { peerName, infoHash, numwant: 0 })
+      if (UNSUPPORTED_STATUSES.includes(outcome)) return
+      if (outcome !== 200) failures++
+      waitMs = Math.min(outcome === 200 ? NAME_REFRESH_MS : FIRST_RETRY_MS * 2 ** failures, NAME_REFRESH_MS)
+    }
+  }
+  for (const service of services) void reportTo(service)
+  return () => ended.abort()
+}
+
+const isAnnounced = (row: TorrentRow): boolean =>
+  !row.private && (row.state === 'downloading' || row.state === 'seeding')
+
+/** Calls an API method. Resolves to the HTTP status, or to an error message if there was no response. */
+async function call(
+  { peers, signer, log }: Caller,
+  { origin, ticket }: Service,
+  method: string,
+  request: object,
+): Promise<number | string> {
+  const credentials = ticket === null ? {} : { ticket }
+  const body = Buffer.from(JSON.stringify({ ...request, ...credentials, peerId: peers.peerId.toBase64() }))
+  const signed = ticket === null ? signer?.headers(SERVICE_PATH + method, body) : {}
+  const response = await fetch(origin + SERVICE_PATH + method, {
+    method: 'POST',
+    headers: { 'content-type': 'application/json', ...signed },
+    body,
+    // Contact only the host that the user configured.
+    redirect: 'error',
+    signal: AbortSignal.timeout(TIMEOUT_MS),
+  }).catch((error: Error) => error)
+  const outcome = response instanceof Error ? response.message : response.status
+  if (!(response instanceof Error)) await response.body?.cancel().catch(() => {})
+  log.debug({ service: origin, method, outcome }, 'called the tracker API')
+  return outcome
+}

@@ -1,0 +1,53 @@
+// Temporary, recoverable disturbances for single agents in a simulated swarm: a pause, a full disk, few
+// buffers, a stalled link, a lost piece, a streaming reader or a changed file selection.
+
+import type { Random } from '@skep/testing/sim/random.ts'
+import { hasBit } from '../torrent/state/bitfield.ts'
+import type { Member } from './member.ts'
+import type { World } from './world.ts'
+
+/** Maximum duration in simulated milliseconds. */
+const MAX_DURATION_MS = 20_000
+
+type Fault = (member: Member, random: Random, world: World) => () => void
+
+const FAULTS: readonly Fault[] = [
+  (member) => {
+    member.hear({ kind: 'pause' })
+    return () => member.hear({ kind: 'resume' })
+  },
+  (member) => {
+    member.hear({ kind: 'disk-failed', reason: 'full' })
+    return () => member.hear({ kind: 'disk-ready' })
+  },
+  (member) => {
+    member.hear({ kind: 'buffers', pieces: 3 })
+    return () => member.hear({ kind: 'buffers', pieces: member.options.buffers })
+  },
+  (member) => {
+    member.stalls = true
+    return () => member.goOn()
+  },
+  (member, random, world) => {
+    const piece = random.below(world.contents.piecesCount)
+    const owners = [...world.members.values()].filter(({ torrent }) => hasBit(torrent.have, piece))
+    if (owners.length > 2 && owners.includes(member)) member.hear({ kind: 'lost', piece })
+    return () => {}
+  },
+  (member, random) => {
+    const first = random.below(member.torrent.contents.piecesCount)
+    member.hear({ kind: 'read', reader: 1, first, last: first + 20 })
+    return () => member.hear({ kind: 'read', reader: 1, first: 1, last: 0 })
+  },
+  (member) => {
+    member.hear({ kind: 'wanted', files: [0] })
+    return () => member.hear({ kind: 'wanted', files: null })
+  },
+]
+
+/** Injects a random fault now and schedules its end. */
+export function injectRandomFault(member: Member, world: World, random: Random): void {
+  const fault = random.pick(FAULTS)
+  const end = fault(member, random, world)
+  world.clock.after(random.below(MAX_DURATION_MS), end)
+}

@@ -1,0 +1,141 @@
+// Starts and stops a complete agent, from its directories to its control port. Only one agent can use a data
+// directory at a time.
+
+import { dirname, resolve } from 'node:path'
+import type { Logger } from '@skep/cli/log.ts'
+import type { PairingOffer } from '@skep/wire/agent/control.ts'
+import { CommandHandler } from '../session/handlers.ts'
+import { Boundary } from '../storage/ownership/boundary.ts'
+import { makeFolder, makePrivateFolder } from '../storage/fs/state-files.ts'
+import { newReach } from '../discovery/address-policy.ts'
+import { lockFolder } from './data-dir-lock.ts'
+import { openControl } from './api.ts'
+import { openSharedServices } from './services.ts'
+import type { AgentConfig } from '../options.ts'
+import { AllowedPaths } from '../session/allowed-paths.ts'
+import { openPublishDir, publishFolder } from '../watchers/publish-dir.ts'
+import { agentStoppingError } from '../session/errors.ts'
+import { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
+import { reportAgentName, servicesOf } from '../session/tracker-api.ts'
+import { DEFAULT_ADD_OPTIONS, Session } from '../session/session.ts'
+import type { TorrentSource } from '../session/sources.ts'
+import { watchFolder } from '../watchers/watch-dir.ts'
+
+/**
+ * The context for starting an agent. `isDefault` tells which options the user did not set, so that a fallback
+ * may be chosen.
+ */
+export type StartupContext = {
+  readonly config: AgentConfig
+  readonly isDefault: (key: keyof AgentConfig) => boolean
+  readonly version: string
+  readonly log: Logger
+  /** Connect API URLs to notify of published torrents, in addition to those derived from HTTP trackers. */
+  readonly services?: readonly string[]
+  /** The tracker cluster that runs alongside the agent, if any. The web UI shows its status. */
+  readonly cluster?: { readonly origins: readonly string[]; readonly tokenFile: string } | null
+  /** Cleanup functions, which run in reverse order at shutdown. */
+  readonly ends: (() => unknown)[]
+}
+
+export type RunningAgent = {
+  /** The control address, as `HOST:PORT`. */
+  readonly control: string
+  readonly listenPort: number
+  readonly downloadDir: string
+  /** Creates a code for pairing a device. */
+  offer(): PairingOffer
+  /** Stops the agent. Waits a few seconds at most for `stopped` announces to reach the trackers. */
+  stop(): Promise<void>
+}
+
+/** Thrown if another agent is using the data directory. */
+export class DataDirInUseError extends Error {}
+
+/** Returns the directories that torrents may use, and those that hold Skep's own state. */
+function boundaryOf({ config, cluster }: StartupContext): Boundary {
+  const { dataDir } = config
+  // `skep start` puts the agent's data directory inside the tracker's.
+  const reserved = cluster ? [dataDir, dirname(resolve(dataDir))] : [dataDir]
+  return new Boundary(allowedDirectories(config), reserved)
+}
+
+/**
+ * Starts an agent. Rejects if the data directory is in use, a port cannot be bound, an option is invalid, or
+ * a file system call fails.
+ */
+export async function openAgent(options: Omit<StartupContext, 'ends'>): Promise<RunningAgent> {
+  const context: StartupContext = { ...options, ends: [] }
+  const { config, ends } = context
+  const { dataDir, maxDown, maxUp } = config
+  const downloadDir = resolve(config.downloadDir)
+  const stop = async (): Promise<void> => {
+    for (const end of ends.splice(0).reverse()) await end()
+  }
+  try {
+    await makePrivateFolder(dataDir)
+    await makeFolder(downloadDir)
+    const unlock = lockFolder(dataDir)
+    if (unlock === null)
+      throw new DataDirInUseError(`${dataDir} is in use by another agent; change --data-dir`)
+    ends.push(unlock)
+
+    const boundary = boundaryOf(context)
+    const shared = await openSharedServices(context, boundary)
+    const session = new Session({ shared, dataDir, limits: { down: maxDown, up: maxUp } })
+    await session.open()
+    ends.push(() => session.stop())
+    const services = servicesOf(context.services ?? [], shared.extraTrackers)
+    if (config.name !== null) ends.push(reportAgentName(shared, services, config.name, () => session.rows()))
+
+    if (config.watchDir !== null) {
+      const add = (found: TorrentSource): Promise<unknown> =>
+        session.add(found, { ...DEFAULT_ADD_OPTIONS, folder: downloadDir })
+      ends.push(await watchFolder({ folder: config.watchDir, add, log: options.log }))
+    }
+
+    const folder = config.publishDir === null ? null : await openPublishDir(config.publishDir, config)
+    const places = new AllowedPaths(allowedDirectories(config), boundary)
+    const { name, version } = { name: config.name ?? 'agent', version: options.version }
+    const room = new FreeSpaceMonitor(downloadDir)
+    await room.look()
+    const stopping = new AbortController()
+    let publishing = Promise.resolve()
+    ends.push(() => {
+      stopping.abort(agentStoppingError())
+      return publishing
+    })
+    const commands = new CommandHandler({
+      ...{ room, signal: stopping.signal },
+      ...{ shared, session, places, downloadDir, name, version, services: context.services ?? [] },
+      hasCluster: (context.cluster ?? null) !== null,
+      reach: (url) => newReach([url]),
+    })
+    if (folder !== null)
+      publishing = publishFolder({
+        ...{ folder, log: options.log, signal: stopping.signal },
+        torrents: () =>
+          Array.from(session.entries.values(), ({ kept, files }) => ({
+            ...kept,
+            names: files?.paths ?? kept.names,
+          })),
+        publish: (origin, hybridHash) => commands.publishFromDir(origin, hybridHash),
+        remove: async (infoHash) => void (await session.remove(session.find([infoHash]), false)),
+      })
+    const control = await openControl(context, {
+      agent: commands,
+      totals: () => shared.peers.totals(),
+      dht: () => shared.dht?.view() ?? null,
+    })
+    return { control: control.place, offer: control.offer, listenPort: shared.peers.port, downloadDir, stop }
+  } catch (error) {
+    await stop()
+    throw error
+  }
+}
+
+const allowedDirectories = ({ downloadDir, shareDirs, publishDir }: AgentConfig): string[] => [
+  downloadDir,
+  ...shareDirs,
+  ...(publishDir === null ? [] : [publishDir]),
+]

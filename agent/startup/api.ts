@@ -1,0 +1,124 @@
+// Opens the control port and the optional health port for probes and metrics. The control address and token
+// are stored in the data directory.
+
+import { readFile } from 'node:fs/promises'
+import { hostname } from 'node:os'
+import { join } from 'node:path'
+import { openCertificate, type WatchedCertificate } from '@skep/cli/tls/certificates.ts'
+import type { Logger } from '@skep/cli/log.ts'
+import { enableTls } from '@skep/cli/tls/server-tls.ts'
+import { type ProbeHandlers, serve } from '@skep/cli/probe-server.ts'
+import { endpointText } from '@skep/cli/options/values.ts'
+import type { PairingOffer } from '@skep/wire/agent/control.ts'
+import { Access, LOCAL_USER } from '../api/auth/access.ts'
+import type { ControlledAgent } from '../api/agent.ts'
+import { ClusterRelay } from '../api/cluster-proxy.ts'
+import type { RelaySessionOptions } from '../api/relayed-session.ts'
+import { type ControlResponse, ControlServer } from '../api/server.ts'
+import { openDevices } from './devices.ts'
+import { writeFileAtomic } from '../storage/fs/state-files.ts'
+import { agentMetrics, type MetricSources } from './metrics.ts'
+import type { StartupContext } from './agent.ts'
+import { type OpenRelay, openRelay } from './relay.ts'
+import type { AgentConfig } from '../options.ts'
+import { pageOrigins } from './ui-origins.ts'
+import { openPort } from './ports.ts'
+import { openPushes } from '../push/open.ts'
+import { openToken } from './token.ts'
+
+/** Interval between checks for certificate warnings, in milliseconds. */
+const CERTIFICATE_CHECK_MS = 60_000
+
+export type OpenControl = {
+  /** The control address, as `HOST:PORT`. */
+  readonly place: string
+  /** Creates a pairing code on behalf of the local user. */
+  offer(): PairingOffer
+}
+
+/** Opens the ports. Rejects if a port cannot be bound. */
+export async function openControl(
+  { config, isDefault, log, ends, cluster = null }: StartupContext,
+  sources: MetricSources & { readonly agent: ControlledAgent },
+): Promise<OpenControl> {
+  const { agent } = sources
+  const { controlHost: host, healthHost, healthPort, dataDir } = config
+  const certificate = await openTls(config, log)
+  ends.push(() => certificate?.stop())
+  const metrics = agentMetrics(sources)
+  const handlers: ProbeHandlers = {
+    ...{ live: () => '', ready: () => '', metricsType: metrics.contentType },
+    metrics: () => metrics.metrics(),
+  }
+  const push = await openPushes({
+    ...{ dataDir, name: config.name, log, ends, torrents: () => agent.torrentRows() },
+    ...{ contact: config.pushContact, services: config.pushServices },
+  })
+  const devices = await openDevices(dataDir, log, (device) => push.revoked(device))
+  const names = [host, ...config.controlNames].map((name) => name.toLowerCase())
+  const control = new ControlServer({
+    ...{ agent, devices, push, now: Date.now },
+    cluster: cluster === null ? null : new ClusterRelay(cluster.origins, await readToken(cluster.tokenFile)),
+    access: new Access(await openToken(dataDir), names, devices),
+    reached: () => ({
+      ...pageOrigins({
+        ...{ host, port, names: config.controlNames, certified: certificate?.value.names ?? null },
+      }),
+      relay: relay?.place ?? null,
+    }),
+    offered: (code) => relay?.line.offer(code),
+    get: (path) => handleProbe(path, handlers),
+    secure: certificate === null ? null : (server) => enableTls(server, certificate),
+    bug: (error, command) => log.error({ err: error, command }, 'internal error in a command'),
+  })
+  const calls: Omit<RelaySessionOptions, 'secret'> = {
+    name: config.name ?? hostname(),
+    ...{ devices, now: Date.now, enter: (holder, socket) => control.enter(holder, socket, true) },
+  }
+  const relay: OpenRelay | null = await openRelay(config, calls, log)
+  ends.push(() => relay?.line.stop())
+  const port: number = await openPort(
+    { flag: '--control-port', port: config.controlPort, isDefault: isDefault('controlPort') },
+    log,
+    (port) => control.listen(host, port),
+  )
+  ends.push(() => control.stop())
+  if (healthPort !== null) {
+    const wanted = { flag: '--health-port', port: healthPort, isDefault: false }
+    const health = await openPort(wanted, log, (port) => serve(healthHost, port, handlers))
+    ends.push(() => health.close())
+  }
+  const place = endpointText({ host, port })
+  // Lets the CLI find the control port from the data directory alone.
+  await writeFileAtomic(join(dataDir, 'control-place'), `${place}\n`)
+  return { place, offer: () => control.offer(LOCAL_USER) }
+}
+
+/** Reads the cluster token that was issued for this agent. */
+const readToken = async (path: string): Promise<string> => (await readFile(path, 'utf8')).trim()
+
+/**
+ * Loads the TLS certificate and logs its warnings periodically. Returns null if none is configured. Rejects
+ * with a `UsageError` or a `CertificateError`.
+ */
+async function openTls({ tlsCert, tlsKey }: AgentConfig, log: Logger): Promise<WatchedCertificate | null> {
+  if (tlsCert === null || tlsKey === null) return null
+  const certificate = await openCertificate({ cert: tlsCert, key: tlsKey })
+  let lastWarnings = ''
+  const logWarnings = (): void => {
+    const warnings = certificate.warnings().join('; ')
+    if (warnings !== '' && warnings !== lastWarnings) log.warn(warnings)
+    lastWarnings = warnings
+  }
+  logWarnings()
+  setInterval(logWarnings, CERTIFICATE_CHECK_MS).unref()
+  return certificate
+}
+
+async function handleProbe(
+  path: string,
+  { metrics, metricsType }: ProbeHandlers,
+): Promise<ControlResponse | null> {
+  if (path === '/metrics') return { code: 200, text: await metrics(), type: metricsType }
+  return path === '/livez' || path === '/readyz' ? { code: 200, text: 'ok\n' } : null
+}

@@ -1,0 +1,23 @@
+// Loads the client key that signs announces to private trackers (`--client-key-file`).
+
+import { readFile } from 'node:fs/promises'
+import { UsageError } from '@skep/cli/command.ts'
+import { describeFileError } from '@skep/cli/errors.ts'
+import { readClientKey } from '@skep/wire/crypto/signing.ts'
+import { Signer } from '../discovery/trackers/signer.ts'
+
+/**
+ * Returns a signer for the key at `path`, or null if `path` is null. See `Signer` for `forPrivate`. Rejects
+ * with a `UsageError` if the file is unreadable or contains no key.
+ */
+export async function openSigner(path: string | null, forPrivate: boolean): Promise<Signer | null> {
+  if (path === null) return null
+  const text = await readFile(path, 'utf8').catch((error: unknown) => {
+    throw new UsageError(`--client-key-file ${path}: ${describeFileError(error)}`)
+  })
+  const key = readClientKey(text)
+  if (key !== null) return new Signer(key, forPrivate)
+  throw new UsageError(
+    `--client-key-file ${path} contains no client key; create one with skep ctl keys add NAME`,
+  )
+}

@@ -1,0 +1,100 @@
+// The agent's Prometheus metrics, which are also listed in docs/agent-options.md. Label values never come
+// from torrents or peers.
+
+import { addProcessMetrics } from '@skep/cli/process-metrics.ts'
+import type { TorrentState } from '@skep/wire/agent/control.ts'
+import { Counter, Gauge, Registry } from 'prom-client'
+import type { ControlledAgent } from '../api/agent.ts'
+import type { DhtView } from '../discovery/dht/dht.ts'
+import type { Totals } from '../engine/peer-manager.ts'
+
+const STATES: readonly TorrentState[] = [
+  ...(['metadata', 'checking', 'downloading', 'seeding', 'paused', 'failed'] as const),
+]
+
+export type MetricSources = {
+  readonly agent: Pick<ControlledAgent, 'torrentRows' | 'agentRow'>
+  readonly totals: () => Totals
+  /** Returns the DHT's status, or null if the DHT is disabled. */
+  readonly dht: () => DhtView | null
+}
+
+/** Names of the DHT's counters for rejected input. */
+const DHT_REJECT_REASONS = ['malformed', 'unasked', 'limited', 'badTokens', 'foreign', 'dropped'] as const
+
+const TOTALS: readonly (readonly [name: string, help: string, total: keyof Totals])[] = [
+  ['skep_agent_down_bytes_total', 'Payload bytes downloaded', 'down'],
+  ['skep_agent_up_bytes_total', 'Payload bytes uploaded', 'up'],
+  ['skep_agent_wasted_bytes_total', 'Downloaded bytes that were corrupt or duplicate', 'wasted'],
+  ['skep_agent_wrong_pieces_total', 'Pieces that failed the hash check', 'wrongPieces'],
+  ['skep_agent_banned_peers_total', 'Peers banned for corrupt data or protocol violations', 'bannedPeers'],
+]
+
+/** Returns the metrics registry. Values are collected at scrape time. */
+export function agentMetrics({ agent, totals, dht }: MetricSources): Registry {
+  const registry = new Registry()
+  const registers = [registry]
+  new Gauge({
+    name: 'skep_agent_torrents',
+    help: 'Torrents by state',
+    labelNames: ['state'],
+    registers,
+    collect() {
+      const counts = new Map(STATES.map((state) => [state, 0]))
+      for (const { state } of agent.torrentRows()) counts.set(state, counts.get(state)! + 1)
+      for (const [state, count] of counts) this.set({ state }, count)
+    },
+  })
+  new Gauge({
+    name: 'skep_agent_peers',
+    help: 'Connected peers across all torrents',
+    registers,
+    collect() {
+      let peers = 0
+      for (const row of agent.torrentRows()) peers += row.peers
+      this.set(peers)
+    },
+  })
+  new Gauge({
+    name: 'skep_agent_dht_nodes',
+    help: 'Responsive DHT nodes; 0 if the DHT is off',
+    registers,
+    collect() {
+      this.set(agent.agentRow().dhtNodes ?? 0)
+    },
+  })
+  registry.registerMetric(dhtRefused(dht))
+  for (const [name, help, total] of TOTALS)
+    new Counter({
+      ...{ name, help, registers },
+      collect() {
+        this.reset()
+        this.inc(totals()[total])
+      },
+    })
+  new Gauge({
+    name: 'skep_agent_free_bytes',
+    help: 'Free space on the file system of the download directory',
+    registers,
+    collect() {
+      this.set(agent.agentRow().freeBytes ?? Number.NaN)
+    },
+  })
+  addProcessMetrics(registry)
+  return registry
+}
+
+function dhtRefused(dht: MetricSources['dht']): Counter {
+  return new Counter({
+    name: 'skep_agent_dht_refused_total',
+    help: 'DHT input that was rejected, by reason: malformed messages, unsolicited responses, rate-limited queries, invalid tokens, addresses more local than their sender, and evicted peers',
+    labelNames: ['reason'],
+    registers: [],
+    collect() {
+      const view = dht()
+      this.reset()
+      for (const reason of DHT_REJECT_REASONS)
+        this.inc({ reason }, (view?.[4]?.counters[reason] ?? 0) + (view?.[6]?.counters[reason] ?? 0))
+    },
+  })
+}

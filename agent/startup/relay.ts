@@ -1,0 +1,69 @@
+// Connects the agent to a tracker cluster's relay, so that paired devices can reach it from anywhere. The
+// agent's relay key is generated at the first start. Passkeys in relay URLs are never shown.
+
+import { join } from 'node:path'
+import { UsageError } from '@skep/cli/command.ts'
+import type { Logger } from '@skep/cli/log.ts'
+import { keyText, readKey } from '@skep/wire/agent/agent-relay.ts'
+import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
+import type { PairingOffer } from '@skep/wire/agent/control.ts'
+import { RELAY_PATH } from '@skep/wire/agent/control-socket.ts'
+import { newSecret, publicOf } from '@skep/wire/crypto/noise.ts'
+import { openSigner } from './client-key.ts'
+import { RelayClient } from '../api/relay-connection.ts'
+import type { RelaySessionOptions } from '../api/relayed-session.ts'
+import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
+import type { AgentConfig } from '../options.ts'
+
+export type OpenRelay = {
+  /** The relay origin and the agent's public key, for pairing offers. */
+  readonly place: NonNullable<PairingOffer['relay']>
+  readonly line: RelayClient
+}
+
+/**
+ * Opens the relay connection, or returns null if no relay is configured. Rejects with a `UsageError` for an
+ * invalid key file.
+ */
+export async function openRelay(
+  { relays, dataDir, clientKeyFile }: AgentConfig,
+  calls: Omit<RelaySessionOptions, 'secret'>,
+  log: Logger,
+): Promise<OpenRelay | null> {
+  if (relays.length === 0) return null
+  const secret = await openSecret(join(dataDir, 'relay-key'))
+  const signer = await openSigner(clientKeyFile, true)
+  const urls = relays.map((relayUrl) => {
+    const { origin } = new URL(relayUrl)
+    const passkey = skepPasskeyOf(relayUrl)
+    const url = `${origin}${passkey === null ? '' : `/t/${passkey}`}${RELAY_PATH}`
+    return (): string => (passkey === null && signer !== null ? signer.url(url) : url).replace(/^http/, 'ws')
+  })
+  let lastReason = ''
+  const line = new RelayClient({
+    calls: { ...calls, secret },
+    urls,
+    note: (reached, reason) => {
+      if (lastReason === reason && !reached) return
+      lastReason = reason
+      if (reached) log.info('connected to the relay')
+      else log.warn({ reason }, 'the relay is unavailable; retrying')
+    },
+  })
+  const { origin } = new URL(relays[0]!)
+  return { place: { origin, key: keyText(publicOf(secret)) }, line }
+}
+
+async function openSecret(path: string): Promise<Uint8Array> {
+  const text = (await readFileIfExists(path))?.toString().trim()
+  if (text === undefined) {
+    const secret = newSecret()
+    await writeFileAtomic(path, `${keyText(secret)}\n`)
+    return secret
+  }
+  const secret = readKey(text)
+  if (secret !== null) return secret
+  throw new UsageError(
+    `${path} contains no valid key; fix it, or delete it and pair the relayed devices again`,
+  )
+}

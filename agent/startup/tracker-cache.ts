@@ -1,0 +1,60 @@
+// Persists the resolved addresses of user-configured trackers, and the trackers discovered on the local
+// network. An agent can then reach its trackers even if it starts before DNS is available. A missing or
+// invalid file is ignored.
+
+import { join } from 'node:path'
+import type { Logger } from '@skep/cli/log.ts'
+import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
+import type { AnnounceTiers } from '../discovery/local/clusters.ts'
+import { hostPortOf } from '../discovery/address-policy.ts'
+
+type Saved = {
+  readonly names: Record<string, readonly string[]>
+  tiers: AnnounceTiers
+}
+
+export type TrackerCache = Saved & {
+  /**
+   * Records the addresses of a host. Only user-configured tracker hosts are saved, not those from torrents.
+   */
+  onName(host: string, addresses: readonly string[]): void
+  onTiers(tiers: AnnounceTiers): void
+}
+
+/** Loads the cache. `named` lists the announce URLs that the user configured. */
+export async function openTrackerCache(
+  dataDir: string,
+  named: readonly string[],
+  log: Logger,
+): Promise<TrackerCache> {
+  const path = join(dataDir, 'found-trackers.json')
+  const hosts = new Set(named.map((url) => hostPortOf(url)?.host))
+  const saved = await read(path).catch((): Saved => ({ names: {}, tiers: [] }))
+  let writing = Promise.resolve()
+  const save = (): void => {
+    writing = writing
+      .then(() => writeFileAtomic(path, JSON.stringify({ names: saved.names, tiers: saved.tiers })))
+      .catch((error: Error) => log.warn({ why: error.message }, 'cannot save the discovered trackers'))
+  }
+  return {
+    ...saved,
+    onName(host, addresses) {
+      if (!hosts.has(host)) return
+      saved.names[host] = addresses
+      save()
+    },
+    onTiers(tiers) {
+      saved.tiers = tiers
+      log.info({ trackers: tiers.flat() }, 'discovered trackers on the local network')
+      save()
+    },
+  }
+}
+
+async function read(path: string): Promise<Saved> {
+  const { names, tiers } = JSON.parse(String(await readFileIfExists(path))) as Saved
+  // The file may have been edited, so validate its shape.
+  if (![...Object.values(names), ...tiers].flat().every((one) => typeof one === 'string'))
+    throw new Error('no such file')
+  return { names, tiers }
+}

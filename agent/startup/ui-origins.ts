@@ -1,0 +1,38 @@
+// Computes the origins at which other devices can open this agent's web UI. With TLS, it prefers the names
+// and addresses that the certificate covers.
+
+import { addressesOf } from '@skep/cli/addresses.ts'
+import type { PairingOffer } from '@skep/wire/agent/control.ts'
+
+const LOOPBACK = /^(localhost|127\..*|\[::1\])$/i
+
+export type ControlEndpoint = {
+  readonly host: string
+  readonly port: number
+  /** Additional host names from `--control-names`. */
+  readonly names: readonly string[]
+  /** The certificate's subject alternative names, as in `Certificate.names`. Null if TLS is off. */
+  readonly certified: string | null
+}
+
+export function pageOrigins({
+  host,
+  port,
+  names,
+  certified,
+}: ControlEndpoint): Pick<PairingOffer, 'origins' | 'local'> {
+  // `::` also accepts IPv4. List those addresses first, because they are easier to type.
+  const addresses = host === '::' ? [...addressesOf('0.0.0.0'), ...addressesOf('::')] : addressesOf(host)
+  const outside = addresses.filter((address) => !LOOPBACK.test(address))
+  const local = outside.length === 0
+  const all = local ? addresses : [...outside, ...names]
+  const scheme = certified === null ? 'http' : 'https'
+  const covered = certified === null ? all : all.filter((one) => certificateCovers(certified, one))
+  return { origins: (covered.length > 0 ? covered : all).map((one) => `${scheme}://${one}:${port}`), local }
+}
+
+/**
+ * True if the certificate lists `name`. IPv6 addresses never match, because OpenSSL formats them differently.
+ */
+const certificateCovers = (certified: string, name: string): boolean =>
+  certified.split(', ').some((one) => one.slice(one.indexOf(':') + 1).toLowerCase() === name.toLowerCase())

@@ -1,0 +1,104 @@
+// Maps ranges of a torrent's byte stream to ranges within its files. It does no I/O.
+
+import { type Contents, pieceBytes } from '../../../wire/bittorrent/contents.ts'
+import { hasBit } from '../../torrent/state/bitfield.ts'
+
+/** The part of a requested range that lies within one file. */
+export type Stretch = {
+  /** Index in `Contents.files`. */
+  readonly file: number
+  /** Offset within the file. */
+  readonly offsetBytes: number
+  readonly lengthBytes: number
+  /** Offset within the requested range. */
+  readonly fromBytes: number
+}
+
+/**
+ * Index of the files that occupy disk space, in torrent order. Pad files and gaps between files read as
+ * zeros.
+ */
+export class Layout {
+  readonly contents: Contents
+  private readonly files: Int32Array
+  private readonly begins: Float64Array
+
+  constructor(contents: Contents) {
+    this.contents = contents
+    const real = contents.files.flatMap((f, i) => (f.padding || f.lengthBytes === 0 ? [] : [i]))
+    this.files = Int32Array.from(real)
+    this.begins = Float64Array.from(real, (i) => contents.files[i]!.offsetBytes)
+  }
+
+  /** Splits a range by file, in order. Bytes that no result covers are zeros. */
+  stretches(offsetBytes: number, lengthBytes: number): Stretch[] {
+    const end = offsetBytes + lengthBytes
+    const found: Stretch[] = []
+    for (let i = Math.max(0, this.lastUpTo(offsetBytes)); i < this.files.length; i++) {
+      const begin = this.begins[i]!
+      if (begin >= end) break
+      const file = this.files[i]!
+      const from = Math.max(begin, offsetBytes)
+      const to = Math.min(begin + this.contents.files[file]!.lengthBytes, end)
+      if (from < to)
+        found.push({ file, offsetBytes: from - begin, lengthBytes: to - from, fromBytes: from - offsetBytes })
+    }
+    return found
+  }
+
+  /** Returns the length of a piece as peers transfer it. */
+  pieceBytes(piece: number): number {
+    return pieceBytes(this.contents, piece)
+  }
+
+  /** Returns the files that overlap a piece, excluding pad files. */
+  filesOf(piece: number): number[] {
+    const { pieceLengthBytes } = this.contents
+    return this.stretches(piece * pieceLengthBytes, this.pieceBytes(piece)).map(({ file }) => file)
+  }
+
+  /** Returns the first and last piece that overlap a file, or null for an empty file or a pad file. */
+  piecesOf(file: number): { first: number; last: number } | null {
+    const { lengthBytes, offsetBytes, padding } = this.contents.files[file]!
+    const { pieceLengthBytes } = this.contents
+    if (lengthBytes === 0 || padding) return null
+    return {
+      first: Math.floor(offsetBytes / pieceLengthBytes),
+      last: Math.floor((offsetBytes + lengthBytes - 1) / pieceLengthBytes),
+    }
+  }
+
+  /** True if the bitfield `have` has every piece that overlaps a file. */
+  hasAllPieces(file: number, have: Uint8Array): boolean {
+    const { first, last } = this.piecesOf(file) ?? { first: 0, last: -1 }
+    for (let piece = first; piece <= last; piece++) if (!hasBit(have, piece)) return false
+    return true
+  }
+
+  /** Returns the pieces that consist only of padding (BEP 47). */
+  emptyPieces(): number[] {
+    const found: number[] = []
+    let next = 0
+    const upTo = (end: number): void => {
+      for (; next < end; next++) found.push(next)
+    }
+    for (const file of this.files) {
+      const { first, last } = this.piecesOf(file)!
+      upTo(first)
+      next = Math.max(next, last + 1)
+    }
+    upTo(this.contents.piecesCount)
+    return found
+  }
+
+  /** Returns the position in `files` of the last file that starts at or before the offset, or -1. */
+  private lastUpTo(offsetBytes: number): number {
+    let [low, high] = [0, this.begins.length]
+    while (low < high) {
+      const middle = (low + high) >>> 1
+      if (this.begins[middle]! <= offsetBytes) low = middle + 1
+      else high = middle
+    }
+    return low - 1
+  }
+}

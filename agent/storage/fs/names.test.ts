@@ -1,0 +1,148 @@
+// Whatever a torrent's names are, its files stay in their directory and each gets a path of its own.
+
+import assert from 'node:assert/strict'
+import { existsSync, readdirSync } from 'node:fs'
+import { join, posix, win32 } from 'node:path'
+import { test } from 'node:test'
+import { Random } from '@skep/testing/sim/random.ts'
+import type { Contents } from '../../../wire/bittorrent/contents.ts'
+import { Disk } from '../disk.ts'
+import { nameRulesAt } from './name-rules.ts'
+import { foldCase, legacyNamesOf, namesOf, POSIX_RULES, spelledPaths } from './names.ts'
+import { BLOCK, newFolder, recordStoreEvents, send, torrent } from '../sim/torrent.ts'
+import { openStore } from '../store.ts'
+
+const named = (name: string, ...paths: string[][]): Contents => {
+  const contents = torrent(
+    paths.map(() => BLOCK),
+    BLOCK,
+    new Random(1).bytes(paths.length * BLOCK),
+  )
+  return { ...contents, name, files: contents.files.map((file, i) => ({ ...file, path: paths[i]! })) }
+}
+const WINDOWS_RULES = { ...POSIX_RULES, windows: true, fold: foldCase }
+const pathsOf = (...paths: string[][]): string[] =>
+  namesOf(named('t', ...paths), WINDOWS_RULES).map((path) => path.slice(1).join('/'))
+
+test('a POSIX file system gets names as the torrent spells them, up to its own length limit', async () => {
+  const paths = [
+    'Live: 1999/Why?.flac',
+    'R.E.M./a',
+    'aux.c',
+    'Docs/a',
+    'docs/b',
+    'a\\b ',
+    `${'é'.repeat(125)}x.mkv`,
+  ]
+  const contents = named('t', ...paths.map((path) => path.split('/')), [`${'x'.repeat(300)}.mkv`])
+  const root = newFolder()
+  const found = namesOf(contents, await nameRulesAt(root, spelledPaths(contents)))
+  assert.deepEqual(
+    found.map((path) => path.slice(1).join('/')),
+    [...paths, `${'x'.repeat(251)}.mkv`],
+  )
+  assert.deepEqual(readdirSync(root), [])
+})
+
+test('torrents of earlier versions keep the names that those versions gave them', () => {
+  const paths = [
+    ['Live: 1999', 'Why?.flac'],
+    ['aux.c'],
+    ['Docs', 'a'],
+    ['docs', 'A'],
+    ['\u200ea.'],
+    [`${'x'.repeat(250)}.mkv`],
+  ]
+  assert.deepEqual(
+    legacyNamesOf(named('R.E.M.', ...paths)).map((path) => path.join('/')),
+    ['Live_ 1999/Why_.flac', '_aux.c', 'Docs/a', 'Docs/A (2)', '_a_', `${'x'.repeat(236)}.mkv`].map(
+      (path) => `R.E.M_/${path}`,
+    ),
+  )
+})
+
+test('names that are not safe on Windows are replaced there', () => {
+  for (const [from, to] of [
+    ['..', '__'],
+    ['.', '_'],
+    ['', '_'],
+    ['a/../../b', 'a_.._.._b'],
+    ['a\\b', 'a_b'],
+    ['C:', 'C_'],
+    ['nul.txt', '_nul.txt'],
+    ['COM1', '_COM1'],
+    ['end. ', 'end__'],
+    ['\u202egpj.exe', '_gpj.exe'],
+    ['new\nline\0', 'new_line_'],
+    ['.skep-parts', '_.skep-parts'],
+    ['.hidden', '.hidden'],
+    ['日本語 – ok.txt', '日本語 – ok.txt'],
+  ] as const)
+    assert.deepEqual(pathsOf([from]), [to], JSON.stringify(from))
+})
+
+test('numbers names that are equal after case folding or Unicode normalization', () => {
+  assert.deepEqual(pathsOf(['a.txt'], ['A.TXT'], ['a.txt']), ['a.txt', 'A (2).TXT', 'a (3).txt'])
+  assert.deepEqual(pathsOf(['caf\u00e9'], ['cafe\u0301']), ['caf\u00e9', 'cafe\u0301 (2)'])
+  // Directories that differ only in case are merged. A file with a directory's name is numbered.
+  assert.deepEqual(pathsOf(['Sub', 'x'], ['sub', 'y'], ['SUB']), ['Sub/x', 'Sub/y', 'SUB (2)'])
+})
+
+test('random names never produce a duplicate path or escape the directory, on POSIX or Windows', () => {
+  const random = new Random(5)
+  const parts = [
+    '..',
+    '.',
+    '/',
+    '\\',
+    ':',
+    'CON',
+    'nul',
+    ' ',
+    '\0',
+    'a',
+    'A',
+    '\ud800',
+    'é',
+    'e\u0301',
+    '~',
+    '%2e',
+  ]
+  const name = (): string =>
+    Array.from({ length: random.below(6) }, () => parts[random.below(parts.length)]!).join('')
+  for (let round = 0; round < 500; round++) {
+    const paths = Array.from({ length: 1 + random.below(6) }, () =>
+      Array.from({ length: 1 + random.below(4) }, name),
+    )
+    const found = namesOf(named(name(), ...paths), WINDOWS_RULES).map((path) => path.join('/'))
+    for (const path of found)
+      for (const { resolve, sep } of [posix, win32]) {
+        const root = resolve(sep, 'root')
+        assert.ok(resolve(root, path).startsWith(root + sep), JSON.stringify([paths, path]))
+      }
+    const spelled = namesOf(named(name(), ...paths), POSIX_RULES).map((path) => path.join('/'))
+    for (const path of spelled) assert.equal(posix.resolve('/root', path), `/root/${path}`)
+    assert.equal(new Set(spelled).size, spelled.length)
+    const keys = found.map((path) => path.normalize('NFKC').toLowerCase())
+    assert.equal(new Set(keys).size, keys.length, JSON.stringify([paths, found]))
+  }
+})
+
+test('keeps the files of a torrent with path traversal inside its directory', async () => {
+  const top = newFolder()
+  const folder = join(top, 'a/b/downloads')
+  const contents = named('..', ['..', '..', 'evil'], ['/etc/evil'])
+  const disk = new Disk()
+  const heard = recordStoreEvents()
+  const store = await openStore(contents, folder, disk, heard)
+  const bytes = new Random(1).bytes(2 * BLOCK)
+  for (const piece of [0, 1]) {
+    await send(disk, store, piece, 0, bytes.subarray(piece * BLOCK, (piece + 1) * BLOCK))
+    store.verify(piece)
+    assert.equal((await heard.next('verified'))[1], true)
+  }
+  await store.close()
+  await disk.close()
+  assert.deepEqual([readdirSync(top), readdirSync(join(top, 'a/b'))], [['a'], ['downloads']])
+  for (const path of namesOf(contents, POSIX_RULES)) assert.ok(existsSync(join(folder, ...path)))
+})

@@ -1,0 +1,44 @@
+// Helpers for the agent's small state files, which are written atomically, and for creating directories.
+
+import { mkdir, readFile, rm } from 'node:fs/promises'
+import { replaceFile } from './atomic-write.ts'
+
+/** Owner-only access, for the agent's private directories. */
+const FOLDER_MODE = 0o700
+
+/** Creates a directory for user data, with the permissions that the umask allows. */
+export const makeFolder = async (path: string): Promise<void> => {
+  await mkdir(path, { recursive: true })
+}
+
+/** Creates a directory that only the agent's user can access, regardless of the umask. */
+export const makePrivateFolder = async (path: string): Promise<void> => {
+  await mkdir(path, { recursive: true, mode: FOLDER_MODE })
+}
+
+/** The last pending write for each path. */
+const writing = new Map<string, Promise<void>>()
+
+/** Replaces a file atomically and resolves once it is durable. Writes to the same path run in call order. */
+export function writeFileAtomic(path: string, bytes: string | Uint8Array): Promise<void> {
+  const before = writing.get(path) ?? Promise.resolve()
+  const mine = before.catch(() => {}).then(() => replaceFile(path, bytes))
+  writing.set(path, mine)
+  const done = (): void => {
+    if (writing.get(path) === mine) writing.delete(path)
+  }
+  mine.then(done, done)
+  return mine
+}
+
+/** Returns a file's contents, or null if it does not exist. */
+export async function readFileIfExists(path: string): Promise<Buffer | null> {
+  try {
+    return await readFile(path)
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return null
+    throw error
+  }
+}
+
+export const removeFile = (path: string): Promise<void> => rm(path, { force: true })

@@ -1,0 +1,88 @@
+// Tests a disk that fills up during a download. The error is reported, no data is lost, and the download
+// resumes once there is space. Requires root to mount a small tmpfs.
+
+import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { mkdirSync, rmSync, statfsSync, statSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { Disk } from './disk.ts'
+import { preallocator } from './fs/preallocate.ts'
+import {
+  ALL,
+  BYTES,
+  begin,
+  CONTENTS,
+  end,
+  fetch,
+  newStoragePaths,
+  range,
+  verifiedPieces,
+} from './sim/restarts.ts'
+import { filesOf } from './sim/torrent.ts'
+
+/** The test torrent is about 1.2 MB. */
+const DISK_BYTES = 2 * 1024 * 1024
+
+function smallDisk(t: TestContext, folder: string): boolean {
+  mkdirSync(folder, { recursive: true })
+  const options = ['-t', 'tmpfs', '-o', `size=${DISK_BYTES}`, 'tmpfs', folder]
+  if (spawnSync('mount', options).status !== 0) return false
+  t.after(() => spawnSync('umount', ['-l', folder]))
+  return true
+}
+
+test('pauses a download when the disk is full and resumes it automatically', async (t) => {
+  const home = newStoragePaths()
+  if (!smallDisk(t, home.folder)) return t.skip('root: needed to mount a small file system')
+  const ballast = join(home.folder, 'ballast')
+  const opened = await begin(home)
+  await fetch(opened, range(0, 3))
+  const { bavail, bsize } = statfsSync(home.folder)
+  writeFileSync(ballast, Buffer.alloc((bavail - 20) * bsize))
+  const rest = fetch(opened, range(3, ALL))
+  const [reason] = await opened.heard.next('failed')
+  assert.equal(reason, 'the disk is full: the download goes on by itself once there is room')
+  rmSync(ballast)
+  await opened.heard.next('ready')
+  await rest
+  assert.ok(filesOf(home.folder, CONTENTS).equals(BYTES))
+  await end(opened)
+  const again = await begin(home)
+  assert.deepEqual(verifiedPieces(again), range(0, ALL))
+  await end(again)
+})
+
+test('preallocation waits until the whole file fits, and then keeps the space reserved', async (t) => {
+  const home = newStoragePaths()
+  if (!smallDisk(t, home.folder)) return t.skip('root: needed to mount a small file system')
+  const ballast = join(home.folder, 'ballast')
+  const { path, lengthBytes } = CONTENTS.files[0]!
+  const file = join(home.folder, 'torrent', ...path)
+  writeFileSync(ballast, Buffer.alloc(DISK_BYTES - lengthBytes / 2))
+  const opened = await begin(home, {}, new Disk({ preallocate: preallocator() }))
+  t.after(() => end(opened))
+  const first = fetch(opened, [3])
+  assert.match(String(await Promise.race([opened.heard.next('failed'), first])), /once there is room/)
+  assert.equal(statSync(file).blocks, 0)
+  rmSync(ballast)
+  await first
+  assert.equal(statSync(file).blocks * 512, lengthBytes)
+  writeFileSync(ballast, Buffer.alloc(DISK_BYTES - lengthBytes))
+  await fetch(opened, [...range(0, 3), ...range(4, 10)])
+  rmSync(ballast)
+  await fetch(opened, range(10, ALL))
+  assert.ok(filesOf(home.folder, CONTENTS).equals(BYTES))
+})
+
+test('skipping a file that cannot be preallocated unblocks the download', async (t) => {
+  const home = newStoragePaths()
+  if (!smallDisk(t, home.folder)) return t.skip('root: needed to mount a small file system')
+  writeFileSync(join(home.folder, 'ballast'), Buffer.alloc(DISK_BYTES - CONTENTS.files[0]!.lengthBytes / 2))
+  const opened = await begin(home, {}, new Disk({ preallocate: preallocator() }))
+  t.after(() => end(opened))
+  const first = fetch(opened, [3])
+  assert.match(String(await opened.heard.next('failed')), /needs 655360 bytes more/)
+  await opened.store.skip(new Set([0]))
+  await first
+})

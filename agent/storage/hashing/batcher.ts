@@ -1,0 +1,72 @@
+// Batches pieces for multi-buffer SHA-1 (see multi-buffer.ts). A complete piece waits briefly for others of the same
+// length. A batch is flushed when it is full, reaches its memory limit, or stops growing.
+
+import { hashMany, hashManyAsync, lanesCount, lengthOf, type Parts } from './multi-buffer.ts'
+
+/** Time that a batch waits for another piece. At high download rates, the next piece arrives sooner. */
+const BATCH_WAIT_MS = 10
+/**
+ * Batching is enabled only while `FAST_BYTES` arrive within `FAST_MS`. At lower rates hashing is cheap, and
+ * waiting pieces would be lost in a crash.
+ */
+const FAST_BYTES = 16 * 1024 * 1024
+const FAST_MS = 400
+
+type Batch = {
+  readonly pieces: Parts[]
+  readonly answers: ((sum: Uint8Array) => void)[]
+  /** True if a piece was added since the last timer tick. */
+  grown: boolean
+}
+
+export class HashBatcher {
+  /** Maximum size of a batch in bytes. A batch of two pieces is always allowed. */
+  bytesMost = Number.POSITIVE_INFINITY
+  /** Pending batches by piece length. */
+  private readonly batches = new Map<number, Batch>()
+  private timer: NodeJS.Timeout | null = null
+  private fast = false
+  private sinceMs = performance.now()
+  private sinceBytes = 0
+
+  /** Returns the SHA-1 hash of `parts`, which must not be modified until the promise resolves. */
+  sum(parts: Parts): Promise<Uint8Array> {
+    return new Promise((resolve) => {
+      const lengthBytes = lengthOf(parts)
+      const batch = this.batches.get(lengthBytes) ?? { pieces: [], answers: [], grown: false }
+      this.batches.set(lengthBytes, batch)
+      batch.grown = this.timer !== null
+      batch.answers.push(resolve)
+      const fit = this.isFast(lengthBytes) ? Math.max(2, Math.floor(this.bytesMost / lengthBytes)) : 1
+      if (batch.pieces.push(parts) >= Math.min(lanesCount(), fit)) void this.hash(lengthBytes, batch)
+      else this.timer ??= setTimeout(this.flushIdle, BATCH_WAIT_MS)
+    })
+  }
+
+  private isFast(moreBytes: number): boolean {
+    const nowMs = performance.now()
+    const windowExpired = nowMs - this.sinceMs > FAST_MS
+    this.sinceBytes += moreBytes
+    if (windowExpired || this.sinceBytes >= FAST_BYTES) {
+      this.fast = !windowExpired
+      this.sinceMs = nowMs
+      this.sinceBytes = 0
+    }
+    return this.fast
+  }
+
+  /** Flushes the batches that have not grown since the last tick. All batches share one timer. */
+  private readonly flushIdle = (): void => {
+    for (const [lengthBytes, batch] of this.batches)
+      if (batch.grown) batch.grown = false
+      else void this.hash(lengthBytes, batch)
+    this.timer = this.batches.size === 0 ? null : setTimeout(this.flushIdle, BATCH_WAIT_MS)
+  }
+
+  private async hash(lengthBytes: number, { pieces, answers }: Batch): Promise<void> {
+    this.batches.delete(lengthBytes)
+    // The queue of asynchronous native calls is limited. If it is full, hash synchronously.
+    const sums = await hashManyAsync('sha1', pieces).catch(() => hashMany('sha1', pieces))
+    for (const [i, sum] of sums.entries()) answers[i]!(sum)
+  }
+}

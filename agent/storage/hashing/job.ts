@@ -1,0 +1,185 @@
+// The job that a hashing thread runs: it reads a run of bytes and returns one hash per piece. Jobs contain
+// file descriptors rather than paths, so the caller controls how files are opened.
+
+import { createHash, type Hash, hash as sumOf } from 'node:crypto'
+import { readSync } from 'node:fs'
+import { merkleRoot, NODE_BYTES, widthOf } from '../../../wire/bittorrent/merkle.ts'
+import { hashLeaves, hashMany, lanesCount } from './multi-buffer.ts'
+
+export type HashJob = {
+  /** The parts of the run, in order. */
+  readonly parts: readonly Part[]
+  /** The last piece may be shorter. */
+  readonly pieceLengthBytes: number
+  /**
+   * The hashes to compute. For Merkle roots, each piece must contain data of one file, followed only by
+   * padding.
+   */
+  readonly sums: HashKind
+}
+
+export type Part = {
+  /** A file descriptor, bytes that were already read, or null for zeros. */
+  readonly file: number | Uint8Array | null
+  readonly offsetBytes: number
+  readonly lengthBytes: number
+}
+
+/**
+ * Hash algorithm: SHA-1 (BEP 3), the Merkle root over the piece's own blocks (BEP 52), or both with SHA-1
+ * first.
+ */
+export type HashKind = 'sha1' | 'tree' | 'both'
+
+/** Hash length per piece, in bytes. */
+export const HASH_BYTES: Readonly<Record<HashKind, number>> = { sha1: 20, tree: 32, both: 52 }
+
+/** Concatenated piece hashes. A hash is all zeros if a file was unreadable or too short. */
+export type Hashes = Uint8Array
+
+/** Size of one read. Must be a multiple of the block size. */
+const READ_BYTES = 1024 * 1024
+/** Maximum total size of the pieces that are hashed in one batch. */
+const MAX_BATCH_BYTES = 8 * 1024 * 1024
+
+const buffer = Buffer.allocUnsafeSlow(READ_BYTES)
+const zeros = Buffer.alloc(READ_BYTES)
+/** The pages of this buffer use no physical memory until they are first touched. */
+const batchBuffer = Buffer.allocUnsafeSlow(MAX_BATCH_BYTES)
+/** Cached hash of the most recent all-zero piece. Most pieces of a new sparse file are all zeros. */
+let zeroPiece = { lengthBytes: -1, hash: zeros }
+
+export function hashRun({ parts, pieceLengthBytes, sums }: HashJob): Hashes {
+  const lengthBytes = parts.reduce((sum, part) => sum + part.lengthBytes, 0)
+  const hashBytes = HASH_BYTES[sums]
+  const hashes = new Uint8Array(Math.ceil(lengthBytes / pieceLengthBytes) * hashBytes)
+  const reader = new Reader(parts)
+  const maxBatchSize = sums === 'tree' ? 1 : Math.min(lanesCount(), MAX_BATCH_BYTES / pieceLengthBytes)
+  const into = (piece: number): Uint8Array => hashes.subarray(piece * hashBytes, (piece + 1) * hashBytes)
+  for (let piece = 0; piece * pieceLengthBytes < lengthBytes; ) {
+    const leftBytes = lengthBytes - piece * pieceLengthBytes
+    const count = Math.floor(Math.min(maxBatchSize, leftBytes / pieceLengthBytes))
+    if (count > 1) {
+      const outputs = Array.from({ length: count }, () => into(piece++))
+      hashBatch(reader, pieceLengthBytes, sums, outputs)
+    } else hashPiece(reader, Math.min(pieceLengthBytes, leftBytes), sums, into(piece++))
+  }
+  return hashes
+}
+
+/** Batched version of `hashPiece`. Hashes one piece for each entry of `into`. */
+function hashBatch(reader: Reader, lengthBytes: number, sums: HashKind, into: readonly Uint8Array[]): void {
+  const found: { readonly bytes: Buffer; readonly into: Uint8Array }[] = []
+  for (const i of into.keys()) {
+    const bytes = batchBuffer.subarray(i * lengthBytes, (i + 1) * lengthBytes)
+    if (!reader.fill(bytes)) continue
+    if (sums === 'both') setRoot(hashLeaves(bytes.subarray(0, reader.filledBytes)), into[i]!)
+    if (isAllZeros(bytes)) into[i]!.set(hashOfZeros(lengthBytes))
+    else found.push({ bytes, into: into[i]! })
+  }
+  const each = hashMany(
+    'sha1',
+    found.map(({ bytes }) => [bytes]),
+  )
+  for (const [i, sum] of each.entries()) found[i]!.into.set(sum)
+}
+
+/** True if all bytes are zero. Real data usually fails the comparison in the first bytes. */
+function isAllZeros(bytes: Buffer): boolean {
+  for (let at = 0; at < bytes.length; at += READ_BYTES) {
+    const part = bytes.subarray(at, at + READ_BYTES)
+    if (!part.equals(zeros.subarray(0, part.length))) return false
+  }
+  return true
+}
+
+function setRoot(leaves: Uint8Array, into: Uint8Array): void {
+  into.set(merkleRoot(leaves, widthOf(leaves.length / NODE_BYTES), sha), into.length - NODE_BYTES)
+}
+
+/**
+ * Hashes the next piece into `into`. If the piece cannot be read completely, `into` is unchanged, but the
+ * reader still advances past it.
+ */
+function hashPiece(reader: Reader, lengthBytes: number, sums: HashKind, into: Uint8Array): void {
+  let hash: Hash | null = null
+  let whole = true
+  const leaves: Uint8Array[] = []
+  for (let done = 0; done < lengthBytes; done += READ_BYTES) {
+    const bytes = buffer.subarray(0, Math.min(READ_BYTES, lengthBytes - done))
+    whole = reader.fill(bytes) && whole
+    if (sums !== 'sha1') leaves.push(hashLeaves(bytes.subarray(0, reader.filledBytes)))
+    if (sums === 'tree' || (hash === null && isAllZeros(bytes))) continue
+    hash ??= zerosHashed(done)
+    hash.update(bytes)
+  }
+  if (!whole) return
+  if (sums !== 'tree') into.set(hash?.digest() ?? hashOfZeros(lengthBytes))
+  if (sums === 'sha1') return
+  setRoot(Buffer.concat(leaves), into)
+}
+
+const sha = (name: 'sha1' | 'sha256', bytes: Uint8Array): Uint8Array => sumOf(name, bytes, 'buffer')
+
+function hashOfZeros(lengthBytes: number): Buffer {
+  if (zeroPiece.lengthBytes !== lengthBytes)
+    zeroPiece = { lengthBytes, hash: zerosHashed(lengthBytes).digest() }
+  return zeroPiece.hash
+}
+
+function zerosHashed(lengthBytes: number): Hash {
+  const hash = createHash('sha1')
+  for (let done = 0; done < lengthBytes; done += READ_BYTES)
+    hash.update(zeros.subarray(0, lengthBytes - done))
+  return hash
+}
+
+/** Reads the parts of a run sequentially. */
+class Reader {
+  private readonly parts: readonly Part[]
+  private part = 0
+  /** Bytes consumed of the current part. */
+  private read = 0
+  /** Number of bytes from the last `fill`, excluding trailing padding. */
+  filledBytes = 0
+
+  constructor(parts: readonly Part[]) {
+    this.parts = parts
+  }
+
+  /** Fills `into` with the next bytes. Returns false if a file was unreadable or too short. */
+  fill(into: Buffer): boolean {
+    let whole = true
+    this.filledBytes = 0
+    for (let done = 0; done < into.length; ) {
+      const { file, offsetBytes, lengthBytes } = this.parts[this.part]!
+      const length = Math.min(into.length - done, lengthBytes - this.read)
+      const view = into.subarray(done, done + length)
+      if (file === null) view.fill(0)
+      else if (typeof file !== 'number') view.set(file.subarray(this.read, this.read + length))
+      else whole = readWhole(file, view, offsetBytes + this.read) && whole
+      done += length
+      if (file !== null) this.filledBytes = done
+      this.read += length
+      if (this.read === lengthBytes) {
+        this.part++
+        this.read = 0
+      }
+    }
+    return whole
+  }
+}
+
+function readWhole(file: number, into: Buffer, offsetBytes: number): boolean {
+  for (let done = 0; done < into.length; ) {
+    let count = 0
+    try {
+      count = readSync(file, into, done, into.length - done, offsetBytes + done)
+    } catch {
+      // Treat a read error like a truncated file: the piece counts as missing.
+    }
+    if (count === 0) return false
+    done += count
+  }
+  return true
+}

@@ -1,0 +1,255 @@
+// Multi-buffer SHA-1 and SHA-256, which hash several inputs (lanes) in parallel.
+//
+// Each round of a hash depends on the previous one. A CPU with SHA extensions can therefore compute two
+// hashes in little more than the time of one. With AVX2, eight hashes take the time of two or three. Node's
+// OpenSSL exports functions for both, but Node has no API for them, so they are called through FFI. If they
+// are unavailable, inputs are hashed sequentially.
+
+import { createHash, hash } from 'node:crypto'
+import { readFileSync } from 'node:fs'
+import { LEAF_BYTES, leavesOf, NODE_BYTES } from '../../../wire/bittorrent/merkle.ts'
+import { type Native, openNative } from '../fs/native.ts'
+
+/** Maximum number of inputs that are hashed in parallel. */
+const MAX_LANES = 8
+/** The optimal and the smallest worthwhile number of lanes, by CPU flag. The first supported flag applies. */
+const WIDTHS = [
+  { flag: 'sha_ni', best: 2, least: 2 },
+  { flag: 'avx2', best: 8, least: 3 },
+] as const
+const BLOCK_BYTES = 64
+/** Space for the bytes after the last full block, plus the padding. */
+const END_BYTES = 2 * BLOCK_BYTES
+/** Initial hash values (FIPS 180-4, sections 5.3.1 and 5.3.3). */
+const INITIAL_STATE = {
+  sha1: [0x67452301, 0xefcdab89, 0x98badcfe, 0x10325476, 0xc3d2e1f0],
+  sha256: [0x6a09e667, 0xbb67ae85, 0x3c6ef372, 0xa54ff53a, 0x510e527f, 0x9b05688c, 0x1f83d9ab, 0x5be0cd19],
+} as const
+type Algorithm = keyof typeof INITIAL_STATE
+
+/** The consecutive parts of one input. Every part except the last must be a multiple of 64 bytes. */
+export type Parts = readonly Uint8Array[]
+
+/**
+ * Bindings for OpenSSL's `sha1_multi_block` and `sha256_multi_block`. Their arguments are the state, the
+ * input descriptors, and the number of four-lane groups (1 or 2).
+ */
+type Lanes = {
+  readonly width: (typeof WIDTHS)[number]
+  addressOf(bytes: ArrayBufferView): number
+  readonly calls: Readonly<Record<Algorithm, ReturnType<Native['func']>>>
+}
+/** Below this size per lane, switching to another thread costs more than it saves. */
+const MIN_ASYNC_BYTES = 128 * 1024
+const LIST_WORDS = 4
+
+let lanes: Lanes | null | undefined
+
+/** Returns the optimal number of lanes, or 1 if the native functions are missing or fail a self-test. */
+export function lanesCount(): number {
+  if (lanes === undefined) {
+    lanes = openLanes()
+    const known = Array.from({ length: MAX_LANES }, (_, i) => [Buffer.alloc(3 * BLOCK_BYTES + 5, i)])
+    const passesSelfTest = (name: Algorithm): boolean =>
+      hashMultiBuffer(name, known).every(
+        (digest, i) => Buffer.compare(digest, hash(name, known[i]![0]!, 'buffer')) === 0,
+      )
+    if (lanes !== null && !(passesSelfTest('sha1') && passesSelfTest('sha256'))) lanes = null
+  }
+  return lanes?.width.best ?? 1
+}
+
+function openLanes(): Lanes | null {
+  const { arch, platform, versions } = process
+  if (platform !== 'linux' || arch !== 'x64' || !/^3\./.test(versions.openssl)) return null
+  try {
+    const processor = readFileSync('/proc/cpuinfo', 'utf8')
+    const width = WIDTHS.find(({ flag }) => processor.includes(` ${flag}`))
+    const native = openNative()
+    if (width === undefined || native === null) return null
+    const call = (name: Algorithm) => native.func(`void ${name}_multi_block(uintptr_t, uintptr_t, int)`)
+    return { width, addressOf: native.addressOf, calls: { sha1: call('sha1'), sha256: call('sha256') } }
+  } catch {
+    return null
+  }
+}
+
+/** Hashes up to eight inputs of equal length with the fastest available method. */
+export function hashMany(name: Algorithm, runs: readonly Parts[]): Uint8Array[] {
+  if (lanesCount() > 1 && runs.length >= lanes!.width.least) return hashMultiBuffer(name, runs)
+  return runs.map((parts) => parts.reduce((digest, part) => digest.update(part), createHash(name)).digest())
+}
+
+/**
+ * Asynchronous variant that hashes large inputs on Node's thread pool. `runs` must not be modified until the
+ * promise resolves.
+ */
+export async function hashManyAsync(name: Algorithm, runs: readonly Parts[]): Promise<Uint8Array[]> {
+  if (lanesCount() === 1 || runs.length < lanes!.width.least) return hashMany(name, runs)
+  const hasher = (idle.pop() ?? new MultiBufferHash()).begin(name, runs)
+  for (let bytes = hasher.next(); bytes > 0; bytes = hasher.next())
+    if (bytes < MIN_ASYNC_BYTES) hasher.run()
+    else await hasher.runAside()
+  return hasher.end()
+}
+
+function hashMultiBuffer(name: Algorithm, runs: readonly Parts[]): Uint8Array[] {
+  const hasher = (idle.pop() ?? new MultiBufferHash()).begin(name, runs)
+  while (hasher.next() > 0) hasher.run()
+  return hasher.end()
+}
+
+const idle: MultiBufferHash[] = []
+/** Allocates a buffer large enough to be stored outside the V8 heap, so that its address is stable. */
+const allocateOffHeap = (): ArrayBuffer => new ArrayBuffer(4096)
+
+/**
+ * State of one multi-buffer hash. It references all memory that OpenSSL accesses by address, which prevents
+ * garbage collection.
+ */
+class MultiBufferHash {
+  /**
+   * `SHA1_MB_CTX` or `SHA256_MB_CTX`: the first state word of all eight lanes, then the second, and so on.
+   */
+  private readonly words = new Uint32Array(allocateOffHeap())
+  /** One `HASH_DESC` per lane: the input address and the number of blocks. */
+  private readonly lists = new Uint32Array(allocateOffHeap())
+  /** The final, padded blocks of each lane. */
+  private readonly ends = new Uint8Array(allocateOffHeap())
+  private readonly wordsAt = lanes!.addressOf(this.words)
+  private readonly listsAt = lanes!.addressOf(this.lists)
+  private readonly endsAt = lanes!.addressOf(this.ends)
+  private name: Algorithm = 'sha1'
+  private readers: Reader[] = []
+  private lengthBytes = 0
+  /** Bytes per lane that remain in full blocks. */
+  private leftBytes = 0
+
+  begin(name: Algorithm, runs: readonly Parts[]): this {
+    for (const [i, word] of INITIAL_STATE[name].entries())
+      this.words.fill(word, i * MAX_LANES, (i + 1) * MAX_LANES)
+    this.lists.fill(0, 0, MAX_LANES * LIST_WORDS)
+    this.name = name
+    this.readers = runs.map((parts) => new Reader(parts))
+    this.lengthBytes = lengthOf(runs[0]!)
+    this.leftBytes = this.lengthBytes - (this.lengthBytes % BLOCK_BYTES)
+    return this
+  }
+
+  /**
+   * Prepares the next range that is contiguous in every lane for `run`. Returns its length per lane, or 0
+   * when it is time to call `end`.
+   */
+  next(): number {
+    const { readers } = this
+    let bytes = this.leftBytes
+    if (bytes === 0) return 0
+    for (const reader of readers) bytes = Math.min(bytes, reader.next())
+    for (let i = 0; i < readers.length; i++) this.list(i, readers[i]!.take(bytes), bytes / BLOCK_BYTES)
+    this.leftBytes -= bytes
+    return bytes
+  }
+
+  run(): void {
+    lanes!.calls[this.name](this.wordsAt, this.listsAt, this.laneGroups)
+  }
+
+  runAside(): Promise<void> {
+    return new Promise((done, failed) =>
+      lanes!.calls[this.name].async(this.wordsAt, this.listsAt, this.laneGroups, (error) =>
+        error ? failed(error) : done(),
+      ),
+    )
+  }
+
+  /** Returns the hashes and puts this object back in the pool. The caller must not use it afterwards. */
+  end(): Uint8Array[] {
+    for (const [i, { parts }] of this.readers.entries()) {
+      const end = this.ends.subarray(i * END_BYTES, (i + 1) * END_BYTES)
+      this.list(i, this.endsAt + i * END_BYTES, writeFinalBlocks(end, parts, this.lengthBytes))
+    }
+    this.run()
+    idle.push(this)
+    return this.readers.splice(0).map((_, lane) => this.digestAt(lane))
+  }
+
+  private get laneGroups(): number {
+    return this.readers.length > MAX_LANES / 2 ? 2 : 1
+  }
+
+  private list(lane: number, address: number, blocks: number): void {
+    this.lists[lane * LIST_WORDS] = address
+    this.lists[lane * LIST_WORDS + 1] = address / 2 ** 32
+    this.lists[lane * LIST_WORDS + 2] = blocks
+  }
+
+  private digestAt(lane: number): Uint8Array {
+    const digest = Buffer.alloc(INITIAL_STATE[this.name].length * 4)
+    for (let i = 0; i < digest.length / 4; i++) digest.writeUInt32BE(this.words[i * MAX_LANES + lane]!, i * 4)
+    return digest
+  }
+}
+
+/** Returns the same leaf hashes as `leavesOf` (BEP 52), using multi-buffer hashing. */
+export function hashLeaves(bytes: Uint8Array): Uint8Array {
+  if (lanesCount() === 1) return leavesOf(bytes, hashOne)
+  const leaves = new Uint8Array(Math.ceil(bytes.length / LEAF_BYTES) * NODE_BYTES)
+  const whole = Math.floor(bytes.length / LEAF_BYTES)
+  for (let leaf = 0; leaf < whole; ) {
+    const runs: Parts[] = []
+    for (let i = leaf; i < whole && runs.length < MAX_LANES; i++)
+      runs.push([bytes.subarray(i * LEAF_BYTES, (i + 1) * LEAF_BYTES)])
+    for (const digest of hashMany('sha256', runs)) leaves.set(digest, leaf++ * NODE_BYTES)
+  }
+  const rest = bytes.subarray(whole * LEAF_BYTES)
+  if (rest.length > 0) leaves.set(hashOne('sha256', rest), whole * NODE_BYTES)
+  return leaves
+}
+
+const hashOne = (name: Algorithm, bytes: Uint8Array): Uint8Array => hash(name, bytes, 'buffer')
+
+export const lengthOf = (parts: Parts): number => parts.reduce((digest, part) => digest + part.length, 0)
+
+/** Iterates over the memory addresses of an input's parts. */
+class Reader {
+  readonly parts: Parts
+  private part = -1
+  private left = 0
+  private address = 0
+
+  constructor(parts: Parts) {
+    this.parts = parts
+  }
+
+  /** Returns the number of contiguous bytes at the current position. */
+  next(): number {
+    while (this.left === 0) {
+      const part = this.parts[++this.part]!
+      this.left = part.length
+      this.address = lanes!.addressOf(part)
+    }
+    return this.left
+  }
+
+  take(bytes: number): number {
+    const address = this.address
+    this.address += bytes
+    this.left -= bytes
+    return address
+  }
+}
+
+/**
+ * Writes the bytes after the last full block and the padding (FIPS 180-4, section 5.1.1) to `end`. Returns
+ * the number of blocks written, one or two.
+ */
+function writeFinalBlocks(end: Uint8Array, parts: Parts, lengthBytes: number): number {
+  const restBytes = lengthBytes % BLOCK_BYTES
+  const last = parts.at(-1) ?? new Uint8Array(0)
+  const blocks = restBytes + 9 > BLOCK_BYTES ? 2 : 1
+  end.fill(0).set(last.subarray(last.length - restBytes))
+  end[restBytes] = 0x80
+  const sizeAt = end.byteOffset + blocks * BLOCK_BYTES - 8
+  new DataView(end.buffer).setBigUint64(sizeAt, BigInt(lengthBytes) * 8n)
+  return blocks
+}

@@ -1,0 +1,160 @@
+// Reads the pieces that fail their hash check, to tell holes and interrupted writes from another file's data.
+
+import { hasBit } from '../../torrent/state/bitfield.ts'
+import { type FileState, hasId, sameSizeAndTime } from '../fs/file-state.ts'
+import type { Folder } from '../file-set.ts'
+import type { Stretch } from '../fs/layout.ts'
+import type { Resume } from '../resume.ts'
+import type { Evidence } from './decide.ts'
+import { DataUnavailable } from './errors.ts'
+import { isWritable } from './ledger.ts'
+
+/** An interrupted write ends at a multiple of this within the file, or at a block boundary. */
+const PAGE_BYTES = 4096
+const BLOCK_BYTES = 16 * 1024
+const READ_BYTES = 256 * 1024
+const ZEROS = Buffer.alloc(READ_BYTES)
+
+/** The bytes that one file has of a piece: only zeros, data with unwritten pages, or data throughout. */
+type Fill = 'zeros' | 'gaps' | 'dense'
+
+export type Pieces = {
+  readonly files: Folder
+  readonly states: readonly (FileState | null)[]
+  readonly saved: Resume | null
+  /** The pieces that pass, high bit first. */
+  readonly have: Uint8Array
+  /** The hash of each piece that was read completely and fails. */
+  readonly failed: ReadonlyMap<number, string>
+  /** False for a v2 piece whose expected hash has not arrived yet. */
+  readonly isKnown: (piece: number) => boolean
+  readonly signal: AbortSignal
+}
+
+export class EvidenceReader {
+  private readonly pieces: Pieces
+  /** Hashes of pieces that are all zeros. With them, the holes of a sparse file are not read again. */
+  private readonly zeroHashes = new Set<string>()
+  /** The result for the last piece, which the next file may share. */
+  private last: { readonly piece: number; readonly fills: Map<number, Fill> } | null = null
+
+  constructor(pieces: Pieces) {
+    this.pieces = pieces
+  }
+
+  /** Returns the evidence on a file. Without `read`, the fields about its bytes stay false. */
+  async about(file: number, read: boolean): Promise<Evidence> {
+    const { files, states, saved, have, failed, isKnown, signal } = this.pieces
+    const evidence: Evidence = {
+      verified: false,
+      incomplete: false,
+      differs: false,
+      lost: 'no',
+      wasComplete: true,
+      nonzero: false,
+      unrecorded: false,
+      foreign: false,
+    }
+    const { first, last } = files.layout.piecesOf(file) ?? { first: 0, last: -1 }
+    for (let piece = first; piece <= last; piece++) {
+      const wasSaved = saved !== null && hasBit(saved.have, piece)
+      evidence.wasComplete &&= wasSaved
+      if (hasBit(have, piece)) {
+        evidence.verified = true
+        continue
+      }
+      evidence.incomplete = true
+      // A piece without a known hash can be neither confirmed nor ruled out.
+      const known = isKnown(piece)
+      const stretches = this.stretchesOf(piece)
+      if (known && stretches.length === 1) evidence.differs = true
+      // A changed neighbor explains why a shared piece fails in a file whose size and mtime are the same.
+      const isExplained =
+        wasSaved && !this.isTouched(file) && stretches.some((one) => this.isTouched(one.file))
+      if (known && wasSaved && evidence.lost !== 'proven') {
+        const { offsetBytes, lengthBytes } = stretches.find((stretch) => stretch.file === file)!
+        const truncated = states[file]!.sizeBytes < BigInt(offsetBytes + lengthBytes)
+        evidence.lost = (failed.has(piece) && !isExplained) || truncated ? 'proven' : 'maybe'
+      }
+      if (!read || evidence.foreign) continue
+      signal.throwIfAborted()
+      const fills = await this.fillsOf(piece)
+      if (fills.get(file) === 'zeros') continue
+      evidence.nonzero = true
+      if (!known || isExplained) continue
+      evidence.unrecorded ||= saved?.partial.has(piece) !== true
+      evidence.foreign =
+        !this.endsLikeAWrite(file) ||
+        fills.entries().every(([one, fill]) => fill === 'dense' && (one === file || this.isOwn(one)))
+    }
+    return evidence
+  }
+
+  /** False for a file that the agent did not write. Its bytes can be why a shared piece fails. */
+  private isOwn(file: number): boolean {
+    const { role, id } = this.pieces.files.guard.ledger.files[file]!
+    const state = this.pieces.states[file]!
+    return role === 'legacy' || (isWritable(role) && state !== null && hasId(state, id))
+  }
+
+  private isTouched(file: number): boolean {
+    const { files, saved, states } = this.pieces
+    return !files.aside.has(file) && !sameSizeAndTime(saved?.marks[file] ?? null, states[file]!)
+  }
+
+  private stretchesOf(piece: number): Stretch[] {
+    const { layout } = this.pieces.files
+    return layout.stretches(piece * layout.contents.pieceLengthBytes, layout.pieceBytes(piece))
+  }
+
+  /** True if the agent's own writes can leave the file with its current size. */
+  private endsLikeAWrite(file: number): boolean {
+    const { files, pieceLengthBytes } = this.pieces.files.layout.contents
+    const { offsetBytes, lengthBytes } = files[file]!
+    const size = Number(this.pieces.states[file]!.sizeBytes)
+    const inPiece = (offsetBytes + size) % pieceLengthBytes
+    return size === lengthBytes || size % PAGE_BYTES === 0 || inPiece % BLOCK_BYTES === 0
+  }
+
+  private async fillsOf(piece: number): Promise<Map<number, Fill>> {
+    if (this.last?.piece === piece) return this.last.fills
+    const hash = this.pieces.failed.get(piece)
+    const isHole = hash !== undefined && this.zeroHashes.has(hash)
+    const fills = new Map<number, Fill>()
+    for (const stretch of this.stretchesOf(piece))
+      fills.set(stretch.file, isHole ? 'zeros' : await this.fillOf(stretch))
+    if (hash !== undefined && fills.values().every((fill) => fill === 'zeros')) this.zeroHashes.add(hash)
+    this.last = { piece, fills }
+    return fills
+  }
+
+  /** An unreadable file never passes for an empty one. If it is the torrent's own, no decision is made. */
+  private onUnreadable(file: number, bytes: Buffer, { syscall, message }: NodeJS.ErrnoException): void {
+    const { ledger } = this.pieces.files.guard
+    const path = ledger.pathOf(file)
+    if (syscall !== undefined && ledger.files[file]!.role !== 'none')
+      throw new DataUnavailable(`cannot check the files: ${message}. Check its permissions and its disk`, [
+        path,
+      ])
+    bytes.fill(1)
+  }
+
+  private async fillOf({ file, offsetBytes, lengthBytes }: Stretch): Promise<Fill> {
+    const { files, states } = this.pieces
+    const size = files.aside.has(file) ? 0 : Number(states[file]?.sizeBytes ?? 0)
+    const end = Math.min(size, offsetBytes + lengthBytes)
+    let [data, gaps] = [false, end < offsetBytes + lengthBytes]
+    for (let at = offsetBytes; at < end && !(data && gaps); ) {
+      const bytes = Buffer.allocUnsafe(Math.min(end - at, READ_BYTES - (at % PAGE_BYTES)))
+      await files.readFile(file, at, [bytes]).catch((error) => this.onUnreadable(file, bytes, error))
+      for (let from = 0; from < bytes.length; ) {
+        const to = Math.min(bytes.length, from + PAGE_BYTES - ((at + from) % PAGE_BYTES))
+        if (bytes.compare(ZEROS, 0, to - from, from, to) === 0) gaps = true
+        else data = true
+        from = to
+      }
+      at += bytes.length
+    }
+    return !data ? 'zeros' : gaps ? 'gaps' : 'dense'
+  }
+}

@@ -1,0 +1,347 @@
+// Checks each access of a running torrent to its files. Downloaded data reaches a file only through
+// `FileGuard.write`, which never changes a byte that belongs to the user or to another torrent.
+
+import { constants } from 'node:fs'
+import { type FileHandle, open } from 'node:fs/promises'
+import { hasBit } from '../../torrent/state/bitfield.ts'
+import {
+  directoryId,
+  type FileState,
+  failure,
+  fileAt,
+  hasId,
+  isUnchanged,
+  type Mark,
+  sameSizeAndTime,
+  stateOf,
+} from '../fs/file-state.ts'
+import type { Handles } from '../fs/handles.ts'
+import { FileChanged } from './errors.ts'
+import { isWritable, type Ledger } from './ledger.ts'
+import { deletePartsFile, Paths } from './paths.ts'
+import type { Registry } from './registry.ts'
+import { copyFile } from './transfer.ts'
+
+/** Opening a FIFO must not block. */
+const NONBLOCK = constants.O_NONBLOCK ?? 0
+const WRITE_FLAGS = constants.O_RDWR | NONBLOCK | (constants.O_NOFOLLOW ?? 0)
+/**
+ * Writes to a file that are closer together than this form one burst. The file is checked before a burst and
+ * its mark is taken after it, so a fast download pays for almost no `stat` calls.
+ */
+const BURST_GAP_MS = 5
+
+export type GuardOptions = {
+  readonly ledger: Ledger
+  readonly registry: Registry
+  readonly handles: Handles
+  /** `directoryId` of the ledger's root. */
+  readonly rootId: string
+  /** The state of each file as the torrent knows it, or null if the file does not exist. */
+  readonly marks: readonly (Mark | null)[]
+}
+
+export type Write = {
+  /** The piece that the bytes belong to, if any. */
+  readonly piece?: number | undefined
+  /** If a file has appeared at the path, use a numbered name instead of throwing `FileChanged`. */
+  readonly cannotWait?: boolean
+  /** True if an adopted file already holds the bytes. */
+  matches(file: FileHandle): Promise<boolean>
+  apply(file: FileHandle): Promise<void>
+}
+
+let lastGuard = 0
+
+export class FileGuard {
+  readonly ledger: Ledger
+  /** Only the agent's own writes update a mark, so a change by another program is never mistaken for one. */
+  readonly marks: (Mark | null)[]
+  /** Called with the old and new path when a file continues under another name. */
+  onConflict: (from: string, to: string) => void = () => {}
+  private readonly registry: Registry
+  private readonly handles: Handles
+  private readonly rootId: string
+  private readonly paths: Paths
+  private readonly key = ++lastGuard
+  private readonly stopping = new AbortController()
+  /** The last queued operation of each file. The kernel serializes writes to one file anyway. */
+  private readonly queues = new Map<number, Promise<void>>()
+  private readonly bursts = new Map<number, NodeJS.Timeout>()
+  private nextToCheck = 0
+
+  constructor({ ledger, registry, handles, rootId, marks }: GuardOptions) {
+    this.ledger = ledger
+    this.registry = registry
+    this.handles = handles
+    this.rootId = rootId
+    this.marks = [...marks]
+    this.paths = new Paths(ledger, registry)
+  }
+
+  /** False if the download directory is gone or is another directory now, as after an unmount. */
+  async isRootThere(): Promise<boolean> {
+    return (await directoryId(this.ledger.root)) === this.rootId
+  }
+
+  /** Runs `work` with the file open for reading. Throws `FileChanged` if the file is not as it was. */
+  read<T>(file: number, work: (handle: FileHandle) => Promise<T>): Promise<T> {
+    return this.handles.use(this.keyOf(file), false, () => this.openToRead(file), work)
+  }
+
+  /**
+   * Writes to a file, and creates it first if needed. An adopted file is compared instead; if it differs, the
+   * torrent continues on a copy. Throws `FileChanged`, or the file system's error.
+   */
+  write(file: number, write: Write): Promise<void> {
+    return this.enqueue(file, async () => {
+      if (!this.bursts.has(file) && !(await this.startBurst(file, write))) return
+      try {
+        if (this.isWrittenByOther(file, write.piece)) return
+        await this.handles.use(this.keyOf(file), true, () => this.openToWrite(file), write.apply)
+      } finally {
+        this.bursts.get(file)!.refresh()
+      }
+    })
+  }
+
+  /** Waits for the queued writes of the given files, and brings their marks up to date. */
+  async settle(files: Iterable<number> = [...this.queues.keys(), ...this.bursts.keys()]): Promise<void> {
+    await Promise.all(Array.from(files, (file) => this.enqueue(file, () => this.endBurst(file))))
+  }
+
+  /** True if another program has changed or removed the file. A file that is being written is not checked. */
+  async hasChanged(file: number): Promise<boolean> {
+    const mark = this.marks[file]!
+    if (mark === null || this.isBusy(file)) return false
+    const now = await fileAt(this.ledger.pathOf(file))
+    return this.marks[file] === mark && !this.isBusy(file) && !this.isExpected(file, now, sameSizeAndTime)
+  }
+
+  /**
+   * Checks up to `limit` files, continuing where the last call stopped. Returns how many it checked, which is
+   * less than `limit` at the end of the list, and the path that has changed, if any.
+   */
+  async scan(limit: number): Promise<{ readonly checked: number; readonly changed: string | null }> {
+    const from = this.nextToCheck
+    const to = Math.min(this.marks.length, from + limit)
+    const checked = to - from
+    this.nextToCheck = checked < limit ? 0 : to
+    if (!(await this.isRootThere())) return { checked, changed: this.ledger.root }
+    for (let file = from; file < to; file++)
+      if (await this.hasChanged(file)) return { checked, changed: this.ledger.pathOf(file) }
+    return { checked, changed: null }
+  }
+
+  /** Closes the file's descriptor. The next access opens the file again. */
+  forget(file: number): Promise<void> {
+    return this.handles.forget(this.keyOf(file))
+  }
+
+  /** Deletes the parts file. */
+  async deletePartsFile(): Promise<void> {
+    const { partsFile } = this.ledger
+    if (this.marks[partsFile] === null) return
+    await this.settle([partsFile])
+    this.marks[partsFile] = null
+    await this.forget(partsFile)
+    await deletePartsFile(this.ledger)
+  }
+
+  /** Cancels copies in progress. */
+  stop(): void {
+    this.stopping.abort()
+  }
+
+  async close(): Promise<void> {
+    await this.settle()
+    for (const file of this.marks.keys()) await this.forget(file)
+  }
+
+  private keyOf(file: number): string {
+    return `${this.key}/${file}`
+  }
+
+  /** True if a co-writer has verified the piece in this file. Unverified blocks must not replace it. */
+  private isWrittenByOther(file: number, piece: number | undefined): boolean {
+    const { coWriters, files } = this.ledger
+    if (piece === undefined || coWriters.size === 0) return false
+    return coWriters
+      .values()
+      .some(
+        (other) =>
+          other.files[file]!.id === files[file]!.id && other.have !== null && hasBit(other.have, piece),
+      )
+  }
+
+  private isBusy(file: number): boolean {
+    return this.ledger.writing.has(file)
+  }
+
+  private enqueue(file: number, work: () => Promise<void>): Promise<void> {
+    const done = (this.queues.get(file) ?? Promise.resolve()).then(work)
+    const release = (): void => {
+      if (this.queues.get(file) === settled) this.queues.delete(file)
+    }
+    const settled = done.then(release, release)
+    this.queues.set(file, settled)
+    return done
+  }
+
+  /** True if the file matches its mark, or a torrent with the same data has written it since. */
+  private isExpected(file: number, now: FileState | null, matches: typeof isUnchanged): boolean {
+    if (matches(this.marks[file]!, now)) return true
+    if (now === null || this.registry.coWriter(this.ledger, file, now) === undefined) return false
+    this.marks[file] = now
+    return true
+  }
+
+  /**
+   * Makes the file writable. Returns false if it already holds the bytes, so that nothing is to be written.
+   */
+  private async startBurst(file: number, write: Write): Promise<boolean> {
+    const { ledger } = this
+    const path = ledger.pathOf(file)
+    if (!ledger.placed || ledger.files[file]!.role === 'published') throw new FileChanged(path)
+    if (this.marks[file] === null) await this.registry.exclusive(path, () => this.create(file, write))
+    else {
+      const record = ledger.files[file]!
+      const [now, isAllowed] = await Promise.all([fileAt(path), this.paths.isInAllowedDirectory(record)])
+      if (!this.isExpected(file, now, isUnchanged)) throw new FileChanged(path)
+      // A hard link to an inherited file is the user's copy of the other torrent's data.
+      const isLinked = now!.symlink || (record.inherited === true && now!.links > 1n)
+      if (!isWritable(record.role) || isLinked || !isAllowed) {
+        if (await this.read(file, write.matches)) return false
+        await this.continueOnCopy(file, now!)
+      }
+    }
+    ledger.update(file, { dirty: true })
+    await ledger.flush()
+    ledger.writing.add(file)
+    const onGap = (): void => {
+      if (!this.queues.has(file)) void this.enqueue(file, () => this.endBurst(file))
+    }
+    this.bursts.set(file, setTimeout(onGap, BURST_GAP_MS).unref())
+    return true
+  }
+
+  private async endBurst(file: number): Promise<void> {
+    const timer = this.bursts.get(file)
+    if (timer === undefined) return
+    clearTimeout(timer)
+    this.bursts.delete(file)
+    const { ledger } = this
+    const now = await fileAt(ledger.pathOf(file))
+    // If another file has taken its place, the old mark stays and the next check reports the change.
+    if (now !== null && this.isRecorded(file, now)) this.remember(file, now)
+    ledger.writing.delete(file)
+  }
+
+  private remember(file: number, now: FileState): void {
+    this.marks[file] = now
+    this.ledger.written.set(file, now)
+  }
+
+  /** True if `now` is the file in the ledger. Two files can have the same creation time, but not both. */
+  private isRecorded(file: number, now: FileState): boolean {
+    return hasId(now, this.ledger.files[file]!.id) && now.inode === this.marks[file]?.inode
+  }
+
+  /** Creates the file under its reserved name, or under a numbered name if that one has been taken. */
+  private async create(file: number, { cannotWait }: Write): Promise<void> {
+    const { ledger, paths } = this
+    if (!(await this.isRootThere()))
+      throw failure('ENOENT', `the directory ${ledger.root} is missing: is its disk connected?`)
+    const record = ledger.files[file]!
+    if (await this.tryToCreate(file)) return
+    const now = await fileAt(ledger.pathOf(file))
+    const coWriter = now === null ? undefined : this.registry.coWriter(ledger, file, now)
+    if (coWriter !== undefined) {
+      ledger.update(file, { role: coWriter.files[file]!.role, id: now!.id })
+      this.marks[file] = now
+      return
+    }
+    const before = ledger.pathOf(file)
+    // The user may have put the torrent's own file there. An inspection finds out.
+    if (now !== null && !cannotWait && file !== ledger.partsFile) throw new FileChanged(before)
+    ledger.update(file, { ...(await paths.vacant(file, record)), role: 'none' })
+    await ledger.flush()
+    this.onConflict(before, ledger.pathOf(file))
+    if (!(await this.tryToCreate(file)))
+      throw failure('EEXIST', `cannot create ${ledger.pathOf(file)}: it exists`)
+  }
+
+  /** Returns false if something is in the way. */
+  private async tryToCreate(file: number): Promise<boolean> {
+    const { ledger, paths } = this
+    const record = ledger.files[file]!
+    if (!(await paths.isInAllowedDirectory(record))) {
+      if ((await paths.blockedDirectory(record)) !== null) return false
+      await paths.createDirectories(record)
+    }
+    const create = (): Promise<FileHandle> =>
+      open(ledger.pathOf(file), WRITE_FLAGS | constants.O_CREAT | constants.O_EXCL, 0o666)
+    await this.forget(file)
+    try {
+      const stats = await this.handles.use(this.keyOf(file), true, create, (handle) =>
+        handle.stat({ bigint: true }),
+      )
+      const now = stateOf(stats)
+      ledger.update(file, { role: 'created', id: now.id, dirty: true })
+      this.remember(file, now)
+      return true
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code === 'EEXIST') return false
+      throw error
+    }
+  }
+
+  private async continueOnCopy(file: number, source: FileState): Promise<void> {
+    const { ledger, paths } = this
+    const before = ledger.pathOf(file)
+    const target = await paths.vacant(file, ledger.files[file]!)
+    await paths.createDirectories(target)
+    const ranges = [{ from: 0, to: Number(source.sizeBytes) }]
+    await copyFile(ledger, file, target, { role: 'created', ranges, signal: this.stopping.signal })
+    this.marks[file] = await fileAt(ledger.pathOf(file))
+    await this.forget(file)
+    this.onConflict(before, ledger.pathOf(file))
+  }
+
+  private async openToRead(file: number): Promise<FileHandle> {
+    const [path, mark] = [this.ledger.pathOf(file), this.marks[file]!]
+    // Whatever is at the path of a file that the torrent has not created yet is not the torrent's data.
+    if (mark === null) throw failure('ENOENT', `${path} does not exist yet`)
+    const isOurs = (): boolean => this.isBusy(file) || this.marks[file] !== mark
+    return await openChecked(
+      path,
+      constants.O_RDONLY | NONBLOCK,
+      (now) => isOurs() || this.isExpected(file, now, sameSizeAndTime),
+    )
+  }
+
+  private async openToWrite(file: number): Promise<FileHandle> {
+    const path = this.ledger.pathOf(file)
+    if (!(await this.paths.isInAllowedDirectory(this.ledger.files[file]!))) throw new FileChanged(path)
+    return await openChecked(path, WRITE_FLAGS, (now) => this.isRecorded(file, now))
+  }
+}
+
+/** Opens an existing regular file. Throws `FileChanged` if it is missing or `accept` returns false. */
+export async function openChecked(
+  path: string,
+  flags: number,
+  accept: (now: FileState) => boolean,
+): Promise<FileHandle> {
+  const handle = await open(path, flags).catch((error: NodeJS.ErrnoException) => {
+    throw ['ENOENT', 'ENOTDIR', 'EISDIR', 'ELOOP'].includes(error.code!) ? new FileChanged(path) : error
+  })
+  try {
+    const stats = await handle.stat({ bigint: true })
+    if (!stats.isFile() || !accept(stateOf(stats))) throw new FileChanged(path)
+    return handle
+  } catch (error) {
+    await handle.close()
+    throw error
+  }
+}

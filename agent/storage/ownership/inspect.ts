@@ -1,0 +1,276 @@
+// Compares a torrent's files with its ledger and resume data, hashes what has changed, and decides what the
+// torrent may do with each file. Opening, moving and removing a torrent all start with an inspection.
+
+import { join } from 'node:path'
+import { bytesOfBits, hasBit, setBit } from '../../torrent/state/bitfield.ts'
+import { hashPieces } from '../check.ts'
+import type { PieceVerifier } from '../digest.ts'
+import type { Disk } from '../disk.ts'
+import { directoryId, type FileState, filesAt, fileTimeOf, hasId, isUnchanged } from '../fs/file-state.ts'
+import { Folder } from '../file-set.ts'
+import type { Layout } from '../fs/layout.ts'
+import type { Resume } from '../resume.ts'
+import { trust } from '../resume-check.ts'
+import { type Decision, decide, type Facts, type LegacyHistory, legacyDownloads } from './decide.ts'
+import { EvidenceReader } from './evidence.ts'
+import { FileGuard } from './guard.ts'
+import { isWritable, type Ledger } from './ledger.ts'
+import { Paths } from './paths.ts'
+import { parentsOf } from './registry.ts'
+
+/** A torrent's data, and what is needed to check it. */
+export type TorrentData = {
+  readonly layout: Layout
+  readonly ledger: Ledger
+  readonly disk: Disk
+  readonly judge: PieceVerifier
+  /** The resume data, or null if there is none. */
+  readonly saved: Resume | null
+  /** Replaces the stored resume data. */
+  readonly save: (state: Resume) => Promise<void>
+  /** Needed for files with the role `legacy`. */
+  readonly history: LegacyHistory | null
+  readonly signal: AbortSignal
+  /** Reports hashed pieces or copied bytes. */
+  readonly progress: (done: number, total: number) => void
+}
+
+export type InspectOptions = {
+  /** Hash all files, even those that look unchanged. */
+  readonly recheck?: boolean
+  /** The user allows the agent to overwrite existing files. */
+  readonly overwrite?: boolean
+  /**
+   * When the hashing began from which the torrent was just made, in milliseconds since the Unix epoch. If no
+   * file has changed since then, nothing is hashed again.
+   */
+  readonly hashedSinceMs?: number | null
+  /** Selects the files that need a decision. The other existing files count as `adopted`. */
+  readonly only?: (file: number) => boolean
+}
+
+/** `missing`: the file held verified data and is gone. `absent`: there is no file, and nothing was lost. */
+export type Verdict = Decision | 'missing' | 'absent'
+
+export type Inspection = {
+  /** By file, with the parts file last. */
+  readonly states: readonly (FileState | null)[]
+  readonly verdicts: readonly Verdict[]
+  /** Files that overlap at least one verified piece. */
+  readonly verified: ReadonlySet<number>
+  /** The verified pieces, high bit first. */
+  readonly have: Uint8Array
+  /** The pieces that this inspection hashed and found correct. */
+  readonly hashed: Uint8Array
+  readonly partial: Map<number, Uint8Array>
+}
+
+/** Reads only. `recordVerdicts` stores the result. */
+export async function inspect(data: TorrentData, options: InspectOptions = {}): Promise<Inspection> {
+  const { layout, ledger, disk, saved } = data
+  const { files } = layout.contents
+  const isUnused = (file: number): boolean => files[file]?.padding === true || saved?.aside.has(file) === true
+  const states = await filesAt(ledger.files.map((_, file) => (isUnused(file) ? null : ledger.pathOf(file))))
+  const parts = states[ledger.partsFile]!
+  if (parts !== null && !ownsPartsFile(data, parts)) states[ledger.partsFile] = null
+  const rootId = (await directoryId(ledger.root)) ?? ''
+  const guard = new FileGuard({
+    ledger,
+    registry: disk.registry,
+    handles: disk.handles,
+    rootId,
+    marks: states,
+  })
+  const folder = new Folder(layout, disk, guard, saved?.aside)
+  try {
+    const { have, hashed, partial, failed } = await hashChanged(data, folder, states, options)
+    const isKnown = data.judge.knows
+    const reader = new EvidenceReader({
+      files: folder,
+      states,
+      saved,
+      have,
+      failed,
+      isKnown,
+      signal: data.signal,
+    })
+    const facts = await gatherFacts(data, reader, states, options)
+    const verified = new Set(facts.keys().filter((file) => facts.get(file)!.evidence.verified))
+    const verdicts = states.map((now, file): Verdict => {
+      if (now === null) return !isUnused(file) && heldData(data, file) ? 'missing' : 'absent'
+      if (file === ledger.partsFile) return 'created'
+      const known = facts.get(file)!
+      if (options.only?.(file) === false || isUntouchedAdoption(known, options)) return 'adopted'
+      return decide({ ...known, related: verified.size > 0 })
+    })
+    return { states, verdicts, verified, have, hashed, partial }
+  } finally {
+    await folder.close()
+  }
+}
+
+/**
+ * Stores each file's new role in the ledger. A file in conflict is released: the torrent has no claim on it.
+ */
+export async function recordVerdicts(
+  { ledger, disk, saved }: TorrentData,
+  { states, verdicts }: Inspection,
+): Promise<void> {
+  for (const [file, verdict] of verdicts.entries()) {
+    const record = ledger.files[file]!
+    if (verdict === 'conflict' || (verdict === 'absent' && record.role === 'legacy'))
+      ledger.update(file, { role: 'none', id: undefined, dirty: undefined })
+    else if (verdict !== 'missing' && verdict !== 'absent' && verdict !== 'changed') {
+      const now = states[file]!
+      const mayBeTorn = (): boolean =>
+        record.role === 'legacy' ||
+        (!isUnchanged(saved?.marks[file] ?? null, now) &&
+          disk.registry.coWriter(ledger, file, now) !== undefined)
+      if (isWritable(verdict) && mayBeTorn()) ledger.update(file, { dirty: true })
+      if (record.role === 'legacy' && verdict === 'created')
+        for (const parent of parentsOf(record.path)) ledger.directories.add(join(record.root, parent))
+      const isInherited = verdict === 'adopted' && isUnchanged(ledger.inherited.get(file) ?? null, now)
+      ledger.update(file, { role: verdict, id: now.id })
+      if (isInherited) ledger.update(file, { role: 'created', inherited: true })
+    }
+  }
+  ledger.inherited.clear()
+  ledger.placed = true
+  ledger.justLoaded = false
+  await ledger.commit()
+}
+
+/** True for an adopted file that an earlier inspection has accepted and that needs no new decision. */
+function isUntouchedAdoption(
+  {
+    record,
+    lengthBytes,
+    saved,
+    now,
+    evidence,
+  }: Pick<Facts, 'record' | 'lengthBytes' | 'saved' | 'now' | 'evidence'>,
+  { recheck }: InspectOptions,
+): boolean {
+  const matches = now.sizeBytes === BigInt(lengthBytes) && !evidence.differs
+  return record.role === 'adopted' && recheck !== true && matches && isUnchanged(saved, now)
+}
+
+function ownsPartsFile({ ledger, saved }: TorrentData, now: FileState): boolean {
+  const { role, id } = ledger.files[ledger.partsFile]!
+  if (now.symlink || role === 'none') return false
+  return role === 'legacy' || hasId(now, id) || now.mtimeNs === saved?.marks[ledger.partsFile]?.mtimeNs
+}
+
+/** True if the torrent cannot simply create the file again. */
+function heldData({ layout, ledger, saved }: TorrentData, file: number): boolean {
+  if (file === ledger.partsFile) return false
+  if (ledger.files[file]!.role === 'published') return true
+  const pieces = layout.piecesOf(file)
+  if (pieces === null || saved === null) return false
+  for (let piece = pieces.first; piece <= pieces.last; piece++) if (hasBit(saved.have, piece)) return true
+  return false
+}
+
+async function hashChanged(
+  { layout, disk, judge, saved, signal, progress }: TorrentData,
+  files: Folder,
+  states: readonly (FileState | null)[],
+  { recheck, hashedSinceMs = null, only }: InspectOptions,
+): Promise<Pick<Inspection, 'have' | 'hashed' | 'partial'> & { readonly failed: Map<number, string> }> {
+  const trusted = recheck && saved !== null ? { ...saved, marks: states.map(() => null) } : saved
+  const { have, partial, doubtful } = trust(layout, trusted, states)
+  const hashed = new Uint8Array(bytesOfBits(layout.contents.piecesCount))
+  const failed = new Map<number, string>()
+  if (
+    hashedSinceMs !== null &&
+    states.every((now) => now === null || now.ctimeNs < fileTimeOf(hashedSinceMs))
+  ) {
+    for (const piece of doubtful) setBit(have, piece)
+    return { have, hashed, partial, failed }
+  }
+  const pieces = only === undefined ? doubtful : doubtful.filter((piece) => layout.filesOf(piece).some(only))
+  let count = 0
+  const onHash = (piece: number, hash: Uint8Array | null): void => {
+    if (judge.right(piece, hash)) {
+      setBit(have, piece)
+      setBit(hashed, piece)
+      partial.delete(piece)
+    } else if (hash !== null) failed.set(piece, hash.toBase64())
+    progress(++count, pieces.length)
+  }
+  await hashPieces({ files, pool: disk.hashing, pieces, sums: judge.sums, signal, hashed: onHash })
+  signal.throwIfAborted()
+  return { have, hashed, partial, failed }
+}
+
+/** Returns the facts on each existing file of the torrent. */
+async function gatherFacts(
+  data: TorrentData,
+  reader: EvidenceReader,
+  states: readonly (FileState | null)[],
+  options: InspectOptions,
+): Promise<Map<number, Facts>> {
+  const { layout, ledger, disk, saved } = data
+  const facts = new Map<number, Facts>()
+  /** Files that could become writable. */
+  const candidates = new Map<number, FileState>()
+  for (const [file, { lengthBytes }] of layout.contents.files.entries()) {
+    const now = states[file]!
+    if (now === null) continue
+    const mark = saved?.marks[file] ?? null
+    const summary = await reader.about(file, false)
+    const record = ledger.files[file]!
+    const known = { record, lengthBytes, saved: mark, now, evidence: summary }
+    const isSettled =
+      (isWritable(record.role) && isUnchanged(mark, now)) || isUntouchedAdoption(known, options)
+    const read = !isSettled && record.role !== 'published' && options.only?.(file) !== false
+    const evidence = read && summary.incomplete ? await reader.about(file, true) : summary
+    facts.set(file, {
+      ...known,
+      record: effectiveRecord(data, file, now, evidence),
+      evidence,
+      exclusive: false,
+      related: false,
+      reserved: ledger.justLoaded,
+      overwrite: options.overwrite === true,
+    })
+    const isComplete = !evidence.incomplete && now.sizeBytes === BigInt(lengthBytes)
+    // A write would also change the file under each of its other names.
+    const isPlain = !now.symlink && now.links === 1n && (now.mode & 0o222) !== 0
+    if (read && !isComplete && isPlain) candidates.set(file, now)
+  }
+  resolveLegacyRoles(facts, data.history)
+  const users = await disk.registry.usersOf(ledger, candidates)
+  const paths = new Paths(ledger, disk.registry)
+  for (const file of candidates.keys())
+    if (!users.has(file) && (await paths.mayWrite(ledger.files[file]!)))
+      facts.set(file, { ...facts.get(file)!, exclusive: true })
+  return facts
+}
+
+/** Gives the role `created` to the `legacy` files in `facts` that an earlier version downloaded. */
+function resolveLegacyRoles(facts: Map<number, Facts>, history: LegacyHistory | null): void {
+  const legacy = [...facts]
+    .filter(([, { record }]) => record.role === 'legacy')
+    .map(([file, { now, evidence }]) => ({ file, now, evidence }))
+  const created = history === null ? null : legacyDownloads(legacy, history)
+  for (const { file, now } of legacy)
+    if (created?.has(file))
+      facts.set(file, { ...facts.get(file)!, record: { role: 'created', id: now.id, dirty: true } })
+}
+
+/** Returns the record to decide by, which lets a torrent join a co-writer. */
+function effectiveRecord(
+  data: TorrentData,
+  file: number,
+  now: FileState,
+  evidence: Facts['evidence'],
+): Facts['record'] {
+  const { ledger, disk } = data
+  const record = ledger.files[file]!
+  if (record.role === 'legacy') return record
+  const joins = isWritable(record.role) || (evidence.incomplete && record.role !== 'published')
+  const mayHaveCoWriter = joins && !isUnchanged(data.saved?.marks[file] ?? null, now)
+  const coWriter = mayHaveCoWriter ? disk.registry.coWriter(ledger, file, now) : undefined
+  return coWriter === undefined ? record : { ...coWriter.files[file]!, dirty: true }
+}

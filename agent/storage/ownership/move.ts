@@ -1,0 +1,360 @@
+// Moves a torrent's files to another directory, and renames single files. The whole move is planned before
+// any file is touched. No file is ever replaced, and a source is only deleted after the agent itself has
+// created and synced its copy.
+
+import { constants } from 'node:fs'
+import { access, mkdir, stat, statfs, unlink } from 'node:fs/promises'
+import { dirname, join, sep } from 'node:path'
+import {
+  directoryId,
+  exists,
+  type FileState,
+  failure,
+  fileAt,
+  isUnchanged,
+  sameInode,
+} from '../fs/file-state.ts'
+import { nameRulesAt } from '../fs/name-rules.ts'
+import { adaptPaths, safeName } from '../fs/names.ts'
+import { syncFolder } from '../fs/atomic-write.ts'
+import { type Inspection, inspect, recordVerdicts, type TorrentData } from './inspect.ts'
+import { fullPath, type Ledger, type Location } from './ledger.ts'
+import { isWritablePath, Paths } from './paths.ts'
+import { detach, forgetLostPieces } from './place.ts'
+import { parentsOf, sameEntry, type User } from './registry.ts'
+import { findUsers, handOver, isTorrentData, type KeptFile } from './release.ts'
+import { copyFile, linkFile, recoverTransfers, renameFile, sameBytes } from './transfer.ts'
+
+/**
+ * | action    | what happens                                                                   |
+ * | retarget  | Only the record changes: there is no source, or the target is the same file.   |
+ * | reuse     | The target already has the same bytes. It is adopted.                          |
+ * | move      | The file is renamed, or copied and then deleted.                               |
+ * | duplicate | The source stays for its other users. The target is a hard link or a copy.     |
+ * | detach    | The source is not the torrent's data and stays. Its verified pieces are copied. |
+ */
+type Step = {
+  readonly file: number
+  readonly target: Location
+  readonly action: 'retarget' | 'reuse' | 'move' | 'duplicate' | 'detach'
+  readonly users: readonly User[]
+  /** For `reuse`: the source is a download that no torrent needs any more, so it is deleted. */
+  readonly isRedundant?: boolean
+  /** For `duplicate`: why the source stays. */
+  readonly reason?: KeptFile['reason']
+}
+
+/** Unit of `st_blocks` in stat(2). */
+const STAT_BLOCK_BYTES = 512
+
+/**
+ * Moves the files of a closed torrent below `root`, and returns the files that also stay at the old location.
+ * `onPlanned` is called once the move is known to be possible, before the first file is touched. Calling this
+ * function again finishes an interrupted move.
+ */
+export async function moveFiles(
+  data: TorrentData,
+  root: string,
+  onPlanned: () => Promise<void>,
+): Promise<KeptFile[]> {
+  const { ledger } = data
+  await mkdir(root, { recursive: true })
+  if (!ledger.placed) {
+    ledger.files = []
+    await onPlanned()
+    return []
+  }
+  await recoverTransfers(ledger)
+  const current = ledger.files.map(({ path }) => path.split(sep))
+  const targets = adaptPaths(current, await nameRulesAt(root, current))
+  const paths = new Map(targets.map((path, file) => [file, path.join(sep)]))
+  // Torrents that share files are often moved together. Each must see what the one before it has done.
+  return await data.disk.registry.exclusive(`move to ${root}`, () => relocate(data, root, paths, onPlanned))
+}
+
+/**
+ * Returns the path that a file gets under a new `name`. Throws EINVAL or EEXIST if it cannot have that name.
+ */
+export async function renamedPath(
+  root: string,
+  paths: readonly string[],
+  file: number,
+  name: string,
+): Promise<string> {
+  const path = join(dirname(paths[file]!), name)
+  const others = paths.filter((_, other) => other !== file)
+  const rules = await nameRulesAt(root, [
+    ...others.map((other) => other.split(sep)),
+    [...paths[file]!.split(sep).slice(0, -1), name],
+  ])
+  if (safeName(name, rules) !== name)
+    throw failure(
+      'EINVAL',
+      `cannot use ${JSON.stringify(name)} as a file name here; ${JSON.stringify(safeName(name, rules))} would work`,
+    )
+  if (path === paths[file]) return path
+  const taken = new Set(others.flatMap((other) => [other, ...parentsOf(other)]).map(rules.fold))
+  if (taken.has(rules.fold(path)) || (await exists(join(root, path))))
+    throw failure('EEXIST', `cannot rename to ${join(root, path)}: the name is taken; choose another one`)
+  return path
+}
+
+/** Gives one file of a closed, placed torrent another name in its directory. Returns it if it also stays. */
+export async function renameTorrentFile(data: TorrentData, file: number, name: string): Promise<KeptFile[]> {
+  const { ledger } = data
+  await recoverTransfers(ledger)
+  const path = await renamedPath(
+    ledger.root,
+    ledger.files.map((record) => record.path),
+    file,
+    name,
+  )
+  return await relocate(data, ledger.root, new Map([[file, path]]), async () => {})
+}
+
+async function relocate(
+  data: TorrentData,
+  root: string,
+  targets: ReadonlyMap<number, string>,
+  onPlanned: () => Promise<void>,
+): Promise<KeptFile[]> {
+  const { ledger } = data
+  const inspection = await inspect(data)
+  const steps = await plan(data, inspection, root, targets)
+  await checkSpace(ledger, inspection, steps, root)
+  await onPlanned()
+  ledger.setRoot(root)
+  for (const { file, target, action } of steps)
+    if (action === 'move' || action === 'duplicate') ledger.update(file, { transfer: target })
+  await recordVerdicts(data, inspection)
+  const saved = await forgetLostPieces(data, inspection)
+  const marks = [...(saved?.marks ?? [])]
+  const unproven = new Set(saved?.unproven)
+  const mover = new Mover(data, inspection, steps)
+  try {
+    for (const step of steps) {
+      const { file, action } = step
+      const isTrusted =
+        action !== 'detach' && isUnchanged(marks[file] ?? null, await fileAt(ledger.pathOf(file)))
+      const copied = await mover.perform(step)
+      if (isTrusted) marks[file] = await fileAt(ledger.pathOf(file))
+      if (copied && isComplete(data, inspection, file)) unproven.add(file)
+    }
+    await mover.finish()
+  } finally {
+    await recoverTransfers(ledger)
+    await ledger.commit()
+    if (saved !== null) await data.save({ ...saved, marks, unproven })
+  }
+  return mover.kept
+}
+
+/** Throws EEXIST, ENOENT or EACCES if some file cannot go to its target. */
+async function plan(
+  data: TorrentData,
+  inspection: Inspection,
+  root: string,
+  targets: ReadonlyMap<number, string>,
+): Promise<Step[]> {
+  const { ledger, disk, signal } = data
+  const paths = new Paths(ledger, disk.registry)
+  const allUsers = await findUsers(data, inspection)
+  const actionFor = async (file: number, target: Location): Promise<Step['action']> => {
+    const [record, source] = [ledger.files[file]!, inspection.states[file]!]
+    const [from, to] = [ledger.pathOf(file), fullPath(target)]
+    const there = await fileAt(to)
+    if (source === null) {
+      const isLost = inspection.verdicts[file] === 'missing' && there === null
+      if (isLost && (await directoryId(record.root)) === null)
+        throw failure(
+          'ENOENT',
+          `cannot move ${from}: its directory is missing, and ${to} does not exist. Connect the disk first`,
+        )
+      return 'retarget'
+    }
+    const isAlias = there !== null && sameInode(source, there)
+    if (isAlias && source.symlink === there.symlink && (await sameEntry(from, to, source))) return 'retarget'
+    if (!isTorrentData(data, inspection, file) && inspection.verdicts[file] !== 'changed') return 'detach'
+    if (isAlias || (there?.sizeBytes === source.sizeBytes && (await sameBytes(from, to, signal))))
+      return 'reuse'
+    if (await exists(to))
+      throw failure(
+        'EEXIST',
+        `cannot move to ${to}: another file has that name. Move it away or choose another directory`,
+      )
+    const blocked = await paths.blockedDirectory(target)
+    if (blocked !== null)
+      throw failure(
+        'EACCES',
+        `cannot move into ${join(root, blocked)}: it is not a directory that the agent may write to`,
+      )
+    return 'move'
+  }
+  const steps: Step[] = []
+  for (const [file, path] of targets) {
+    const target = { root, path }
+    if (ledger.pathOf(file) === fullPath(target)) continue
+    const step = { file, target, action: await actionFor(file, target), users: allUsers.get(file) ?? [] }
+    const reason = step.action === 'move' ? await reasonToStay(data, paths, step) : null
+    if (reason !== null) steps.push({ ...step, action: 'duplicate', reason })
+    else
+      steps.push({
+        ...step,
+        isRedundant: step.action === 'reuse' && (await isRedundant(data, inspection, paths, step)),
+      })
+  }
+  // A symbolic link may point at another file of the torrent, so it is followed before that file moves.
+  return steps.sort((a, b) => Number(a.action === 'move') - Number(b.action === 'move'))
+}
+
+/** Returns why a file must not be taken from its place, or null if it can be. */
+async function reasonToStay(
+  { ledger }: TorrentData,
+  paths: Paths,
+  { file, users }: Step,
+): Promise<KeptFile['reason'] | null> {
+  const record = ledger.files[file]!
+  if (users.length > 0) return 'shared'
+  if (await paths.crossesLink(record)) return 'symlink'
+  return (await isWritablePath(dirname(fullPath(record)))) ? null : 'readonly'
+}
+
+/**
+ * True if the source of a `reuse` step can be deleted. The target must be known to be another file and not a
+ * view of the source: a second hard link, or a copy that the agent has made for another torrent.
+ */
+async function isRedundant(
+  data: TorrentData,
+  inspection: Inspection,
+  paths: Paths,
+  step: Step,
+): Promise<boolean> {
+  const { file, target } = step
+  if (inspection.verdicts[file] !== 'created' || (await reasonToStay(data, paths, step)) !== null)
+    return false
+  const there = await fileAt(fullPath(target))
+  if (there === null || (await paths.crossesLink(target))) return false
+  if (sameInode(inspection.states[file]!, there)) return true
+  return data.disk.registry.ledgers
+    .values()
+    .some(({ files }) =>
+      files.some(
+        (record) =>
+          record.role === 'created' && record.id === there.id && fullPath(record) === fullPath(target),
+      ),
+    )
+}
+
+/** Throws if the target is not writable, or ENOSPC if the files from other file systems do not fit. */
+async function checkSpace(
+  ledger: Ledger,
+  { states }: Inspection,
+  steps: readonly Step[],
+  root: string,
+): Promise<void> {
+  const transfers = steps.filter(({ action }) => action === 'move' || action === 'duplicate')
+  if (transfers.length === 0) return
+  await access(root, constants.W_OK)
+  const { dev } = await stat(root, { bigint: true })
+  let neededBytes = 0
+  for (const { file } of transfers)
+    if (states[file]!.device !== dev)
+      neededBytes += STAT_BLOCK_BYTES * (await stat(ledger.pathOf(file))).blocks
+  const { bavail, bsize, blocks } = await statfs(root)
+  // Some file systems report no size at all.
+  if (blocks > 0 && neededBytes > bavail * bsize)
+    throw failure(
+      'ENOSPC',
+      `cannot move to ${root}: the files need ${neededBytes} bytes, but only ${bavail * bsize} are free`,
+    )
+}
+
+const isComplete = ({ layout, ledger }: TorrentData, { have }: Inspection, file: number): boolean =>
+  file !== ledger.partsFile && layout.piecesOf(file) !== null && layout.hasAllPieces(file, have)
+
+/** Performs the steps of one plan. */
+class Mover {
+  readonly kept: KeptFile[] = []
+  private readonly data: TorrentData
+  private readonly inspection: Inspection
+  private readonly paths: Paths
+  private readonly vacated: Location[] = []
+  private readonly newParents = new Set<string>()
+  private readonly totalBytes: number
+  private copiedBytes = 0
+
+  constructor(data: TorrentData, inspection: Inspection, steps: readonly Step[]) {
+    this.data = data
+    this.inspection = inspection
+    this.paths = new Paths(data.ledger, data.disk.registry)
+    this.totalBytes = steps.reduce(
+      (sum, { file }) => sum + Number(inspection.states[file]?.sizeBytes ?? 0),
+      0,
+    )
+  }
+
+  /** Returns true if the file was copied. */
+  async perform(step: Step): Promise<boolean> {
+    const { file, target, action } = step
+    const { ledger, signal } = this.data
+    const [record, path] = [ledger.files[file]!, ledger.pathOf(file)]
+    signal.throwIfAborted()
+    if (action === 'move' || action === 'duplicate')
+      return await this.transfer(step, this.inspection.states[file]!)
+    if (action === 'retarget') {
+      // If the file is already there, the user has moved its directories, or they have a second name.
+      for (const parent of (await exists(fullPath(target))) ? parentsOf(record.path) : [])
+        if (ledger.directories.has(join(record.root, parent))) ledger.addDirectory(join(target.root, parent))
+      ledger.update(file, target)
+    } else if (action === 'reuse') {
+      ledger.update(file, { ...target, role: record.role === 'published' ? 'published' : 'adopted' })
+      if (step.isRedundant && isUnchanged(this.inspection.states[file]!, await fileAt(path))) {
+        ledger.update(file, { role: 'created', id: (await fileAt(fullPath(target)))?.id })
+        await ledger.sync()
+        await unlink(path)
+      } else this.kept.push({ path, reason: 'duplicate' })
+    } else {
+      ledger.update(file, { role: 'none' })
+      await detach(this.data, this.inspection, file, await this.paths.vacant(file, target))
+      this.kept.push({ path, reason: 'modified' })
+    }
+    return false
+  }
+
+  /** Makes the new names durable and removes the directories that the move has emptied. */
+  async finish(): Promise<void> {
+    for (const directory of this.newParents) await syncFolder(directory)
+    await this.paths.removeEmptyDirectories(this.vacated)
+  }
+
+  private async transfer({ file, target, action, users, reason }: Step, state: FileState): Promise<boolean> {
+    const { ledger, signal, progress } = this.data
+    const record = ledger.files[file]!
+    await this.paths.createDirectories(target)
+    await ledger.flush()
+    // Before the transfer, because after a crash this torrent may no longer know the source.
+    if (action === 'duplicate' && record.role === 'created')
+      for (const heir of handOver(ledger, state, users)) await heir.flush()
+    this.newParents.add(dirname(fullPath(target)))
+    // A hard link to an incomplete file would let two torrents write to it without knowing of each other.
+    const mayLink = isComplete(this.data, this.inspection, file)
+    const done =
+      action === 'move'
+        ? await renameFile(ledger, file, target)
+        : mayLink && (await linkFile(ledger, file, target))
+    const onBytes = (count: number): void => progress((this.copiedBytes += count), this.totalBytes)
+    if (!done)
+      await copyFile(ledger, file, target, {
+        role: record.role,
+        deleteSource: action === 'move',
+        signal,
+        onBytes,
+      })
+    // This torrent's own link or copy of another torrent's download is a download, too.
+    const isDownload = mayLink && users.some((user) => user.ledger.files[user.file]?.role === 'created')
+    if (isDownload && record.role === 'adopted') ledger.update(file, { role: 'created', inherited: true })
+    if (action === 'duplicate') this.kept.push({ path: fullPath(record), reason: reason! })
+    else if (record.role !== 'created') this.vacated.push(record)
+    return !done
+  }
+}

@@ -1,0 +1,163 @@
+// Finds, creates and removes the directories and free names that a torrent's files need.
+
+import { constants } from 'node:fs'
+import { access, lstat, mkdir, realpath, rmdir, unlink } from 'node:fs/promises'
+import { basename, dirname, join, sep } from 'node:path'
+import { directoryId, exists, failure, fileAt, hasId } from '../fs/file-state.ts'
+import { numbered } from '../fs/names.ts'
+import { fullPath, type Ledger, type Location } from './ledger.ts'
+import { parentsOf, type Registry, Reservations, topOf } from './registry.ts'
+
+/** Path operations for one torrent. An instance caches what it learns, so it serves one operation or run. */
+export class Paths {
+  private readonly ledger: Ledger
+  private readonly registry: Registry
+  /** The roots of the files before the operation. */
+  private readonly roots: ReadonlySet<string>
+  /** The paths of this torrent, and those of other torrents by top-level path. */
+  private own: Reservations | null = null
+  private readonly others = new Map<string, Promise<Reservations>>()
+  /** Whether a resolved directory is in the allowed zone. */
+  private readonly allowed = new Map<string, boolean>()
+
+  constructor(ledger: Ledger, registry: Registry) {
+    this.ledger = ledger
+    this.registry = registry
+    this.roots = new Set(ledger.files.map(({ root }) => root))
+  }
+
+  /** True if the directory of a file exists and, after following links, is one that torrents may change. */
+  async isInAllowedDirectory(location: Location): Promise<boolean> {
+    return await this.isAllowed(dirname(fullPath(location)), location.root)
+  }
+
+  /** True if the file is in an allowed directory and its permissions let the agent write it. */
+  async mayWrite(location: Location): Promise<boolean> {
+    return (await isWritablePath(fullPath(location))) && (await this.isInAllowedDirectory(location))
+  }
+
+  /** True if a symbolic link lies on the way from the root to the file. */
+  async crossesLink({ root, path }: Location): Promise<boolean> {
+    return (await realpath(join(root, path))) !== join(await realpath(root), path)
+  }
+
+  /**
+   * Returns the first directory of a file's path that cannot be used, or null. Such a directory is a file, a
+   * dangling link, or leads out of the allowed directories.
+   */
+  async blockedDirectory({ root, path }: Location): Promise<string | null> {
+    for (const parent of parentsOf(path)) {
+      const directory = join(root, parent)
+      if (!(await exists(directory))) return null
+      if (!(await this.isAllowed(directory, root))) return parent
+    }
+    return null
+  }
+
+  /**
+   * Returns `wanted` if it is free. Otherwise it numbers the file name, or the directory that is in the way.
+   */
+  async vacant(file: number, wanted: Location): Promise<Location> {
+    const { root } = wanted
+    if (this.own === null) {
+      this.own = new Reservations()
+      for (const record of this.ledger.files) this.own.add(record.path)
+    }
+    let { path } = wanted
+    const blocked = await this.blockedDirectory(wanted)
+    if (blocked !== null) {
+      const rest = wanted.path.slice(blocked.length)
+      for (let number = 2; (await this.blockedDirectory({ root, path })) !== null; number++)
+        path = join(dirname(blocked), numbered(basename(blocked), number, false), rest)
+    }
+    const base = path
+    for (let number = 2; ; number++) {
+      const isReserved =
+        (path !== this.ledger.files[file]!.path && this.own.has(path)) ||
+        (await this.reservedByOthers(root, path))
+      if (!isReserved && !(await exists(join(root, path)))) {
+        this.own.add(path)
+        return { root, path }
+      }
+      path = join(dirname(base), numbered(basename(base), number, true))
+    }
+  }
+
+  /**
+   * Creates and records the missing directories above a file. Throws EACCES if one of them is not allowed.
+   */
+  async createDirectories(location: Location): Promise<void> {
+    if (await this.isInAllowedDirectory(location)) return
+    const { root, path } = location
+    for (const parent of ['', ...parentsOf(path)]) {
+      const directory = join(root, parent)
+      if (parent !== '' && (await createDirectory(directory))) this.ledger.addDirectory(directory)
+      if (!(await this.isAllowed(directory, root)))
+        throw failure('EACCES', `cannot write to ${directory}: it is missing or not an allowed directory`)
+    }
+  }
+
+  /**
+   * Removes empty directories, deepest first: those that the agent created, and those above the files in
+   * `vacated`, which the user asked to move or delete.
+   */
+  async removeEmptyDirectories(vacated: readonly Location[]): Promise<void> {
+    const directories = new Set(this.ledger.directories)
+    for (const { root, path } of vacated)
+      for (const parent of parentsOf(path)) directories.add(join(root, parent))
+    for (const directory of [...directories].sort((a, b) => b.length - a.length)) {
+      const root = this.roots.values().find((one) => directory.startsWith(one + sep)) ?? this.ledger.root
+      if (await this.isAllowed(dirname(directory), root)) await rmdir(directory).catch(() => {})
+      if (!(await lstat(directory).catch(() => null))?.isDirectory())
+        this.ledger.directories.delete(directory)
+    }
+  }
+
+  private async reservedByOthers(root: string, path: string): Promise<boolean> {
+    const top = topOf(path)
+    const reserved = this.others.getOrInsertComputed(join(root, top), () =>
+      this.registry.reservedPaths(this.ledger, root, top),
+    )
+    return (await reserved).has(path)
+  }
+
+  private async isAllowed(directory: string, root: string): Promise<boolean> {
+    const real = await realpath(directory).catch(() => null)
+    if (real === null) return false
+    const known = this.allowed.get(real)
+    if (known !== undefined) return known
+    if ((await directoryId(real)) === null) return false
+    const allowed = (await this.registry.boundary.zoneOf(real, root)) === 'allowed'
+    this.allowed.set(real, allowed)
+    return allowed
+  }
+}
+
+/** Deletes the parts file, which only the agent can use, and its directory if that is then empty. */
+export async function deletePartsFile(ledger: Ledger): Promise<void> {
+  const record = ledger.files[ledger.partsFile]
+  if (record === undefined || record.role === 'none') return
+  const path = ledger.pathOf(ledger.partsFile)
+  const now = await fileAt(path)
+  if (now === null || now.symlink || !(record.role === 'legacy' || hasId(now, record.id))) return
+  await unlink(path)
+  ledger.update(ledger.partsFile, { role: 'none', id: undefined })
+  await rmdir(dirname(path)).catch(() => {})
+}
+
+/** False if permissions or a read-only mount forbid changes to a file or directory. */
+export const isWritablePath = (path: string): Promise<boolean> =>
+  access(path, constants.W_OK).then(
+    () => true,
+    () => false,
+  )
+
+/** Returns false if the name is already taken. */
+const createDirectory = (path: string): Promise<boolean> =>
+  mkdir(path).then(
+    () => true,
+    (error: NodeJS.ErrnoException) => {
+      if (error.code !== 'EEXIST') throw error
+      return false
+    },
+  )

@@ -1,0 +1,266 @@
+// Gives a torrent files that it can run on. It chooses the paths of a new torrent, and continues under
+// another name wherever an existing file must not be changed.
+
+import { constants } from 'node:fs'
+import { mkdir } from 'node:fs/promises'
+import { join, sep } from 'node:path'
+import type { Contents } from '../../../wire/bittorrent/contents.ts'
+import { hasBit } from '../../torrent/state/bitfield.ts'
+import {
+  directoryId,
+  exists,
+  type FileState,
+  failure,
+  fileAt,
+  isUnchanged,
+  sameSizeAndTime,
+  stateOf,
+} from '../fs/file-state.ts'
+import { nameRulesAt } from '../fs/name-rules.ts'
+import { namesOf, numbered, spelledPaths } from '../fs/names.ts'
+import { DataUnavailable } from './errors.ts'
+import { openChecked } from './guard.ts'
+import { type Inspection, type InspectOptions, inspect, recordVerdicts, type TorrentData } from './inspect.ts'
+import { isWritable, type Location } from './ledger.ts'
+import { Paths } from './paths.ts'
+import { topOf } from './registry.ts'
+import { copyFile, type Range, recoverTransfers } from './transfer.ts'
+
+const MAX_WATCHED_FILES = 16
+
+export type PlaceOptions = Omit<InspectOptions, 'only'> & {
+  /** The torrent was made from its files, so they are never written. */
+  readonly published?: boolean
+  /** Paths below the download directory, by file index, that replace the torrent's own names. */
+  readonly names?: ReadonlyMap<number, string>
+  /** False for a file that the user has skipped. Such a file may be missing. */
+  readonly isWanted?: (file: number) => boolean
+  /** Called with the old and new path when a file or the whole torrent continues under another name. */
+  readonly onConflict?: (from: string, to: string) => void
+}
+
+/**
+ * Returns an inspection in which every file can be used. Throws `DataUnavailable`, or a file system error.
+ */
+export async function placeFiles(
+  data: TorrentData,
+  root: string,
+  options: PlaceOptions,
+): Promise<Inspection> {
+  const { ledger } = data
+  if (!options.published && (!ledger.placed || options.recheck)) await mkdir(root, { recursive: true })
+  const rootId = await directoryId(root)
+  if (rootId === null) throw missingRoot(root)
+  await recoverTransfers(ledger)
+  const inspection = ledger.placed ? await inspect(data, options) : await choosePaths(data, root, options)
+  // If the disk went away during the check, the result says nothing about the files.
+  if ((await directoryId(root)) !== rootId) throw missingRoot(root)
+  await recordVerdicts(data, inspection)
+  requireData(data, inspection, options)
+  await forgetLostPieces(data, inspection)
+  const states = [...inspection.states]
+  const paths = new Paths(ledger, data.disk.registry)
+  for (const [file, verdict] of inspection.verdicts.entries()) {
+    if (verdict === 'conflict') {
+      data.signal.throwIfAborted()
+      const before = ledger.pathOf(file)
+      const target = await paths.vacant(file, { root, path: ledger.files[file]!.path })
+      states[file] = await detach(data, inspection, file, target)
+      options.onConflict?.(before, ledger.pathOf(file))
+    } else if (isWritable(verdict) && file !== ledger.partsFile)
+      states[file] = await truncate(data, file, states[file]!)
+  }
+  await ledger.commit()
+  return { ...inspection, states }
+}
+
+/**
+ * True if a new v2 torrent finds existing files but lacks the piece hashes to check them. It cannot be placed
+ * until peers have sent the hashes.
+ */
+export async function awaitsHashes(
+  { layout, ledger, judge }: TorrentData,
+  root: string,
+  options: PlaceOptions,
+): Promise<boolean> {
+  const { contents } = layout
+  if (ledger.placed || options.published || judge.knowsAll()) return false
+  const paths = await defaultPaths(contents, root, options.names)
+  ledger.propose(root, paths, 'none')
+  return await exists(join(root, topOf(paths[0]!)))
+}
+
+/** Returns the path of each file below `root` that the torrent tries first. */
+export async function defaultPaths(
+  contents: Contents,
+  root: string,
+  names?: PlaceOptions['names'],
+): Promise<string[]> {
+  const rules = await nameRulesAt(root, spelledPaths(contents))
+  return namesOf(contents, rules).map((path, file) => names?.get(file) ?? path.join(sep))
+}
+
+/** Tries `name`, `name (2)` and so on, until the torrent finds free paths or its own data. */
+async function choosePaths(data: TorrentData, root: string, options: PlaceOptions): Promise<Inspection> {
+  const { layout, ledger, disk } = data
+  const paths = await defaultPaths(layout.contents, root, options.names)
+  if (options.published) {
+    ledger.propose(root, paths, 'published')
+    return await inspect(data, options)
+  }
+  if ((await disk.registry.boundary.zoneOf(root, root)) === 'reserved')
+    throw failure('EACCES', `cannot download to ${root}: it holds the agent's own state; move the torrent`)
+  const top = topOf(paths[0]!)
+  for (let number = 1; ; number++) {
+    const name = number === 1 ? top : numbered(top, number, !layout.contents.folder)
+    if (await disk.registry.boundary.containsReserved(join(root, name))) continue
+    ledger.propose(
+      root,
+      paths.map((path) => name + path.slice(topOf(path).length)),
+      'none',
+    )
+    const inspection = await withTakenPaths(data, await inspect(data, options))
+    if (isUnrelated(data, inspection)) continue
+    if (number > 1) options.onConflict?.(join(root, top), join(root, name))
+    return inspection
+  }
+}
+
+/** Turns each absent file into a conflict if its path is blocked or reserved by another torrent. */
+async function withTakenPaths(
+  { layout, ledger, disk }: TorrentData,
+  inspection: Inspection,
+): Promise<Inspection> {
+  const { root, files } = ledger
+  const reserved = await disk.registry.reservedPaths(ledger, root, topOf(files[0]!.path))
+  const paths = new Paths(ledger, disk.registry)
+  const topExists = await exists(join(root, topOf(files[0]!.path)))
+  const verdicts = [...inspection.verdicts]
+  for (const [file, { padding }] of layout.contents.files.entries()) {
+    if (padding || verdicts[file] !== 'absent') continue
+    const record = files[file]!
+    const isBlocked =
+      topExists && ((await exists(ledger.pathOf(file))) || (await paths.blockedDirectory(record)) !== null)
+    if (isBlocked || reserved.collides(record.path)) verdicts[file] = 'conflict'
+  }
+  return { ...inspection, verdicts }
+}
+
+/** True if something is in the torrent's way and no piece shows that the existing files are its data. */
+function isUnrelated({ layout, judge }: TorrentData, { verdicts, verified }: Inspection): boolean {
+  if (verified.size > 0) return false
+  return verdicts.some((verdict, file) => {
+    const pieces = verdict === 'adopted' ? layout.piecesOf(file) : null
+    return verdict === 'conflict' || (pieces !== null && judge.knows(pieces.first))
+  })
+}
+
+const missingRoot = (root: string): DataUnavailable =>
+  new DataUnavailable(
+    `the directory ${root} is missing: is its disk connected? If the files are elsewhere now, move the torrent there`,
+    [root],
+  )
+
+/** Throws `DataUnavailable` if files are missing or published files have changed. */
+function requireData(
+  { ledger, saved }: TorrentData,
+  { verdicts, states }: Inspection,
+  options: PlaceOptions,
+): void {
+  const { published, recheck, isWanted } = options
+  const having = (wanted: string): number[] =>
+    [...verdicts.keys()].filter((file) => verdicts[file] === wanted)
+  const describe = (files: readonly number[]): string =>
+    ledger.pathOf(files[0]!) + (files.length > 1 ? ` and ${files.length - 1} more` : '')
+  const watched = (files: readonly number[]): string[] =>
+    files.slice(0, MAX_WATCHED_FILES).map((file) => ledger.pathOf(file))
+  const missing = having('missing').filter((file) => published || (!recheck && isWanted?.(file) !== false))
+  if (missing.length > 0) {
+    const remedy = published ? '' : ', or verify the torrent to download them again'
+    throw new DataUnavailable(
+      `files are missing: ${describe(missing)}. If their disk is not connected, connect it. Otherwise restore them, move the torrent to where they are now${remedy}`,
+      watched(missing),
+    )
+  }
+  // An unchanged file can fail because it shares a piece with the one that was edited.
+  const failing = having('changed')
+  const edited = failing.filter((file) => !sameSizeAndTime(saved?.marks[file] ?? null, states[file]!))
+  const touched = failing.filter((file) => !isUnchanged(saved?.marks[file] ?? null, states[file]!))
+  const changed = [edited, touched].find((files) => files.length > 0) ?? failing
+  if (changed.length > 0)
+    throw new DataUnavailable(
+      `its files have changed since it was published: ${describe(changed)}. Restore them, or remove the torrent and publish them again`,
+      watched(changed),
+    )
+}
+
+/**
+ * Removes the failed pieces of conflicting files from the inspection's partial pieces and from the stored
+ * resume data. After a crash, the files that replace them must not be expected to hold these pieces. Returns
+ * the new resume data.
+ */
+export async function forgetLostPieces(
+  { layout, saved, save }: TorrentData,
+  { verdicts, have, partial }: Inspection,
+): Promise<TorrentData['saved']> {
+  if (saved === null || !verdicts.includes('conflict')) return saved
+  const state = {
+    ...saved,
+    have: Uint8Array.from(saved.have),
+    partial: new Map(saved.partial),
+    marks: [...saved.marks],
+  }
+  for (const [file, verdict] of verdicts.entries()) {
+    if (verdict !== 'conflict') continue
+    state.marks[file] = null
+    const { first, last } = layout.piecesOf(file) ?? { first: 0, last: -1 }
+    for (let piece = first; piece <= last; piece++) {
+      if (!hasBit(have, piece)) state.have[piece >> 3]! &= ~(0x80 >> (piece & 7))
+      state.partial.delete(piece)
+      partial.delete(piece)
+    }
+  }
+  await save(state)
+  return state
+}
+
+/**
+ * Leaves a conflicting file as it is and continues at `target` with a copy of its verified pieces. Returns
+ * the copy, or null if there was nothing to copy.
+ */
+export async function detach(
+  { layout, ledger, disk, signal, progress }: TorrentData,
+  { have, verified }: Inspection,
+  file: number,
+  target: Location,
+): Promise<FileState | null> {
+  if (!verified.has(file)) {
+    ledger.update(file, target)
+    return null
+  }
+  const { pieceLengthBytes, files } = layout.contents
+  const { offsetBytes, lengthBytes } = files[file]!
+  const { first, last } = layout.piecesOf(file)!
+  const ranges: Range[] = []
+  for (let piece = first; piece <= last; piece++) {
+    const start = piece * pieceLengthBytes - offsetBytes
+    if (hasBit(have, piece))
+      ranges.push({ from: Math.max(0, start), to: Math.min(lengthBytes, start + pieceLengthBytes) })
+  }
+  let copiedBytes = 0
+  const onBytes = (count: number): void => progress((copiedBytes += count), lengthBytes)
+  await new Paths(ledger, disk.registry).createDirectories(target)
+  await copyFile(ledger, file, target, { role: 'created', ranges, signal, onBytes })
+  return await fileAt(ledger.pathOf(file))
+}
+
+/** Cuts a file to its length in the torrent. Only a file that the user allowed to overwrite can be longer. */
+async function truncate({ layout, ledger }: TorrentData, file: number, state: FileState): Promise<FileState> {
+  const { lengthBytes } = layout.contents.files[file]!
+  if (state.sizeBytes <= BigInt(lengthBytes)) return state
+  await using handle = await openChecked(ledger.pathOf(file), constants.O_RDWR, (now) =>
+    isUnchanged(state, now),
+  )
+  await handle.truncate(lengthBytes)
+  return stateOf(await handle.stat({ bigint: true }))
+}

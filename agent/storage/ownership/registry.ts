@@ -1,0 +1,177 @@
+// The ledgers of all torrents in the process. The registry finds the other torrents that use a file or have
+// reserved a path.
+
+import { realpath } from 'node:fs/promises'
+import { basename, dirname, sep } from 'node:path'
+import type { Contents } from '../../../wire/bittorrent/contents.ts'
+import { directoryId, type FileState, filesAt, isUnchanged, sameInode } from '../fs/file-state.ts'
+import { foldCase } from '../fs/names.ts'
+import { Boundary } from './boundary.ts'
+import { isWritable, type Ledger, type Location } from './ledger.ts'
+
+/** A torrent that uses a file, and the index of the file in that torrent. */
+export type User = { readonly ledger: Ledger; readonly file: number; readonly symlink: boolean }
+
+export class Registry {
+  readonly boundary: Boundary
+  /** In the order in which the torrents were added. */
+  readonly ledgers = new Set<Ledger>()
+  private readonly locks = new Map<string, Promise<unknown>>()
+
+  constructor(boundary = new Boundary()) {
+    this.boundary = boundary
+  }
+
+  /**
+   * Returns, for each of the given files of `ledger`, the other torrents that would lose it if its path were
+   * deleted. A torrent that has its own hard link to the file is not among them.
+   */
+  async usersOf(ledger: Ledger, files: ReadonlyMap<number, FileState>): Promise<Map<number, User[]>> {
+    const users = new Map<number, User[]>()
+    if (files.size === 0) return users
+    // Only files of a matching length are read from disk, which keeps this cheap for a large library.
+    const lengths = new Set<number | undefined>()
+    for (const [file, { sizeBytes }] of files)
+      lengths.add(Number(sizeBytes)).add(ledger.contents.files[file]?.lengthBytes)
+    const candidates: Omit<User, 'symlink'>[] = []
+    for (const other of this.ledgers)
+      if (other !== ledger && other.files.length > 0)
+        for (const [file, { lengthBytes, padding }] of other.contents.files.entries())
+          if (!padding && lengths.has(lengthBytes) && (!other.placed || other.files[file]!.role !== 'none'))
+            candidates.push({ ledger: other, file })
+    const paths = candidates.map((one) => one.ledger.pathOf(one.file))
+    const byInode = Map.groupBy(files, ([, { inode }]) => inode)
+    for (const [i, theirs] of (await filesAt(paths)).entries())
+      for (const [file, ours] of (theirs && byInode.get(theirs.inode)) ?? []) {
+        if (!sameInode(ours, theirs!) || !(await sameEntry(ledger.pathOf(file), paths[i]!, ours))) continue
+        users.set(file, [...(users.get(file) ?? []), { ...candidates[i]!, symlink: theirs!.symlink }])
+      }
+    return users
+  }
+
+  /**
+   * Returns a test for the paths below `root` that other torrents have reserved, as a file or a directory.
+   * Only paths that start with `top` are covered. Of two unplaced torrents, the older one wins.
+   */
+  async reservedPaths(ledger: Ledger, root: string, top: string): Promise<Reservations> {
+    const reservations = new Reservations()
+    const wanted = foldCase(top)
+    const rootId = await directoryId(root)
+    let older = true
+    for (const other of [...this.ledgers]) {
+      if (other === ledger) older = false
+      if (other === ledger || other.files.length === 0 || !(older || other.placed)) continue
+      if (foldedTop(other.files[0]!) !== wanted || isSameData(ledger.contents, other.contents)) continue
+      if (other.root === root || (await directoryId(other.root)) === rootId) reservations.addFiles(other)
+    }
+    return reservations
+  }
+
+  /**
+   * Returns another torrent with identical piece hashes whose own writes explain the file's current state.
+   * Such torrents can download into one file. The two are recorded as each other's `coWriters`.
+   */
+  coWriter(ledger: Ledger, file: number, now: FileState): Ledger | undefined {
+    const found = this.ledgers
+      .values()
+      .find(
+        (other) =>
+          other !== ledger &&
+          other.files[file]?.id === now.id &&
+          isWritable(other.files[file].role) &&
+          explains(other, file, now) &&
+          isSameData(ledger.contents, other.contents),
+      )
+    if (found !== undefined) ledger.coWriters.add(found)
+    found?.coWriters.add(ledger)
+    return found
+  }
+
+  /** Runs `work` after all earlier work under the same `key` has ended. */
+  async exclusive<T>(key: string, work: () => Promise<T>): Promise<T> {
+    const done = (this.locks.get(key) ?? Promise.resolve()).then(work, work)
+    this.locks.set(key, done)
+    try {
+      return await done
+    } finally {
+      if (this.locks.get(key) === done) this.locks.delete(key)
+    }
+  }
+}
+
+/** A set of reserved file paths, relative to one root. */
+export class Reservations {
+  private readonly files = new Set<string>()
+  private readonly directories = new Set<string>()
+
+  addFiles({ contents, files }: Ledger): void {
+    for (const [file, { path }] of files.entries()) if (!contents.files[file]?.padding) this.add(path)
+  }
+
+  add(path: string): void {
+    this.files.add(path)
+    for (const directory of parentsOf(path)) this.directories.add(directory)
+  }
+
+  /** True if `path` is reserved as a file or a directory. */
+  has(path: string): boolean {
+    return this.files.has(path) || this.directories.has(path)
+  }
+
+  /** True if a new file at `path` would collide with a reserved file or directory. */
+  collides(path: string): boolean {
+    return this.has(path) || parentsOf(path).some((parent) => this.files.has(parent))
+  }
+}
+
+/** Returns the directories of a relative path, outermost first. */
+export function parentsOf(path: string): string[] {
+  const parents: string[] = []
+  for (let end = path.indexOf(sep); end >= 0; end = path.indexOf(sep, end + 1))
+    parents.push(path.slice(0, end))
+  return parents
+}
+
+/** True if the torrent's writes led to the state `now`, or it has checked and written the file since. */
+function explains({ writing, written }: Ledger, file: number, now: FileState): boolean {
+  const mark = written.get(file)
+  return writing.has(file) || (mark !== undefined && (isUnchanged(mark, now) || mark.ctimeNs > now.ctimeNs))
+}
+
+export const topOf = (path: string): string => path.split(sep, 1)[0]!
+
+/** A cache, because each new torrent is compared with all others. */
+const foldedTops = new WeakMap<Location, string>()
+const foldedTop = (location: Location): string =>
+  foldedTops.getOrInsertComputed(location, ({ path }) => foldCase(topOf(path)))
+
+/** True if two paths to the same inode also resolve to the same directory entry. */
+export async function sameEntry(a: string, b: string, { links }: FileState): Promise<boolean> {
+  if (links === 1n) return true
+  const [first, second] = await Promise.all([a, b].map((path) => realpath(path).catch(() => path)))
+  return (
+    foldCase(basename(first!)) === foldCase(basename(second!)) &&
+    (await directoryId(dirname(first!))) === (await directoryId(dirname(second!)))
+  )
+}
+
+/** True if two torrents have the same files and pieces, by the hashes that their pieces are checked with. */
+function isSameData(a: Contents, b: Contents): boolean {
+  const equal = (x: Uint8Array | null, y: Uint8Array | null): boolean =>
+    x === null || y === null ? x === y : Buffer.compare(x, y) === 0
+  // A hybrid is checked by SHA-1 alone, so its v2 roots prove nothing.
+  const isV2Only = a.pieceHashes === null
+  return (
+    a.pieceLengthBytes === b.pieceLengthBytes &&
+    a.files.length === b.files.length &&
+    equal(a.pieceHashes, b.pieceHashes) &&
+    a.files.every(({ lengthBytes, padding, piecesRoot }, i) => {
+      const other = b.files[i]!
+      return (
+        lengthBytes === other.lengthBytes &&
+        padding === other.padding &&
+        (!isV2Only || equal(piecesRoot, other.piecesRoot))
+      )
+    })
+  )
+}

@@ -1,0 +1,50 @@
+// What a torrent may do with a file when it gives the file up, by a move or by `remove --data`.
+
+import type { KeptFile } from '../../../wire/agent/control.ts'
+import type { FileState } from '../fs/file-state.ts'
+import type { Inspection, TorrentData } from './inspect.ts'
+import { isWritable, type Ledger } from './ledger.ts'
+import type { User } from './registry.ts'
+
+export type { KeptFile }
+
+/**
+ * True if the file is known to be the torrent's data. An adopted file that no piece has confirmed may be an
+ * unrelated file of the same name and length.
+ */
+export function isTorrentData(
+  { layout }: TorrentData,
+  { verdicts, verified }: Inspection,
+  file: number,
+): boolean {
+  const verdict = verdicts[file]!
+  if (verdict === 'adopted') return verified.has(file) || layout.contents.files[file]!.lengthBytes === 0
+  return verdict === 'published' || isWritable(verdict)
+}
+
+/** Returns the other torrents that use each existing file. */
+export function findUsers(
+  { ledger, disk }: TorrentData,
+  { states }: Inspection,
+): Promise<Map<number, User[]>> {
+  const existing = new Map<number, FileState>()
+  for (const [file, state] of states.entries())
+    if (state !== null && file !== ledger.partsFile) existing.set(file, state)
+  return disk.registry.usersOf(ledger, existing)
+}
+
+/**
+ * Passes the ownership of a file that the agent created to the torrents that have adopted it, so that
+ * removing the last of them frees the space. Returns the ledgers that the caller must commit.
+ */
+export function handOver(ledger: Ledger, state: FileState, users: readonly User[]): Ledger[] {
+  const heirs = users.filter((user) => !user.symlink)
+  for (const { ledger: heir, file } of heirs) {
+    // An inspection that is in progress would otherwise record the file as adopted.
+    heir.inherited.set(file, state)
+    if (heir.files[file]?.role === 'adopted')
+      heir.update(file, { role: 'created', id: state.id, inherited: true })
+    for (const directory of ledger.directories) heir.addDirectory(directory)
+  }
+  return heirs.map((heir) => heir.ledger)
+}

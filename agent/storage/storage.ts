@@ -1,0 +1,388 @@
+// A torrent's storage, as used by its event loop. Incoming blocks are buffered in memory, then verified and
+// written piece by piece. Only verified pieces are served to peers. If the disk is full or missing,
+// operations wait and retry.
+
+import { LEAF_BYTES } from '../../wire/bittorrent/merkle.ts'
+import { hasBit, setBit } from '../torrent/state/bitfield.ts'
+import { PieceBuffers } from './piece-buffers.ts'
+import type { PieceVerifier } from './digest.ts'
+import type { Disk, MemoryConsumer } from './disk.ts'
+import type { Folder } from './file-set.ts'
+import type { Part } from './hashing/job.ts'
+import { FileChanged } from './ownership/errors.ts'
+import { pause } from './fs/sleep.ts'
+import { ReadBackCheck } from './final-check.ts'
+import type { Resume } from './resume.ts'
+import { ReadCache } from './read-cache.ts'
+
+/** Retry interval after a disk error. */
+const RETRY_MS = 1000
+/** Maximum delay between a change and saving the resume data. */
+const SAVE_MS = 30_000
+/** Shorter save delay once the download or a read-back check completes. */
+const SAVE_COMPLETE_MS = 500
+
+/** Events that the store sends to its torrent. Most of them mirror events in `agent/torrent/state/events.ts`. */
+export type StoreEvents = {
+  /**
+   * The result of `verify`. If `ok`, the piece has been written. `sums` holds a 20-byte hash per block, if
+   * requested or if the piece failed.
+   */
+  verified(piece: number, ok: boolean, sums: Uint8Array | null): void
+  /** A `load` has finished, so `lend` can be retried. */
+  loaded(piece: number): void
+  /** A verified piece is no longer available because its file is corrupt, truncated or unreadable. */
+  lost(piece: number, reason: string): void
+  /**
+   * Disk access fails, for example because the disk is full, missing or not writable. Pending operations wait
+   * until `ready`.
+   */
+  failed(reason: string): void
+  ready(): void
+  /** Another program has changed or removed `path`. Access to it waits until the store is opened again. */
+  changed(path: string): void
+  /** All complete files have been read back and checked. */
+  proven(): void
+  /** Sets the maximum number of pieces that may be downloaded at once. */
+  buffers(pieces: number): void
+}
+
+class Closed extends Error {}
+
+/** The state found when the storage was opened, and the piece verifier. */
+export type InitialStoreState = Pick<Resume, 'have' | 'partial' | 'unproven' | 'extra'> & {
+  readonly judge: PieceVerifier
+  /** Bitfield of the pieces that were hashed while opening, high bit first. */
+  readonly hashed: Uint8Array
+}
+
+/** Persists the resume data. `extra` is called at each save and returns the owner's part of the data. */
+export type ResumeWriter = { readonly extra: () => unknown; write(state: Resume): Promise<void> }
+
+export class Store implements MemoryConsumer {
+  /** Bitfield of the verified pieces on disk, high bit first (BEP 3). */
+  readonly have: Uint8Array
+  /** For each partial piece from a previous run, a bitfield of its blocks on disk, high bit first. */
+  readonly partial: ReadonlyMap<number, Uint8Array>
+  /** The owner's `extra` value from the resume data that was loaded. */
+  readonly extra: unknown
+  readonly pieceLengthBytes: number
+  private readonly disk: Disk
+  private readonly on: StoreEvents
+  private readonly files: Folder
+  private readonly resumeWriter: ResumeWriter | null
+  private readonly pieceBuffers: PieceBuffers
+  private readonly readCache: ReadCache
+  private readonly proof: ReadBackCheck
+  private readonly closing = new AbortController()
+  /** Pieces that this process has hashed. */
+  private readonly hashed: Uint8Array
+  private missing: number
+  private saving: Promise<void> = Promise.resolve()
+  private saveAt: { readonly atMs: number; readonly timer: NodeJS.Timeout } | null = null
+  /** Number of disk operations that have failed and are being retried. */
+  private retrying = 0
+
+  constructor(
+    files: Folder,
+    found: InitialStoreState,
+    disk: Disk,
+    on: StoreEvents,
+    resumeWriter: ResumeWriter | null,
+  ) {
+    const { contents } = files.layout
+    this.pieceLengthBytes = contents.pieceLengthBytes
+    this.have = found.have
+    files.guard.ledger.have = found.have
+    this.hashed = found.hashed
+    this.partial = found.partial
+    this.extra = found.extra
+    this.missing = contents.piecesCount - countSetBits(found.have)
+    this.disk = disk
+    this.on = on
+    this.files = files
+    this.resumeWriter = resumeWriter
+    const read = (piece: number, begin: number, views: readonly Uint8Array[]): Promise<void> =>
+      this.read(piece * this.pieceLengthBytes + begin, views)
+    const pieceBytes = (piece: number): number => files.layout.pieceBytes(piece)
+    const { judge } = found
+    this.pieceBuffers = new PieceBuffers(disk.slab, {
+      pieceBytes,
+      read,
+      digest: judge.digest,
+      write: (piece, begin, views) => this.write(piece * this.pieceLengthBytes + begin, views),
+      keep: (piece, chunk, memoryChunk) => this.readCache.keep(piece, chunk, memoryChunk),
+      sum: judge.blockSum,
+    })
+    const unreadable = (piece: number, error: Error): void => this.lose(piece, error.message)
+    const cacheBackend = { pieceBytes, read, loaded: on.loaded, unreadable }
+    this.readCache = new ReadCache(disk.slab, cacheBackend, this.pieceLengthBytes)
+    for (const [piece, blocks] of found.partial) this.pieceBuffers.resume(piece, blocks)
+    const proven = {
+      ...{ files, judge, pool: disk.hashing, signal: this.closing.signal },
+      has: (piece: number) => this.has(piece),
+      hashed: (piece: number) => hasBit(this.hashed, piece),
+      all: disk.recheckAll,
+      wrong: (piece: number) => this.lose(piece, 'it reads back as other bytes than were written'),
+      changed: on.changed,
+      over: () => {
+        this.changed(SAVE_COMPLETE_MS)
+        on.proven()
+      },
+    }
+    this.proof = new ReadBackCheck(proven, found.unproven)
+    disk.share(this, this.missing > 0)
+  }
+
+  /** Progress of the read-back check of completed files, from 0 to 1. Null if no check is pending. */
+  get proving(): number | null {
+    return this.proof.unproven.size === 0 ? null : this.proof.share
+  }
+
+  /**
+   * Returns the offset in `Disk.memory` for the piece's byte at `begin`. Returns -1 if memory is full; retry
+   * after `Disk.onRoom`.
+   */
+  place(piece: number, begin: number): number {
+    return this.pieceBuffers.place(piece, begin)
+  }
+
+  /** Marks a block as completely received at the offset that `place` returned. */
+  filled(piece: number, begin: number): void {
+    this.pieceBuffers.filled(piece, begin)
+  }
+
+  /** Discards a partially received block that its sender will not finish. */
+  abandoned(piece: number, begin: number): void {
+    this.pieceBuffers.abandoned(piece, begin)
+  }
+
+  /** Verifies a piece whose blocks have all been received. The result arrives as a `verified` event. */
+  verify(piece: number, withSums = false): void {
+    this.pieceBuffers.verify(piece, withSums).then(
+      ({ ok, sums }) => {
+        if (ok) {
+          setBit(this.hashed, piece)
+          this.mark(piece, true)
+        }
+        if (!this.closing.signal.aborted) this.on.verified(piece, ok, sums)
+      },
+      // The store was closed, or reading the piece back failed. In the second case it is downloaded again.
+      () => {
+        if (!this.closing.signal.aborted) this.on.verified(piece, false, null)
+      },
+    )
+  }
+
+  discard(piece: number): void {
+    this.pieceBuffers.discard(piece)
+  }
+
+  /**
+   * Returns bytes of a verified piece. Pass them to `Disk.release` after writing them to a socket. Returns
+   * null if they need a `load` first.
+   */
+  lend(piece: number, begin: number, length: number): Uint8Array | null {
+    return this.readCache.lend(piece, begin, length)
+  }
+
+  /**
+   * Reads a range into the cache, then emits `loaded` or `lost`. Adjacent requests from the same event loop
+   * iteration are merged.
+   */
+  load(piece: number, begin: number, length: number): void {
+    this.readCache.load(piece, begin, length)
+  }
+
+  /**
+   * Returns the 32-byte leaf hashes (BEP 52) of the first `lengthBytes` of a stored piece. Rejects if its
+   * files cannot be opened.
+   */
+  leaves(piece: number, lengthBytes: number): Promise<Uint8Array> {
+    const work = (parts: readonly Part[]): Promise<Uint8Array> =>
+      this.disk.hashing.hash({ parts, pieceLengthBytes: LEAF_BYTES, sums: 'tree' })
+    return this.files.open(piece * this.pieceLengthBytes, lengthBytes, work)
+  }
+
+  buffers(pieces: number): void {
+    this.on.buffers(pieces)
+  }
+
+  room(): void {
+    this.readCache.retry()
+  }
+
+  /**
+   * Sets the skipped files. They are not created, and their bytes in shared pieces go to the parts file.
+   * Files that are no longer skipped get their bytes from there. After a file system error, the change may be
+   * partly applied.
+   */
+  async skip(files: ReadonlySet<number>): Promise<void> {
+    const back = await this.files.skip(files, (piece) => this.has(piece) || this.pieceBuffers.knows(piece))
+    await this.save()
+    if (this.files.aside.size === 0) await this.files.quietly(() => this.files.guard.deletePartsFile())
+    this.proof.back(back)
+  }
+
+  /** Checks up to `limit` files for changes by other programs. See `FileGuard.scan` for the result. */
+  async scan(limit: number): Promise<number> {
+    const { checked, changed } = await this.files.guard.scan(limit)
+    if (changed !== null && !this.closing.signal.aborted) this.on.changed(changed)
+    return checked
+  }
+
+  /** Saves the current resume data. The store also saves automatically some time after each change. */
+  save(): Promise<void> {
+    const next = this.saving.catch(() => {}).then(() => this.saveNow())
+    this.saving = next
+    return next
+  }
+
+  /**
+   * Cancels operations that are waiting for the disk, lets running hashes and writes finish, and saves the
+   * resume data.
+   */
+  async close(): Promise<void> {
+    this.closing.abort()
+    this.files.guard.stop()
+    this.disk.leave(this)
+    await this.pieceBuffers.rest()
+    await this.proof.rest()
+    await this.saveAndRelease().catch(() => {})
+    if (this.saveAt !== null) clearTimeout(this.saveAt.timer)
+    this.readCache.clear(null)
+    this.pieceBuffers.clear()
+    await this.files.close()
+  }
+
+  /** Saves for the last time. Afterward the marks explain every file, so no file is dirty any more. */
+  private async saveAndRelease(): Promise<void> {
+    await this.save()
+    const { ledger } = this.files.guard
+    if (this.resumeWriter === null || this.files.dirty.size > 0 || ledger.coWriters.size > 0) return
+    for (const file of ledger.files.keys()) ledger.update(file, { dirty: undefined })
+    await ledger.commit()
+  }
+
+  private has(piece: number): boolean {
+    return hasBit(this.have, piece)
+  }
+
+  private mark(piece: number, present: boolean): void {
+    if (this.has(piece) === present) return
+    if (present) this.proof.written(piece)
+    else this.proof.lost(piece)
+    this.have[piece >> 3]! ^= 0x80 >> (piece & 7)
+    this.missing += present ? -1 : 1
+    if (!this.closing.signal.aborted) this.disk.share(this, this.missing > 0)
+    this.changed(this.missing === 0 ? SAVE_COMPLETE_MS : SAVE_MS)
+  }
+
+  private lose(piece: number, reason: string): void {
+    this.readCache.clear(piece)
+    if (this.closing.signal.aborted || !this.has(piece)) return
+    this.mark(piece, false)
+    this.on.lost(piece, reason)
+  }
+
+  /** Writes the bytes, retrying indefinitely after disk errors. Throws only if the store is closed. */
+  private write(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
+    return this.persist(
+      () => this.files.write(offsetBytes, views),
+      () => true,
+    )
+  }
+
+  /** Waits if the file or its directory has changed. Other errors, such as a bad sector, are thrown. */
+  private read(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
+    return this.persist(
+      () => this.files.read(offsetBytes, views),
+      async (error) => error instanceof FileChanged || !(await this.files.guard.isRootThere()),
+    )
+  }
+
+  private async persist(
+    work: () => Promise<void>,
+    waits: (error: Error) => boolean | Promise<boolean>,
+  ): Promise<void> {
+    let waiting = false
+    try {
+      for (;;) {
+        const error = await work().then(
+          () => null,
+          (reason: Error) => reason,
+        )
+        if (error === null) return
+        if (!(await waits(error))) throw error
+        if (error instanceof FileChanged && !this.closing.signal.aborted) this.on.changed(error.path)
+        if (!waiting && this.retrying++ === 0) this.on.failed(describe(error))
+        waiting = true
+        if (!(await pause(RETRY_MS, this.closing.signal))) throw new Closed('closed while the disk refused')
+      }
+    } finally {
+      if (waiting && --this.retrying === 0 && !this.closing.signal.aborted) this.on.ready()
+    }
+  }
+
+  private changed(withinMs: number): void {
+    if (this.resumeWriter === null || this.closing.signal.aborted) return
+    const atMs = performance.now() + withinMs
+    if (this.saveAt !== null && this.saveAt.atMs <= atMs) return
+    if (this.saveAt !== null) clearTimeout(this.saveAt.timer)
+    const timer = setTimeout(() => {
+      this.saveAt = null
+      // Writes already report disk errors. The previous resume data is outdated but still valid, so just
+      // retry later.
+      this.save().catch(() => this.changed(SAVE_MS))
+    }, withinMs)
+    this.saveAt = { atMs, timer: timer.unref() }
+  }
+
+  /** Syncs the data, then the ledger, then writes the resume data. */
+  private async saveNow(): Promise<void> {
+    if (this.resumeWriter === null) return
+    const { files, pieceBuffers: arrivals } = this
+    const { guard } = files
+    const partial = await arrivals.settle(this.retrying === 0).catch(() => arrivals.settle(false))
+    await guard.settle()
+    // A file that is written from here on no longer matches its saved mark, so the next start hashes it.
+    // The same goes for all files if a co-writer may have added pieces that this torrent lacks.
+    const mayLag = guard.ledger.coWriters.size > 0 && this.missing > 0
+    const marks = guard.marks.map((mark) => (mayLag ? null : mark))
+    const have = Uint8Array.from(this.have)
+    const unproven = new Set(this.proof.unproven)
+    const aside = new Set(files.aside)
+    const written = [...files.dirty]
+    files.dirty.clear()
+    try {
+      for (const file of written) await files.sync(file)
+    } catch (error) {
+      for (const file of written) files.dirty.add(file)
+      throw error
+    }
+    if (files.dirty.size > 0) this.changed(SAVE_MS)
+    await guard.ledger.sync()
+    await this.resumeWriter.write({
+      have,
+      partial,
+      marks,
+      aside,
+      names: new Map(),
+      unproven,
+      extra: this.resumeWriter.extra(),
+    })
+  }
+}
+
+function countSetBits(bits: Uint8Array): number {
+  let count = 0
+  for (let byte of bits) for (; byte !== 0; byte &= byte - 1) count++
+  return count
+}
+
+/** Returns an actionable message for a disk error. */
+function describe(error: NodeJS.ErrnoException): string {
+  if (error.code === 'ENOSPC' || error.code === 'EDQUOT')
+    return 'the disk is full: the download goes on by itself once there is room'
+  return error.message
+}

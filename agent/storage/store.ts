@@ -1,0 +1,141 @@
+// Opens a torrent's storage: loads its resume data, places and checks its files, and returns the `Store`.
+
+import { mkdir, readFile } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import type { Contents } from '../../wire/bittorrent/contents.ts'
+import { bytesOfBits } from '../torrent/state/bitfield.ts'
+import type { PieceRoots } from '../torrent/state/piece-layers.ts'
+import { createPieceVerifier } from './digest.ts'
+import type { Disk } from './disk.ts'
+import { directoryId, isUnchanged } from './fs/file-state.ts'
+import { Folder } from './file-set.ts'
+import { Layout } from './fs/layout.ts'
+import type { LegacyHistory } from './ownership/decide.ts'
+import { FileGuard } from './ownership/guard.ts'
+import type { TorrentData } from './ownership/inspect.ts'
+import { isWritable, Ledger } from './ownership/ledger.ts'
+import { awaitsHashes, type PlaceOptions, placeFiles } from './ownership/place.ts'
+import { type Resume, readResume, writeResume } from './resume.ts'
+import { Store, type StoreEvents } from './storage.ts'
+import { replaceFile } from './fs/atomic-write.ts'
+
+export type { Store, StoreEvents } from './storage.ts'
+
+export type DataOptions = {
+  /** Path of the resume data. Without it, the existing files are hashed at each start. */
+  readonly stateFile?: string
+  /** The torrent's ledger. Without it, ownership is not remembered after the store is closed. */
+  readonly ledger?: Ledger
+  readonly history?: LegacyHistory
+  /** The piece hashes of a v2 torrent. */
+  readonly roots?: PieceRoots
+  /** Reports hashed pieces or copied bytes. */
+  readonly progress?: (done: number, total: number) => void
+  /** Cancels the operation, which then rejects with the signal's reason. */
+  readonly signal?: AbortSignal
+}
+
+export type StoreOptions = DataOptions &
+  PlaceOptions & {
+    /** Returns JSON to store with the resume data. It comes back as `Store.extra`. */
+    readonly extra?: () => unknown
+  }
+
+/** A library on a read-only disk can be seeded without its empty files. */
+function unlessReadOnly(error: NodeJS.ErrnoException): void {
+  if (error.code !== 'EROFS' && error.code !== 'EACCES') throw error
+}
+
+/** Returns the stored resume data, or null if it is missing or invalid. */
+export async function loadResume(contents: Contents, stateFile: string): Promise<Resume | null> {
+  const bytes = await readFile(stateFile).catch(() => null)
+  return bytes === null ? null : readResume(contents, bytes)
+}
+
+/** Loads what is needed to open, move or delete a torrent's files. */
+export async function loadData(contents: Contents, disk: Disk, options: DataOptions): Promise<TorrentData> {
+  const { stateFile, ledger = new Ledger(contents, null) } = options
+  return {
+    layout: new Layout(contents),
+    ledger,
+    disk,
+    judge: createPieceVerifier(contents, options.roots ?? null, disk.company),
+    // Resume data describes the files at the ledger's paths, so it is worthless without a ledger.
+    saved: stateFile !== undefined && ledger.placed ? await loadResume(contents, stateFile) : null,
+    async save(state) {
+      if (stateFile === undefined) return
+      await mkdir(dirname(stateFile), { recursive: true })
+      await replaceFile(stateFile, writeResume(contents, state))
+    },
+    history: options.history ?? null,
+    signal: options.signal ?? new AbortController().signal,
+    progress: options.progress ?? (() => {}),
+  }
+}
+
+/** Returns a store without files or pieces, for a torrent that must get its piece hashes from peers first. */
+async function openIdle({ layout, ledger, disk, judge }: TorrentData, on: StoreEvents): Promise<Store> {
+  const { registry, handles } = disk
+  const rootId = (await directoryId(ledger.root)) ?? ''
+  const guard = new FileGuard({ ledger, registry, handles, rootId, marks: ledger.files.map(() => null) })
+  const none = (): Uint8Array => new Uint8Array(bytesOfBits(layout.contents.piecesCount))
+  const found = {
+    have: none(),
+    hashed: none(),
+    partial: new Map(),
+    unproven: new Set<number>(),
+    extra: null,
+    judge,
+  }
+  on.failed('waiting for peers to send the piece hashes that are needed to check the existing files')
+  return new Store(new Folder(layout, disk, guard), found, disk, on, null)
+}
+
+/**
+ * Opens the torrent's files below the directory `root`. Calls `on.buffers` before it resolves. Rejects with
+ * `DataUnavailable` if files are missing or published files have changed.
+ */
+export async function openStore(
+  contents: Contents,
+  root: string,
+  disk: Disk,
+  on: StoreEvents,
+  options: StoreOptions = {},
+): Promise<Store> {
+  const data = await loadData(contents, disk, options)
+  const { layout, ledger, judge, saved } = data
+  if (await awaitsHashes(data, root, options)) return await openIdle(data, on)
+  const { states, have, hashed, partial } = await placeFiles(data, root, options)
+  const rootId = (await directoryId(root)) ?? ''
+  // An unchanged file keeps its saved mark, so that a new hard link does not become the baseline.
+  const marks = states.map((now, file) =>
+    isUnchanged(saved?.marks[file] ?? null, now) ? saved!.marks[file]! : now,
+  )
+  const guard = new FileGuard({ ledger, registry: disk.registry, handles: disk.handles, rootId, marks })
+  for (const [file, state] of states.entries())
+    if (state !== null && isWritable(ledger.files[file]!.role)) ledger.written.set(file, state)
+  if (options.onConflict !== undefined) guard.onConflict = options.onConflict
+  const files = new Folder(layout, disk, guard, saved?.aside)
+  try {
+    for (const [file, { lengthBytes, padding }] of contents.files.entries())
+      if (lengthBytes === 0 && !padding && marks[file] === null)
+        await files.writeFile(file, 0, []).catch(unlessReadOnly)
+  } catch (error) {
+    await files.close()
+    throw error
+  }
+  const unproven = new Set(
+    saved?.unproven.values().filter((file) => marks[file] === saved.marks[file] && marks[file] !== null),
+  )
+  const found = { have, partial, hashed, unproven, extra: saved?.extra, judge }
+  const keeper =
+    options.stateFile === undefined ? null : { extra: options.extra ?? (() => null), write: data.save }
+  const store = new Store(files, found, disk, on, keeper)
+  const isCurrent =
+    saved !== null &&
+    Buffer.compare(saved.have, have) === 0 &&
+    marks.every((mark, file) => mark === saved.marks[file])
+  // If this save fails, the next start only has to hash the files again.
+  if (!isCurrent) await store.save().catch(() => {})
+  return store
+}

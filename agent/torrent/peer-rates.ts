@@ -1,0 +1,82 @@
+// Once per second, measures each peer's transfer rates, adapts its request pipeline depth and times out its
+// requests.
+
+import { BLOCK_BYTES } from './state/partial-piece.ts'
+import type { Effects } from './state/events.ts'
+import type { Peer } from './state/peer.ts'
+import { releaseRequests } from './requests.ts'
+import type { Torrent } from './state/torrent.ts'
+
+/** Measurement interval. */
+const MEASURE_MS = 1000
+/** Weight of the latest measurement in the smoothed rate. */
+const MEASURE_WEIGHT = 0.3
+
+/** Bounds of the pipeline depth, in requests. */
+const MAX_DEPTH = 1000
+const MIN_DEPTH = 3
+/**
+ * A peer's pipeline holds this many seconds of data at its measured rate. It is shortened if all pipelines
+ * together would exceed the buffer share below, which would leave some peers idle.
+ */
+const DEPTH_SECONDS = 2
+const MAX_BUFFER_SHARE = 0.5
+
+/**
+ * Request timeout: this long, or the time for a few blocks at the peer's rate if that is longer, up to the
+ * maximum.
+ */
+const MIN_TIMEOUT_MS = 8000
+const TIMEOUT_BLOCKS = 4
+const MAX_TIMEOUT_MS = 60_000
+
+/** Runs the measurement if it is due. Call it frequently. */
+export function measurePeers(t: Torrent, effects: Effects): void {
+  const ms = t.nowMs - t.measuredMs
+  if (ms < MEASURE_MS) return
+  t.measuredMs = t.nowMs
+  let rates = 1
+  for (const peer of t.peers.values()) rates += peer.downRate
+  const seconds = Math.min(DEPTH_SECONDS, (MAX_BUFFER_SHARE * t.inFlight.room * BLOCK_BYTES) / rates)
+  for (const peer of t.peers.values()) {
+    const down = ((peer.downBytes - peer.downMark) * 1000) / ms
+    const up = ((peer.upBytes - peer.upMark) * 1000) / ms
+    adaptDepth(peer, down, seconds)
+    peer.downRate = smooth(peer.downRate, down)
+    peer.upRate = smooth(peer.upRate, up)
+    peer.downMark = peer.downBytes
+    peer.upMark = peer.upBytes
+    snubIfTimedOut(t, peer, effects)
+  }
+}
+
+const smooth = (before: number, now: number): number =>
+  before === 0 ? now : before + MEASURE_WEIGHT * (now - before)
+
+/** Adapts the pipeline depth. The first, partial second is ignored, and slow start applies until then. */
+function adaptDepth(peer: Peer, bytesPerSecond: number, seconds: number): void {
+  if (peer.downMark === 0 || peer.snubbed) return
+  const rate = Math.max(peer.downRate, bytesPerSecond)
+  const enough = Math.ceil((rate * seconds) / BLOCK_BYTES)
+  if (peer.starting && peer.depth <= enough) return
+  peer.starting = false
+  peer.depth = Math.max(MIN_DEPTH, Math.min(enough, MAX_DEPTH))
+}
+
+/**
+ * Snubs a peer whose requests have timed out. They are reassigned, and the peer gets one request at a time
+ * until it responds.
+ */
+function snubIfTimedOut(t: Torrent, peer: Peer, effects: Effects): void {
+  // A server that ignores `Range` delivers nothing while the start of a file is skipped.
+  if (peer.asked === 0 || peer.ignoresRange) return
+  const blockMs = peer.downRate > 0 ? (BLOCK_BYTES * 1000) / peer.downRate : 0
+  const timeoutMs = Math.min(Math.max(MIN_TIMEOUT_MS, TIMEOUT_BLOCKS * blockMs), MAX_TIMEOUT_MS)
+  if (t.nowMs - peer.movedMs < timeoutMs) return
+  releaseRequests(t, peer, effects)
+  t.counts.snubbed += Number(!peer.snubbed)
+  peer.snubbed = true
+  peer.depth = 1
+  peer.starting = true
+  peer.movedMs = t.nowMs
+}

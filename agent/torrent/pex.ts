@@ -1,0 +1,75 @@
+// Peer exchange (PEX, BEP 11). It is disabled for private torrents (BEP 27). Only peers with a known listen
+// port are shared.
+
+import type { PexPeer } from '@skep/wire/bittorrent/extensions.ts'
+import { dial } from './admission.ts'
+import { chargeFloodCost } from './smart-ban.ts'
+import type { Candidate, Effects } from './state/events.ts'
+import type { Peer } from './state/peer.ts'
+import type { Torrent } from './state/torrent.ts'
+import { mayUse } from './private-sources.ts'
+
+/** Minimum interval between messages to a peer (BEP 11). */
+const SEND_INTERVAL_MS = 60_000
+/** Delay before the first message. It is short because the peer may know no others. */
+const FIRST_SEND_MS = 5000
+/** Incoming messages closer together than this are ignored. It is below a minute to allow for jitter. */
+const MIN_RECEIVE_INTERVAL_MS = 45_000
+const EXCESS_MESSAGE_COST = 50
+/** Maximum number of added peers, and of dropped peers, per message (BEP 11). */
+const MAX_PEERS_PER_MESSAGE = 50
+
+/** Sends the PEX messages that are due. Call it frequently. */
+export function sendPex(t: Torrent, effects: Effects): void {
+  if (!mayUse('pex', t.contents.private)) return
+  for (const peer of t.peers.values()) {
+    if (!peer.takesPeers || t.nowMs < peer.tellMs) continue
+    peer.tellMs = t.nowMs + SEND_INTERVAL_MS
+    const added = addedFor(t, peer)
+    const dropped = droppedFor(t, peer)
+    if (added.length + dropped.length > 0) effects.pex(peer.number, added, dropped)
+  }
+}
+
+function addedFor(t: Torrent, peer: Peer): PexPeer[] {
+  const added: PexPeer[] = []
+  for (const other of t.peers.values()) {
+    if (added.length === MAX_PEERS_PER_MESSAGE) break
+    const { address, port } = other
+    // An address with a zone ID is meaningful only on this machine.
+    if (other === peer || port === 0 || address.includes('%') || peer.told.has(other.number)) continue
+    peer.told.set(other.number, { address, port })
+    added.push({ address, port, seeder: other.pieces === t.contents.piecesCount })
+  }
+  return added
+}
+
+function droppedFor(t: Torrent, peer: Peer): Candidate[] {
+  const dropped: Candidate[] = []
+  for (const [number, candidate] of peer.told) {
+    if (dropped.length === MAX_PEERS_PER_MESSAGE) break
+    if (t.peers.has(number)) continue
+    peer.told.delete(number)
+    dropped.push(candidate)
+  }
+  return dropped
+}
+
+/** Handles an incoming PEX message. */
+export function onPex(t: Torrent, peer: Peer, added: readonly PexPeer[], effects: Effects): void {
+  if (!mayUse('pex', t.contents.private) || t.nowMs - peer.heardMs < MIN_RECEIVE_INTERVAL_MS) {
+    chargeFloodCost(t, peer, EXCESS_MESSAGE_COST, effects)
+    return
+  }
+  peer.heardMs = t.nowMs
+  for (const one of added.slice(0, MAX_PEERS_PER_MESSAGE))
+    t.candidates.add(one, 'pex', one.seeder, peer.number)
+  dial(t, effects)
+}
+
+/** Records that the peer supports PEX and schedules its first message. */
+export function enablePex(t: Torrent, peer: Peer): void {
+  if (peer.takesPeers) return
+  peer.takesPeers = true
+  peer.tellMs = t.nowMs + FIRST_SEND_MS
+}

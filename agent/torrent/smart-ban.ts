@@ -1,0 +1,135 @@
+// Bans peers for corrupt pieces, unrequested data and message floods.
+//
+// The sole sender of a corrupt piece is banned immediately. If several peers contributed, all go on parole:
+// each downloads whole pieces alone until one verifies. Once the failed piece verifies, comparing block
+// hashes identifies the peers that sent corrupt blocks (smart ban).
+
+import { dropPeer } from './admission.ts'
+import type { PartialPiece } from './state/partial-piece.ts'
+import type { Effects, PeerNumber } from './state/events.ts'
+import { removePeerPiece } from './interest.ts'
+import type { Peer } from './state/peer.ts'
+import type { Torrent } from './state/torrent.ts'
+
+/** Size of a block hash (SHA-1). */
+const HASH_BYTES = 20
+const NO_HASHES = new Uint8Array()
+/** Maximum number of unresolved hash failures to remember. */
+const MAX_HASH_FAILURES = 64
+/** Maximum number of unrequested blocks per connection. */
+const MAX_UNREQUESTED_BLOCKS = 12
+/** Maximum cost that a peer may cause in ten seconds. A redundant message costs 1. */
+const MAX_FLOOD_COST = 20_000
+
+/** A piece that failed its hash check, with each block's hash and sender. */
+export type HashFailure = {
+  readonly piece: number
+  readonly sums: Uint8Array
+  readonly senders: Uint32Array
+  /** The senders' addresses, since they may disconnect before the failure is resolved. */
+  readonly addresses: ReadonlyMap<PeerNumber, string>
+}
+
+/** Disconnects a peer and bans its address. Pinned peers are exempt. */
+export function ban(t: Torrent, peer: Peer, reason: string, effects: Effects): void {
+  if (peer.rank === 'pinned') return
+  t.candidates.ban(peer.address)
+  t.counts.banned++
+  dropPeer(t, peer, reason, effects)
+  // Discard the blocks that it contributed to partial pieces.
+  t.inFlight.forget(peer.number)
+}
+
+/** A peer is banned for wrong bytes. A web seed only loses the piece: its other files are usually intact. */
+function punish(t: Torrent, peer: Peer, piece: number, reason: string, effects: Effects): void {
+  if (peer.webSeed) {
+    removePeerPiece(t, peer, piece)
+    effects.wrongPiece?.(peer.number, piece)
+  } else ban(t, peer, reason, effects)
+}
+
+/** Handles a piece that failed its hash check. */
+export function onHashFailure(
+  t: Torrent,
+  partial: PartialPiece,
+  hashes: Uint8Array | null,
+  effects: Effects,
+): void {
+  t.counts.wrongPieces++
+  t.wastedBytes += partial.lengthBytes
+  const senders = new Set(partial.from.subarray(0, partial.blocks))
+  const peers = [...senders].map((number) => t.peers.get(number)).filter((peer) => peer !== undefined)
+  if (senders.size === 1) {
+    for (const peer of peers) punish(t, peer, partial.piece, 'sent a corrupt piece', effects)
+    return
+  }
+  for (const peer of peers) peer.parole = true
+  if (hashes === null || hashes.length !== partial.blocks * HASH_BYTES) return
+  if (t.cases.length >= MAX_HASH_FAILURES) t.cases.shift()
+  t.cases.push({
+    piece: partial.piece,
+    sums: new Uint8Array(hashes),
+    senders: partial.from.slice(0, partial.blocks),
+    addresses: new Map(peers.filter((peer) => !peer.webSeed).map((peer) => [peer.number, peer.address])),
+  })
+}
+
+/** Handles a verified piece. A sole sender leaves parole, and earlier failures of the piece are resolved. */
+export function onHashSuccess(
+  t: Torrent,
+  partial: PartialPiece,
+  hashes: Uint8Array | null,
+  effects: Effects,
+): void {
+  const first = t.peers.get(partial.from[0]!)
+  if (first !== undefined && !(first.proven && !first.parole) && sentAll(partial, first.number)) {
+    first.proven = true
+    first.parole = false
+  }
+  if (t.isCase(partial.piece)) banCorruptSenders(t, partial.piece, hashes ?? NO_HASHES, effects)
+}
+
+/**
+ * Given the correct block hashes of a piece, bans the peers that sent different blocks and forgets the
+ * failures.
+ */
+export function banCorruptSenders(t: Torrent, piece: number, hashes: Uint8Array, effects: Effects): void {
+  const corruptSenders = new Map<PeerNumber, string>()
+  const known = hashes.length / HASH_BYTES
+  for (const one of t.cases) {
+    if (one.piece !== piece) continue
+    for (let block = 0; block < Math.min(known, one.senders.length); block++)
+      if (!sameHash(one.sums, hashes, block))
+        corruptSenders.set(one.senders[block]!, one.addresses.get(one.senders[block]!) ?? '')
+  }
+  t.cases = t.cases.filter((one) => one.piece !== piece)
+  for (const [number, address] of corruptSenders) {
+    const peer = t.peers.get(number)
+    if (peer !== undefined) punish(t, peer, piece, 'sent a corrupt block', effects)
+    else if (address !== '') t.candidates.ban(address)
+  }
+}
+
+function sentAll(partial: PartialPiece, peer: PeerNumber): boolean {
+  for (let block = 0; block < partial.blocks; block++) if (partial.from[block] !== peer) return false
+  return true
+}
+
+function sameHash(a: Uint8Array, b: Uint8Array, block: number): boolean {
+  for (let i = block * HASH_BYTES; i < (block + 1) * HASH_BYTES; i++) if (a[i] !== b[i]) return false
+  return true
+}
+
+/** Handles a block that was never requested or has been cancelled. */
+export function onUnrequestedBlock(t: Torrent, peer: Peer, bytes: number, effects: Effects): void {
+  t.wastedBytes += bytes
+  if (peer.late > 0) peer.late--
+  else if (++peer.unasked > MAX_UNREQUESTED_BLOCKS) ban(t, peer, 'sent unrequested blocks', effects)
+}
+
+/** Charges `cost` to the peer's flood budget and bans it when the budget is exceeded. */
+export function chargeFloodCost(t: Torrent, peer: Peer, cost: number, effects: Effects): void {
+  peer.nuisance += cost
+  if (peer.nuisance > MAX_FLOOD_COST && peer.nuisance - cost <= MAX_FLOOD_COST)
+    ban(t, peer, 'sent too many messages', effects)
+}

@@ -1,0 +1,160 @@
+// The interface between the torrent state machine (`agent/torrent/step.ts`: state and event in, effects out) and the I/O
+// layer, which owns sockets, files and the clock.
+//
+// `step` never retains an event, so callers may reuse event objects. Effects return nothing: the I/O layer
+// performs them asynchronously and reports the outcome as another event.
+
+import type { PexPeer } from '@skep/wire/bittorrent/extensions.ts'
+
+/** Identifies a peer connection within a torrent. Numbers start at 1 and are never reused. */
+export type PeerNumber = number
+
+/** How a peer was discovered. Private torrents (BEP 27) restrict the sources. */
+export type Source = 'tracker' | 'dht' | 'pex' | 'lsd' | 'manual' | 'incoming' | 'resume'
+
+/**
+ * A user-assigned peer priority. A pinned peer is always unchoked and never dropped. A boosted peer is
+ * unchoked before others. A banned peer is never connected.
+ */
+export type Rank = 'pinned' | 'boosted' | 'normal' | 'banned'
+
+/** An endpoint to dial. `address` is an IPv4 or IPv6 address without brackets. */
+export type Candidate = { readonly address: string; readonly port: number }
+
+/** The result of the handshake (BEP 3, 6, 10, 52). */
+export type PeerInfo = {
+  readonly peer: PeerNumber
+  readonly address: string
+  readonly port: number
+  readonly incoming: boolean
+  /** The 20-byte peer ID. */
+  readonly peerId: Uint8Array
+  /** True if both sides support the fast extension (BEP 6). */
+  readonly fast: boolean
+  /** True if both sides support the extension protocol (BEP 10). */
+  readonly extended: boolean
+}
+
+export type TorrentEvent =
+  /** Sent once per second. */
+  | { kind: 'tick' }
+  | { kind: 'found'; source: Source; peers: readonly Candidate[] }
+  | ({ kind: 'connected' } & PeerInfo)
+  /** An outgoing connection failed before completing the handshake. */
+  | { kind: 'unreachable'; address: string; port: number }
+  | { kind: 'disconnected'; peer: PeerNumber }
+  | { kind: 'choke' | 'unchoke' | 'interested' | 'not-interested'; peer: PeerNumber }
+  | { kind: 'have'; peer: PeerNumber; piece: number }
+  /** The peer is a web seed (BEP 19). Comes again if the server turns out to ignore `Range`. */
+  | { kind: 'web-seed'; peer: PeerNumber; ignoresRange: boolean }
+  /** A web seed cannot deliver this piece. `have` reverses it. */
+  | { kind: 'dont-have'; peer: PeerNumber; piece: number }
+  /** The bitfield as received, high bit first (BEP 3). The state machine validates it. */
+  | { kind: 'bitfield'; peer: PeerNumber; bits: Uint8Array }
+  | { kind: 'have-all' | 'have-none'; peer: PeerNumber }
+  | { kind: 'suggest' | 'allowed-fast'; peer: PeerNumber; piece: number }
+  /** The peer requests a block, cancels its request, or rejects one of ours (BEP 3, 6). */
+  | {
+      kind: 'request' | 'cancel' | 'reject'
+      peer: PeerNumber
+      piece: number
+      begin: number
+      length: number
+    }
+  /** A block accepted by `expects` is now complete in its piece buffer. */
+  | { kind: 'block'; peer: PeerNumber; piece: number; begin: number; length: number }
+  /** A batch of blocks has left the peer's upload queue, either sent or cancelled. */
+  | { kind: 'served'; peer: PeerNumber; blocks: number; bytes: number }
+  /** An unrequested block was received and discarded. */
+  | { kind: 'unasked'; peer: PeerNumber; bytes: number }
+  /** A block failed its own Merkle hash (BEP 52), which identifies the sender with certainty. */
+  | { kind: 'bad-block'; peer: PeerNumber; piece: number; begin: number }
+  /**
+   * The correct block hashes of a failed piece, in the format of `sums` in `verified`. It may cover only the
+   * first blocks.
+   */
+  | { kind: 'right-sums'; piece: number; sums: Uint8Array }
+  /** The peer sent hashes (BEP 52) that do not match the file's Merkle root. */
+  | { kind: 'bad-hashes'; peer: PeerNumber }
+  /**
+   * The peer's extended handshake (BEP 10), which may be sent again after a change.
+   * - `requestsMost`: `reqq`, or 0 if absent.
+   * - `listenPort`: `p`, or 0 if absent.
+   * - `uploadOnly`: `upload_only` (BEP 21).
+   * - `pex`: true if the peer supports PEX (BEP 11).
+   * - `metadataBytes`: size of the info dictionary (BEP 9), or 0 if the peer does not offer it.
+   */
+  | {
+      kind: 'extended-handshake'
+      peer: PeerNumber
+      requestsMost: number
+      listenPort: number
+      uploadOnly: boolean
+      pex: boolean
+      metadataBytes: number
+    }
+  /** A PEX message (BEP 11). */
+  | { kind: 'pex'; peer: PeerNumber; added: readonly PexPeer[] }
+  /**
+   * The result of `Effects.verify`. If `ok`, the piece has been written. Its buffer is free in either case.
+   * `sums` holds the concatenated 20-byte SHA-1 hashes of the blocks for smart ban, if the piece failed or
+   * they were requested.
+   */
+  | { kind: 'verified'; piece: number; ok: boolean; sums: Uint8Array | null }
+  /** From resume data: a bitfield of the blocks that are already in the piece's buffer, high bit first. */
+  | { kind: 'partial'; piece: number; blocks: Uint8Array }
+  /** A piece that we had is missing or corrupt on disk and must be downloaded again. */
+  | { kind: 'lost'; piece: number }
+  /** A disk error, such as a full or missing volume. The torrent waits for `disk-ready`. */
+  | { kind: 'disk-failed'; reason: string }
+  | { kind: 'disk-ready' }
+  /** Sets the number of pieces that may be in memory at once, partial or waiting for the disk. */
+  | { kind: 'buffers'; pieces: number }
+  | { kind: 'pause' | 'resume' }
+  /** Sets file priorities: 0 skip, 1 low, 2 normal, 3 high. Null means normal for all files. */
+  | { kind: 'wanted'; files: readonly number[] | null }
+  /** Switches between sequential and rarest-first piece selection. */
+  | { kind: 'sequential'; on: boolean }
+  /** A streaming reader wants this range of pieces first. `last < first` removes the reader. */
+  | { kind: 'read'; reader: number; first: number; last: number }
+  /** Sets the rank of all current and future peers at an address. */
+  | { kind: 'rank'; address: string; rank: Rank }
+
+/**
+ * The actions that the I/O layer performs for a torrent. Messages to a peer are batched and sent after
+ * `step`.
+ */
+export type Effects = {
+  /** Chokes the peer and drops its queued uploads. With the fast extension each one is rejected (BEP 6). */
+  choke(peer: PeerNumber): void
+  unchoke(peer: PeerNumber): void
+  interested(peer: PeerNumber): void
+  notInterested(peer: PeerNumber): void
+  /** Sends the first message after the handshake: bitfield, have-all or have-none. */
+  greet(peer: PeerNumber): void
+  /** Sends `have`. `soon` is true if the peer lacks the piece. Otherwise it can wait for the next message. */
+  have(peer: PeerNumber, piece: number, soon: boolean): void
+  request(peer: PeerNumber, piece: number, begin: number, length: number): void
+  cancel(peer: PeerNumber, piece: number, begin: number, length: number): void
+  /** Uploads a block from the cache or disk, subject to rate limits. */
+  serve(peer: PeerNumber, piece: number, begin: number, length: number): void
+  /** Cancels a `serve` that is still queued. With the fast extension the request is then rejected (BEP 6). */
+  withdraw(peer: PeerNumber, piece: number, begin: number, length: number): void
+  reject(peer: PeerNumber, piece: number, begin: number, length: number): void
+  /** Hashes a complete piece buffer and writes it to disk if the hash matches. */
+  verify(piece: number, withHashes: boolean): void
+  /** Frees the piece's buffer and discards its contents. */
+  discard(piece: number): void
+  /** Allows the peer to request this piece while choked (BEP 6). */
+  allowedFast(peer: PeerNumber, piece: number): void
+  /** Suggests a piece to the peer (BEP 6). */
+  suggest(peer: PeerNumber, piece: number): void
+  /** Sends a PEX message (BEP 11). */
+  pex(peer: PeerNumber, added: readonly PexPeer[], dropped: readonly Candidate[]): void
+  /** A web seed has sent wrong bytes of this piece. Shells without web seeds omit it. */
+  wrongPiece?(peer: PeerNumber, piece: number): void
+  connect(candidate: Candidate): void
+  disconnect(peer: PeerNumber, reason: string): void
+  /** Called when all wanted pieces have been written. */
+  complete(): void
+}

@@ -1,0 +1,21 @@
+// Tests that a block becomes free only when no peer has an outstanding request for it.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { BLOCK_BYTES, PartialPiece } from './partial-piece.ts'
+
+test('a block requested from two peers is freed when both give it back, in either order', () => {
+  for (const order of [
+    [1, 2],
+    [2, 1],
+  ]) {
+    const partial = new PartialPiece(4)
+    partial.begin(0, 4 * BLOCK_BYTES, 0)
+    const block = partial.take(1)
+    partial.race(block, 2)
+    assert.equal(partial.giveBack(order[0]!, block), false)
+    assert.equal(partial.freeCount, 3)
+    assert.equal(partial.giveBack(order[1]!, block), true)
+    assert.equal(partial.freeCount, 4)
+  }
+})

@@ -1,0 +1,133 @@
+// A torrent's state for one connected peer.
+
+import { bytesOfBits } from './bitfield.ts'
+import type { Candidate, PeerInfo, PeerNumber, Rank } from './events.ts'
+
+/** Request queue size assumed for a peer that sends no `reqq` (BEP 10), as in libtorrent. */
+export const DEFAULT_PEER_REQQ = 250
+/** Initial pipeline depth, before the peer's rate is known. */
+const INITIAL_DEPTH = 16
+
+export class Peer {
+  readonly number: PeerNumber
+  readonly address: string
+  /** The peer's listen port. For an incoming peer it is 0 until the peer sends `p` (BEP 10). */
+  port: number
+  readonly incoming: boolean
+  readonly peerId: string
+  readonly fast: boolean
+  readonly connectedMs: number
+
+  /**
+   * The peer's bitfield, or null if it has all pieces. `said` is true once its bitfield, have-all or
+   * have-none has arrived.
+   */
+  bits: Uint8Array | null
+  said = false
+  pieces = 0
+  /** Number of pieces that the peer has and we want. For a seeder, use the picker's counts instead. */
+  wanted = 0
+  /** Number of those pieces that can be started now. */
+  open = 0
+
+  /** True if the peer is choking us. */
+  choking = true
+  /** True if we are choking the peer. */
+  choked = true
+  /** True if the peer is interested in us. */
+  interested = false
+  /** True if we have told the peer that we are interested. */
+  interesting = false
+  /** True if the peer is upload-only (BEP 21). */
+  uploadOnly = false
+
+  /** An HTTP server (BEP 19), and whether it sends whole files instead of ranges. */
+  webSeed = false
+  ignoresRange = false
+  /** The piece that was last begun with it, or -1. */
+  lastPiece = -1
+
+  /** Number of outstanding requests. */
+  asked = 0
+  /** Target number of outstanding requests (pipeline depth). */
+  depth = INITIAL_DEPTH
+  requestsMost = DEFAULT_PEER_REQQ
+  /** True if the peer has sent `reqq`. */
+  saysMost = false
+  /** True during slow start, when the depth grows with each block. */
+  starting = true
+  /** True if the pipeline had space but there was nothing to request. */
+  hungry = false
+  /** Earliest time for sending it duplicate requests for other peers' blocks. */
+  raceMs = 0
+  /** Time of the last block, or of the first request after an idle period. */
+  movedMs: number
+  /** Number of cancelled blocks that may still arrive because they were in transit. */
+  late = 0
+  /** True if the peer's requests timed out. It then gets one request at a time. */
+  snubbed = false
+
+  /** The allowed fast set that we granted (BEP 6), or null if not yet computed. */
+  gifts: number[] | null = null
+  /** The allowed fast set that the peer granted us (BEP 6). */
+  readonly allowed: number[] = []
+  /**
+   * Pieces that the peer rejected. They count as unavailable until `doubtedMs`, and `doubtMs` is the current
+   * backoff.
+   */
+  readonly refused: number[] = []
+  doubtedMs = 0
+  doubtMs = 0
+  /** Rejects minus received blocks since the last tick. */
+  refusals = 0
+  readonly suggested: number[] = []
+
+  /** True if the peer supports PEX (BEP 11). The next message is due at `tellMs`. */
+  takesPeers = false
+  tellMs = 0
+  /** Time of the peer's last PEX message. */
+  heardMs = Number.NEGATIVE_INFINITY
+  /** The peers that we have sent to it by PEX. */
+  readonly told = new Map<PeerNumber, Candidate>()
+
+  /** An older duplicate connection to the same peer until one is closed, or 0. */
+  twin: PeerNumber = 0
+  /** User-assigned priority. */
+  rank: Rank = 'normal'
+  /** True once a piece that it sent alone has verified, which allows a deeper pipeline. */
+  proven = false
+  /** True if it contributed to a corrupt piece. It then downloads only pieces of its own. */
+  parole = false
+  /** Number of unrequested blocks received. */
+  unasked = 0
+  /** Flood cost of its messages in the current choking round (agent/torrent/smart-ban.ts). */
+  nuisance = 0
+
+  /** Number of blocks queued for upload to the peer. */
+  serving = 0
+
+  downBytes = 0
+  upBytes = 0
+  /** Smoothed rates in bytes per second. */
+  downRate = 0
+  upRate = 0
+  /** `downBytes` and `upBytes` at the last measurement. */
+  downMark = 0
+  upMark = 0
+  /** Choker state: the byte count at the last round, the smoothed rate and the resulting score. */
+  roundMark = 0
+  roundRate = 0
+  merit = 0
+
+  constructor(info: PeerInfo, piecesCount: number, nowMs: number) {
+    this.number = info.peer
+    this.address = info.address
+    this.port = info.incoming ? 0 : info.port
+    this.incoming = info.incoming
+    this.peerId = String.fromCharCode(...info.peerId)
+    this.fast = info.fast
+    this.connectedMs = nowMs
+    this.movedMs = nowMs
+    this.bits = new Uint8Array(bytesOfBits(piecesCount))
+  }
+}

@@ -1,0 +1,216 @@
+// The piece picker: highest priority first, then rarest first, with random tie-breaking so that peers fetch
+// different pieces.
+//
+// Pieces are kept in buckets by priority and availability, so an update moves one piece and nothing is
+// sorted. Seeders are not counted, since they do not affect relative rarity. The tables exist only while
+// pieces are wanted.
+
+import { bytesOfBits, hasBit } from './bitfield.ts'
+
+/** Priorities of pieces and files: 0 skip, 1 low, 2 normal, 3 high. */
+const HIGH = 3
+const NORMAL = 2
+
+/** Number of buckets per priority. Higher availabilities share the last bucket. */
+const BUCKETS_PER_PRIORITY = 256
+/** A piece is rare if fewer peers than this have it. */
+export const RARE = 3
+/** Number of pieces scanned in rarity order before falling back to scanning the peer's bitfield. */
+const MAX_SCAN = 1024
+/** Number of pieces compared in that fallback. */
+const MAX_SAMPLE = 64
+
+/** Piece state: not started. It is in a bucket if it is wanted. */
+const OPEN = 0
+/** Piece state: being downloaded or verified. */
+const TAKEN = 1
+const HAD = 2
+
+/** A peer's pieces. `bits` is null if it has all of them. */
+export type Holder = { readonly bits: Uint8Array | null }
+
+type Tables = {
+  readonly state: Uint8Array
+  readonly priority: Uint8Array
+  readonly availability: Uint16Array
+  /** Each piece's index in its bucket. */
+  readonly place: Uint32Array
+  readonly buckets: number[][]
+  /** Number of bucketed pieces per priority. */
+  readonly filled: number[]
+}
+
+export class Picker {
+  readonly count: number
+  /** Number of wanted pieces that we lack, including partial ones. */
+  missing = 0
+  /** Number of wanted pieces that are neither complete nor started. */
+  open = 0
+  private readonly random: () => number
+  private readonly have: Uint8Array
+  /** Null while nothing is wanted. */
+  private tables: Tables | null = null
+
+  /** `have` belongs to the torrent. The picker only reads it. */
+  constructor(count: number, have: Uint8Array, random: () => number) {
+    this.count = count
+    this.have = have
+    this.random = random
+  }
+
+  get awake(): boolean {
+    return this.tables !== null
+  }
+
+  /**
+   * Rebuilds the tables with new priorities. Availability is reset, so the caller must replay it with `seen`.
+   */
+  wake(priorities: Uint8Array | null): void {
+    const { count } = this
+    this.missing = 0
+    this.open = 0
+    const tables = {
+      state: new Uint8Array(count),
+      priority: priorities?.slice() ?? new Uint8Array(count).fill(NORMAL),
+      availability: new Uint16Array(count),
+      place: new Uint32Array(count),
+      buckets: Array.from({ length: HIGH * BUCKETS_PER_PRIORITY }, () => []),
+      filled: [0, 0, 0, 0],
+    }
+    this.tables = tables
+    for (let piece = 0; piece < count; piece++)
+      if (hasBit(this.have, piece)) tables.state[piece] = HAD
+      else if (tables.priority[piece] !== 0) {
+        this.missing++
+        this.insert(tables, piece)
+      }
+  }
+
+  /** Frees the tables once nothing is missing. */
+  sleep(): void {
+    this.tables = null
+  }
+
+  /** True if the piece is wanted and not complete. */
+  wants(piece: number): boolean {
+    const t = this.tables
+    return t !== null && t.state[piece] !== HAD && t.priority[piece] !== 0
+  }
+
+  /** True if the piece is wanted and can be started now. */
+  isOpen(piece: number): boolean {
+    const t = this.tables
+    return t !== null && t.state[piece] === OPEN && t.priority[piece] !== 0
+  }
+
+  /** Adjusts a piece's availability by +1 or -1. Seeders are not counted. */
+  seen(piece: number, by: number): void {
+    const t = this.tables
+    if (t === null) return
+    const listed = this.isOpen(piece)
+    if (listed) this.remove(t, piece)
+    t.availability[piece]! += by
+    if (listed) this.insert(t, piece)
+  }
+
+  /** Returns the number of non-seeder peers that have the piece. */
+  availabilityOf(piece: number): number {
+    return this.tables?.availability[piece] ?? 0
+  }
+
+  /** True if a rare piece can be started. */
+  get hasRare(): boolean {
+    const t = this.tables
+    if (t === null || this.open === 0) return false
+    for (let first = 0; first < t.buckets.length; first += BUCKETS_PER_PRIORITY)
+      for (let bucket = first; bucket < first + RARE; bucket++) if (t.buckets[bucket]!.length > 0) return true
+    return false
+  }
+
+  /** Returns the best piece to start with this peer, or -1. It stays available until `take` is called. */
+  best(holder: Holder): number {
+    const t = this.tables
+    if (t === null || this.open === 0) return -1
+    let scansLeft = MAX_SCAN
+    for (let priority = HIGH; priority > 0; priority--) {
+      if (t.filled[priority] === 0) continue
+      const first = (HIGH - priority) * BUCKETS_PER_PRIORITY
+      for (let bucket = first; bucket < first + BUCKETS_PER_PRIORITY; bucket++) {
+        const pieces = t.buckets[bucket]!
+        const from = pieces.length > 1 ? Math.floor(this.random() * pieces.length) : 0
+        for (let i = 0; i < pieces.length; i++) {
+          const piece = pieces[from + i < pieces.length ? from + i : from + i - pieces.length]!
+          if (holder.bits === null || hasBit(holder.bits, piece)) return piece
+          if (--scansLeft === 0) return this.search(t, holder.bits)
+        }
+      }
+    }
+    return -1
+  }
+
+  /**
+   * Fallback for a peer without rare pieces: returns the best of a sample of its pieces, from a random
+   * offset.
+   */
+  private search(t: Tables, bits: Uint8Array): number {
+    const bytes = bytesOfBits(this.count)
+    const from = Math.floor(this.random() * bytes)
+    let best = -1
+    let left = MAX_SAMPLE
+    for (let i = 0; i < bytes && left > 0; i++) {
+      const byte = from + i < bytes ? from + i : from + i - bytes
+      if ((bits[byte]! & ~this.have[byte]!) === 0) continue
+      for (let piece = byte * 8; piece < Math.min(byte * 8 + 8, this.count); piece++) {
+        if (!hasBit(bits, piece) || !this.isOpen(piece)) continue
+        if (best < 0 || bucketOf(t, piece) < bucketOf(t, best)) best = piece
+        left--
+      }
+    }
+    return best
+  }
+
+  take(piece: number): void {
+    const t = this.tables
+    if (t === null) return
+    if (t.priority[piece] !== 0) this.remove(t, piece)
+    t.state[piece] = TAKEN
+  }
+
+  /** Makes a discarded or lost piece available again. */
+  giveBack(piece: number): void {
+    const t = this.tables
+    if (t === null) return
+    if (t.state[piece] === HAD && t.priority[piece] !== 0) this.missing++
+    t.state[piece] = OPEN
+    if (t.priority[piece] !== 0) this.insert(t, piece)
+  }
+
+  /** Marks a taken piece as complete. */
+  finish(piece: number): void {
+    const t = this.tables
+    if (t === null) return
+    t.state[piece] = HAD
+    if (t.priority[piece] !== 0) this.missing--
+  }
+
+  private insert(t: Tables, piece: number): void {
+    t.place[piece] = t.buckets[bucketOf(t, piece)]!.push(piece) - 1
+    t.filled[t.priority[piece]!]!++
+    this.open++
+  }
+
+  private remove(t: Tables, piece: number): void {
+    const pieces = t.buckets[bucketOf(t, piece)]!
+    const last = pieces.pop()!
+    if (last !== piece) {
+      pieces[t.place[piece]!] = last
+      t.place[last] = t.place[piece]!
+    }
+    t.filled[t.priority[piece]!]!--
+    this.open--
+  }
+}
+
+const bucketOf = (t: Tables, piece: number): number =>
+  (HIGH - t.priority[piece]!) * BUCKETS_PER_PRIORITY +
+  Math.min(t.availability[piece]!, BUCKETS_PER_PRIORITY - 1)

@@ -1,0 +1,81 @@
+// Tests the exchange and verification of v2 piece layers (BEP 52).
+
+import assert from 'node:assert/strict'
+import { createHash } from 'node:crypto'
+import { test } from 'node:test'
+import { encode, latin1 } from '../../../wire/bittorrent/bencode.ts'
+import { type Hash, readContents } from '../../../wire/bittorrent/contents.ts'
+import { LEAF_BYTES, leavesOf, merkleRoot, NODE_BYTES, widthOf } from '../../../wire/bittorrent/merkle.ts'
+import { PieceRoots } from './piece-layers.ts'
+
+const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()
+const PIECE = 2 * LEAF_BYTES
+/** More hashes than fit in one request. */
+const PIECES = 1300
+
+const sha256 = (text: string) => hash('sha256', Buffer.from(text))
+const large = Buffer.concat(Array.from({ length: PIECES }, (_, i) => sha256(`piece ${i}`)))
+const largeRoot = merkleRoot(large, widthOf(PIECES), hash, 1)
+const small = Buffer.alloc(LEAF_BYTES + 1, 7)
+const smallRoot = merkleRoot(leavesOf(small, hash), 2, hash)
+const file = (length: number, root: Uint8Array) => ({ '': { length, 'pieces root': root } })
+const read = readContents(
+  encode({
+    name: 'n',
+    'meta version': 2,
+    'piece length': PIECE,
+    'file tree': {
+      a: file(small.length, smallRoot),
+      b: file(PIECES * PIECE - 5, largeRoot),
+      c: file(PIECES * PIECE - 5, largeRoot),
+    },
+  }),
+  hash,
+)
+assert(read.ok)
+const { contents } = read
+const known = new Map([[latin1(largeRoot), large]])
+
+test("returns each piece's Merkle root, and the file's root for a single-piece file", () => {
+  const roots = new PieceRoots(contents, known, hash)
+  assert(roots.complete)
+  assert.deepEqual(roots.of(0), { root: smallRoot, width: 2 })
+  assert.deepEqual(roots.of(1 + 7)?.root, sha256('piece 7'))
+  assert.deepEqual(roots.of(1 + PIECES + 1299)?.root, sha256('piece 1299'))
+})
+
+test('requests missing piece layers and accepts only hashes that verify', () => {
+  const server = new PieceRoots(contents, known, hash)
+  const roots = new PieceRoots(contents, new Map([[latin1(largeRoot), large.subarray(32)]]), hash)
+  assert.equal(roots.of(1), null)
+  assert.notEqual(roots.of(0), null)
+  const requests = roots.wanted(100)
+  assert.deepEqual(
+    requests.map(({ index, length }) => [index, length]),
+    [0, 512, 1024].map((index) => [index, 512]),
+  )
+  assert.equal(roots.wanted(2).length, 2)
+  for (const request of requests) {
+    const hashes = server.answer(request)!
+    const tampered = Uint8Array.from(hashes)
+    tampered[NODE_BYTES]! ^= 1
+    assert(!roots.take(request, tampered))
+    assert(!roots.take({ ...request, length: 256 }, hashes))
+    assert(!roots.complete)
+    assert(roots.take(request, hashes))
+    assert(roots.take(request, hashes), 'twice does no harm')
+  }
+  assert(roots.complete)
+  assert.deepEqual(roots.asPieceLayers(), new Map([[latin1(largeRoot), Uint8Array.from(large)]]))
+  assert.deepEqual(roots.of(PIECES)?.root, Uint8Array.from(sha256('piece 1299')))
+})
+
+test('rejects requests for hashes that it does not have', () => {
+  const server = new PieceRoots(contents, known, hash)
+  const [good] = new PieceRoots(contents, new Map(), hash).wanted(1)
+  assert.notEqual(server.answer(good!), null)
+  assert.equal(server.answer({ ...good!, baseLayer: 0 }), null)
+  assert.equal(server.answer({ ...good!, piecesRoot: smallRoot }), null)
+  assert.equal(server.answer({ ...good!, index: 2 ** 31 }), null)
+  assert.equal(new PieceRoots(contents, new Map(), hash).answer(good!), null)
+})

@@ -1,0 +1,267 @@
+// The piece layers of a v2 torrent (BEP 52), which give the expected Merkle root of each piece. They come
+// from the .torrent file or, for a magnet link, from peers together with a proof. Rejects hashes that do not
+// lead to the file's root.
+
+import { latin1 } from '../../../wire/bittorrent/bencode.ts'
+import { type Contents, fileAt, type Hash } from '../../../wire/bittorrent/contents.ts'
+import {
+  type HashRequest,
+  hashesFor,
+  heightOf,
+  isValidHashRequest,
+  LEAF_BYTES,
+  layersFrom,
+  merkleRoot,
+  NODE_BYTES,
+  provenBy,
+  unclesOf,
+  widthOf,
+} from '../../../wire/bittorrent/merkle.ts'
+
+/** Number of hashes per request, as in other clients. */
+const HASHES_PER_REQUEST = 512
+
+/** The piece layer of a file with more than one piece. Identical files share one. */
+type Layer = {
+  readonly root: Uint8Array
+  readonly lengthBytes: number
+  readonly piecesCount: number
+  /** The concatenated 32-byte piece roots, or null if none is known. */
+  nodes: Uint8Array | null
+  /** Start indices of the request-sized runs of hashes that are still missing. */
+  readonly missing: Set<number>
+  /**
+   * The tree's layers up to the root. Computed on the first request and cached, because rehashing is
+   * expensive.
+   */
+  rows: readonly Uint8Array[] | null
+}
+
+export class PieceRoots {
+  private readonly contents: Contents
+  private readonly hash: Hash
+  private readonly layers = new Map<string, Layer>()
+  /** Layers by file index. */
+  private readonly ofFile: (Layer | undefined)[]
+  /** Height of the piece layer above the leaves. */
+  private readonly height: number
+  /** File indices by Merkle root, built on the first request for block hashes. */
+  private byRoot: Map<string, number> | null = null
+  /** Number of incomplete layers. */
+  private unfinished = 0
+  /** Callbacks waiting for missing hashes. */
+  private waiting: (() => void)[] = []
+  private ended = false
+
+  /** `known` holds the piece layers from a .torrent file. Invalid layers are treated as missing. */
+  constructor(contents: Contents, known: ReadonlyMap<string, Uint8Array>, hash: Hash) {
+    this.contents = contents
+    this.hash = hash
+    this.height = heightOf(contents.pieceLengthBytes / LEAF_BYTES)
+    this.ofFile = contents.files.map(({ piecesRoot, lengthBytes }) => {
+      if (piecesRoot === null || lengthBytes <= contents.pieceLengthBytes) return undefined
+      const name = latin1(piecesRoot)
+      const layer = this.layers.get(name) ?? this.newLayer(piecesRoot, lengthBytes, known.get(name))
+      this.layers.set(name, layer)
+      return layer
+    })
+  }
+
+  /** True if the root of every piece is known. */
+  get complete(): boolean {
+    return this.unfinished === 0
+  }
+
+  /**
+   * Returns a piece's expected root and the width of its tree in leaves, or null if the root is not known
+   * yet.
+   */
+  of(piece: number): { readonly root: Uint8Array; readonly width: number } | null {
+    const { pieceLengthBytes, files } = this.contents
+    const at = this.fileOf(piece)
+    const layer = this.ofFile[at]
+    const { lengthBytes, offsetBytes, piecesRoot } = files[at]!
+    if (layer === undefined)
+      return piecesRoot && { root: piecesRoot, width: widthOf(Math.ceil(lengthBytes / LEAF_BYTES)) }
+    const own = piece - offsetBytes / pieceLengthBytes
+    if (layer.nodes === null || layer.missing.has(own - (own % HASHES_PER_REQUEST))) return null
+    return {
+      root: layer.nodes.subarray(own * NODE_BYTES, (own + 1) * NODE_BYTES),
+      width: pieceLengthBytes / LEAF_BYTES,
+    }
+  }
+
+  /** Like `of`, but waits until the root is known. Resolves to null if `end` is called first. */
+  async known(piece: number): Promise<ReturnType<PieceRoots['of']>> {
+    for (;;) {
+      const found = this.of(piece)
+      if (found !== null || this.ended) return found
+      await new Promise<void>((resolve) => this.waiting.push(resolve))
+    }
+  }
+
+  /** Stops waiting for hashes and releases all waiters. */
+  end(): void {
+    this.ended = true
+    this.wake()
+  }
+
+  private wake(): void {
+    const waiting = this.waiting
+    this.waiting = []
+    for (const resume of waiting) resume()
+  }
+
+  /** Returns up to `max` hash requests for the missing hashes. */
+  wanted(max: number): HashRequest[] {
+    const found: HashRequest[] = []
+    for (const layer of this.layers.values())
+      for (const index of layer.missing) {
+        if (found.length === max) return found
+        found.push(this.requestOf(layer, index))
+      }
+    return found
+  }
+
+  /**
+   * Verifies and stores a peer's response. Returns false if the proof is invalid or the request is not one
+   * that we send.
+   */
+  take(request: HashRequest, hashes: Uint8Array): boolean {
+    const layer = this.layers.get(latin1(request.piecesRoot))
+    if (layer === undefined) return false
+    const { index, length, proofLayers } = this.requestOf(layer, request.index)
+    if (request.baseLayer !== this.height || request.length !== length || request.proofLayers !== proofLayers)
+      return false
+    if (!isValidHashRequest(request, layer.lengthBytes)) return false
+    const proven = provenBy(request, hashes, this.hash)
+    if (proven === null || !same(proven.node, layer.root)) return false
+    if (!layer.missing.delete(index)) return true
+    layer.nodes ??= new Uint8Array(layer.piecesCount * NODE_BYTES)
+    const count = Math.min(length, layer.piecesCount - index)
+    layer.nodes.set(hashes.subarray(0, count * NODE_BYTES), index * NODE_BYTES)
+    if (layer.missing.size === 0) this.unfinished--
+    this.wake()
+    return true
+  }
+
+  /**
+   * Returns the hashes for a request at or above the piece layer. Returns null if the request is invalid, is
+   * below that layer, or needs unknown hashes.
+   */
+  answer(request: HashRequest): Uint8Array | null {
+    const layer = this.layers.get(latin1(request.piecesRoot))
+    if (layer === undefined || layer.nodes === null || layer.missing.size > 0) return null
+    if (request.baseLayer < this.height || !isValidHashRequest(request, layer.lengthBytes)) return null
+    layer.rows ??= layersFrom(layer.nodes, this.height, layer.lengthBytes, this.hash)
+    return hashesFor(request, layer.rows, this.height, this.hash)
+  }
+
+  /**
+   * Returns the request for a piece's block hashes. Returns null if its root is unknown, or it has one block
+   * or too many for one response.
+   */
+  blocksOf(piece: number): HashRequest | null {
+    const expected = this.of(piece)
+    if (expected === null || expected.width < 2 || expected.width > HASHES_PER_REQUEST) return null
+    const { piecesRoot, offsetBytes } = this.contents.files[this.fileOf(piece)]!
+    const index = (piece - offsetBytes / this.contents.pieceLengthBytes) * expected.width
+    return { piecesRoot: piecesRoot!, baseLayer: 0, index, length: expected.width, proofLayers: 0 }
+  }
+
+  /** True if `hashes` are the piece's block hashes. */
+  provesBlocks(piece: number, hashes: Uint8Array): boolean {
+    const expected = this.of(piece)
+    if (expected === null || hashes.length !== expected.width * NODE_BYTES) return false
+    return same(merkleRoot(hashes, expected.width, this.hash), expected.root)
+  }
+
+  /** Returns the number of file bytes in a piece, which is what its tree covers. */
+  treeBytes(piece: number): number {
+    const { offsetBytes, lengthBytes } = this.contents.files[this.fileOf(piece)]!
+    const { pieceLengthBytes } = this.contents
+    return Math.min(pieceLengthBytes, offsetBytes + lengthBytes - piece * pieceLengthBytes)
+  }
+
+  /**
+   * Returns the piece whose block hashes a request asks for, or null if it is invalid or spans several
+   * pieces.
+   */
+  pieceAsked(request: HashRequest): number | null {
+    const { files, pieceLengthBytes } = this.contents
+    this.byRoot ??= new Map(
+      files.flatMap((file, i) => (file.piecesRoot ? [[latin1(file.piecesRoot), i]] : [])),
+    )
+    const file = files[this.byRoot.get(latin1(request.piecesRoot)) ?? -1]
+    if (file === undefined || request.baseLayer !== 0 || !isValidHashRequest(request, file.lengthBytes))
+      return null
+    const blocks = pieceLengthBytes / LEAF_BYTES
+    if (request.length > Math.min(blocks, HASHES_PER_REQUEST)) return null
+    return file.offsetBytes / pieceLengthBytes + Math.floor(request.index / blocks)
+  }
+
+  /**
+   * Builds the response to such a request from all block hashes of the piece. Returns null if the proof is
+   * not known.
+   */
+  answerBlocks(request: HashRequest, piece: number, leaves: Uint8Array): Uint8Array | null {
+    const width = this.of(piece)?.width
+    if (width === undefined) return null
+    const proofLayers = Math.min(request.proofLayers, heightOf(width) - 1)
+    const inside = { ...request, index: request.index % width, proofLayers }
+    const found = hashesFor(inside, layersFrom(leaves, 0, width * LEAF_BYTES, this.hash), 0, this.hash)
+    const above = unclesOf(request) - unclesOf(inside)
+    if (above === 0) return found
+    // Append the sibling piece's root and the proof for the pair.
+    const own = Math.floor(request.index / width)
+    const pair = {
+      ...request,
+      baseLayer: this.height,
+      index: own - (own & 1),
+      length: 2,
+      proofLayers: above - 1,
+    }
+    const proof = this.answer(pair)
+    if (proof === null) return null
+    const siblingOffset = ((own & 1) ^ 1) * NODE_BYTES
+    const all = new Uint8Array(found.length + above * NODE_BYTES)
+    all.set(found)
+    all.set(proof.subarray(siblingOffset, siblingOffset + NODE_BYTES), found.length)
+    all.set(proof.subarray(2 * NODE_BYTES), found.length + NODE_BYTES)
+    return all
+  }
+
+  private fileOf(piece: number): number {
+    return fileAt(this.contents, piece * this.contents.pieceLengthBytes)
+  }
+
+  /** Returns the layers in the format of a .torrent's `piece layers`. Valid only once `complete` is true. */
+  asPieceLayers(): ReadonlyMap<string, Uint8Array> {
+    return new Map([...this.layers].map(([name, { nodes }]) => [name, nodes!]))
+  }
+
+  private newLayer(root: Uint8Array, lengthBytes: number, known: Uint8Array | undefined): Layer {
+    const piecesCount = Math.ceil(lengthBytes / this.contents.pieceLengthBytes)
+    const valid =
+      known !== undefined &&
+      known.length === piecesCount * NODE_BYTES &&
+      same(merkleRoot(known, widthOf(piecesCount), this.hash, this.height), root)
+    const missing = new Set<number>()
+    if (!valid) for (let index = 0; index < piecesCount; index += HASHES_PER_REQUEST) missing.add(index)
+    if (!valid) this.unfinished++
+    return { root, lengthBytes, piecesCount, nodes: valid ? known : null, missing, rows: null }
+  }
+
+  /** Returns a request that includes the full proof up to the file's root. */
+  private requestOf({ root, lengthBytes, piecesCount }: Layer, index: number): HashRequest {
+    return {
+      piecesRoot: root,
+      baseLayer: this.height,
+      index,
+      length: Math.min(HASHES_PER_REQUEST, widthOf(piecesCount)),
+      proofLayers: heightOf(widthOf(Math.ceil(lengthBytes / LEAF_BYTES))) - this.height - 1,
+    }
+  }
+}
+
+const same = (a: Uint8Array, b: Uint8Array): boolean => a.every((byte, i) => byte === b[i])

@@ -1,0 +1,151 @@
+// The state of one torrent: its pieces, peers and transfers. `agent/torrent/step.ts` modifies it, and the I/O layer only
+// reads it. Time and randomness are injected.
+
+import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
+import type { Reader } from '../sequential.ts'
+import { bytesOfBits, countBits, hasBit } from './bitfield.ts'
+import type { HashFailure } from '../smart-ban.ts'
+import { Candidates } from './candidates.ts'
+import type { PeerNumber, Rank } from './events.ts'
+import { InFlight } from './in-flight.ts'
+import type { Peer } from './peer.ts'
+import { Picker } from './picker.ts'
+import { priorityOfPieces } from './priorities.ts'
+import type { Spread } from '../initial-seeding.ts'
+
+export type Settings = {
+  /** Number of peers unchoked at once, including the optimistic unchoke. */
+  uploadSlots: number
+  /** Maximum number of connections, incoming and outgoing. */
+  connectionsMost: number
+  /** Our 20-byte peer ID, used to detect connections to ourselves. */
+  peerId: Uint8Array
+  /** File priorities: 0 skip, 1 low, 2 normal, 3 high. Null means normal for all files. */
+  files: readonly number[] | null
+  /** SHA-1 function for computing allowed fast sets (BEP 6). Null disables them. */
+  sha1: ((bytes: Uint8Array) => Uint8Array) | null
+}
+
+const DEFAULTS: Settings = {
+  uploadSlots: 8,
+  connectionsMost: 200,
+  peerId: new Uint8Array(),
+  files: null,
+  sha1: null,
+}
+
+export class Torrent {
+  readonly contents: Contents
+  readonly settings: Settings
+  /** Our peer ID as a Latin-1 string, or empty if not set. */
+  readonly peerId: string
+  /** Returns a random number in [0, 1). */
+  readonly random: () => number
+  /** Bitfield of the pieces that are verified and written, in wire order. */
+  readonly have: Uint8Array
+  havePieces: number
+  readonly picker: Picker
+  readonly inFlight: InFlight
+  readonly peers = new Map<PeerNumber, Peer>()
+  readonly candidates: Candidates
+  /** User-assigned ranks by address. Other addresses are `normal`. */
+  readonly ranks = new Map<string, Rank>()
+  /** Hash failures whose corrupt sender has not been identified yet. */
+  cases: HashFailure[] = []
+  /** True if blocks or buffers became free in this step. Starved peers then get requests at its end. */
+  freed = false
+  /** Piece priorities from 0 to 3, or null if all are normal. */
+  priorities: Uint8Array | null
+  /** Streaming readers, by an ID that the I/O layer assigns. */
+  readonly readers = new Map<number, Reader>()
+  /** The cursor of sequential mode, or null for rarest-first. */
+  sequential: Reader | null = null
+  paused = false
+  /** The current disk error, or null if the disk is working. */
+  diskFault: string | null = null
+  /** True if all wanted pieces are complete. */
+  complete: boolean
+
+  /** State for suggesting pieces while seeding (agent/torrent/initial-seeding.ts), or null until first needed. */
+  spread: Spread | null = null
+
+  /** Payload bytes downloaded, wasted and uploaded. */
+  downBytes = 0
+  wastedBytes = 0
+  upBytes = 0
+  readonly counts = { wrongPieces: 0, banned: 0, snubbed: 0, raced: 0 }
+
+  /** Time of the current step. */
+  nowMs = 0
+  /** Times of the last rate measurement and the last choking round. */
+  measuredMs = 0
+  chokedMs = Number.NEGATIVE_INFINITY
+  /** Time when a candidate was last dialed to replace an idle peer. */
+  replacedMs = 0
+  /** The optimistically unchoked peer, and the number of rounds for which it has had the slot. */
+  optimistic: PeerNumber = 0
+  optimisticRounds = 0
+
+  constructor(
+    contents: Contents,
+    have: Uint8Array | null,
+    random: () => number,
+    settings: Partial<Settings> = {},
+  ) {
+    this.contents = contents
+    this.random = random
+    this.settings = { ...DEFAULTS, ...settings }
+    this.peerId = String.fromCharCode(...this.settings.peerId)
+    this.have = have === null ? new Uint8Array(bytesOfBits(contents.piecesCount)) : new Uint8Array(have)
+    this.havePieces = countBits(this.have)
+    this.picker = new Picker(contents.piecesCount, this.have, random)
+    this.priorities = priorityOfPieces(contents, this.settings.files)
+    this.candidates = new Candidates(contents.private)
+    this.inFlight = new InFlight(contents.piecesCount, contents.pieceLengthBytes)
+    this.search()
+    this.complete = this.picker.missing === 0
+  }
+
+  /** Rebuilds the picker and the per-peer counters after the set of wanted pieces has changed. */
+  search(): void {
+    const { picker } = this
+    const { piecesCount } = this.contents
+    picker.wake(this.priorities)
+    for (const partial of this.inFlight) picker.take(partial.piece)
+    for (const peer of this.peers.values()) {
+      peer.wanted = 0
+      peer.open = 0
+      for (let piece = 0; piece < piecesCount && peer.bits !== null; piece++) {
+        if (!hasBit(peer.bits, piece)) continue
+        picker.seen(piece, 1)
+        if (picker.wants(piece)) peer.wanted++
+        if (picker.isOpen(piece)) peer.open++
+      }
+    }
+    if (picker.missing === 0) picker.sleep()
+  }
+
+  get seeding(): boolean {
+    return this.havePieces === this.contents.piecesCount
+  }
+
+  /** True if the piece has an unresolved hash failure. */
+  isCase(piece: number): boolean {
+    return this.cases.length > 0 && this.cases.some((one) => one.piece === piece)
+  }
+
+  lengthOf(piece: number): number {
+    return pieceBytes(this.contents, piece)
+  }
+}
+
+/**
+ * Creates a torrent. `have` is the bitfield of complete pieces, or null for none. `random` returns a number
+ * in [0, 1).
+ */
+export const newTorrent = (
+  contents: Contents,
+  have: Uint8Array | null,
+  random: () => number,
+  settings: Partial<Settings> = {},
+): Torrent => new Torrent(contents, have, random, settings)

@@ -1,0 +1,31 @@
+// The watch directory adds .magnet files and never overwrites a file when it renames.
+
+import assert from 'node:assert/strict'
+import { mkdir, readdir, readFile, symlink, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { agent, folder, until } from '../whole.case.ts'
+
+const magnet = (name: string): string => `magnet:?xt=urn:btih:${name.repeat(40)}&dn=${name}`
+
+test('every valid file and link is added, and existing files keep their content', async (t) => {
+  const home = await folder(t)
+  const watchDir = join(home, 'watched')
+  const torrent = await readFile(new URL('../../wire/testdata/metainfo/v1.torrent', import.meta.url))
+  await mkdir(watchDir)
+  await symlink('nowhere', join(watchDir, '0.torrent'))
+  const files = {
+    'a.torrent': torrent,
+    'a.torrent.added': 'mine',
+    'b.MAGNET': `${magnet('a')}\r\n${magnet('b')}\r\n`,
+    'c.magnet': `junk\n${magnet('c')}`,
+  }
+  for (const [name, content] of Object.entries(files)) await writeFile(join(watchDir, name), content)
+  const { link, stop } = await agent(home, { watchDir })
+  for (const name of ['a', 'b', 'c']) await until(link, (row) => row.name === name)
+  await stop()
+  const names = ['0.torrent', 'a.torrent.2.added', 'a.torrent.added', 'b.MAGNET.added', 'c.magnet']
+  assert.deepEqual((await readdir(watchDir)).sort(), names)
+  assert.equal(await readFile(join(watchDir, 'a.torrent.added'), 'utf8'), 'mine')
+  assert.deepEqual(await readFile(join(watchDir, 'a.torrent.2.added')), torrent)
+})

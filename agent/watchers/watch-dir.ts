@@ -1,0 +1,121 @@
+// The watch directory: .torrent and .magnet files are added as they appear. A file that was added is renamed
+// to NAME.added, so that the next start does not add it again. A file that fails is retried when it changes.
+
+import type { Stats } from 'node:fs'
+import { readdir, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { Logger } from '@skep/cli/log.ts'
+import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
+import { splitLinks } from '@skep/wire/bittorrent/source-list.ts'
+import { makeFolder } from '../storage/fs/state-files.ts'
+import { readLink, readTorrent, type TorrentSource } from '../session/sources.ts'
+
+/** Polling interval in milliseconds. Polling also works on file systems without change notifications. */
+const POLL_INTERVAL_MS = 1000
+const MAX_ADDED_NAMES = 10_000
+
+export type WatchOptions = {
+  readonly folder: string
+  /** Rejects with the reason why the torrent cannot be added. */
+  readonly add: (found: TorrentSource) => Promise<unknown>
+  readonly log: Logger
+}
+
+/** Starts watching and returns a function that stops it. Rejects if the directory cannot be created. */
+export async function watchFolder({ folder, add, log }: WatchOptions): Promise<() => Promise<void>> {
+  await makeFolder(folder)
+  /** Files that are still there: their version at the last scan, and whether that version is dealt with. */
+  const seen = new Map<string, { readonly version: string; readonly done: boolean }>()
+
+  const processFile = async (name: string): Promise<void> => {
+    const path = join(folder, name)
+    const stats = await stat(path)
+    const version = versionOf(stats)
+    const before = seen.get(name)
+    const stable = before?.version === version
+    if (!stats.isFile() || (stable && before.done)) return
+    seen.set(name, { version, done: stable })
+    const isMagnet = /\.magnet$/i.test(name)
+    // A half-written link can be valid, unlike a half-written .torrent file.
+    if (isMagnet && !stable) return
+    try {
+      if (stats.size > METAINFO_LIMITS.bytes)
+        throw new Error(`it is larger than ${METAINFO_LIMITS.bytes} bytes`)
+      const bytes = await readFile(path)
+      await (isMagnet ? addLinks(String(bytes), add) : add(readTorrent(bytes)))
+    } catch (error) {
+      // Reported only once the file has stopped changing: it may still be written.
+      if (stable)
+        log.warn({ path, why: (error as Error).message }, 'cannot add a file from the watch directory')
+      return
+    }
+    log.info({ path }, 'added from the watch directory')
+    seen.set(name, { version, done: true })
+    if (versionOf(await stat(path)) !== version) return
+    await markAdded(path).then(
+      () => seen.delete(name),
+      (error: Error) =>
+        log.warn(
+          { path, why: error.message },
+          'cannot rename the file; it may be added again at the next start',
+        ),
+    )
+  }
+
+  const scan = async (): Promise<void> => {
+    const names = new Set((await readdir(folder)).filter((name) => /\.(torrent|magnet)$/i.test(name)))
+    for (const name of seen.keys()) if (!names.has(name)) seen.delete(name)
+    // A file that has vanished, or a dangling link, must not hold up the others.
+    for (const name of names) await processFile(name).catch(() => {})
+  }
+
+  let scanning = Promise.resolve()
+  let busy = false
+  const timer = setInterval(() => {
+    if (busy) return
+    busy = true
+    scanning = scan()
+      // The directory may be temporarily missing, as with a disconnected disk. Retry at the next scan.
+      .catch(() => {})
+      .finally(() => {
+        busy = false
+      })
+  }, POLL_INTERVAL_MS)
+  return async () => {
+    clearInterval(timer)
+    await scanning
+  }
+}
+
+const versionOf = ({ size, mtimeMs }: Stats): string => `${size} ${mtimeMs}`
+
+/** Adds every valid link of a .magnet file, then rejects with the first failure, if there was one. */
+async function addLinks(text: string, add: WatchOptions['add']): Promise<void> {
+  const links = splitLinks(text)
+  let failure = links.length === 0 ? 'it contains no magnet link' : null
+  for (const [i, link] of links.entries())
+    try {
+      await add(readLink(link))
+    } catch (error) {
+      failure ??= `link ${i + 1}: ${(error as Error).message}`
+    }
+  if (failure !== null) throw new Error(failure)
+}
+
+/** Renames `path` to `path.added`, or to `path.2.added` and so on. Never replaces an existing file. */
+async function markAdded(path: string): Promise<void> {
+  for (let number = 1; ; number++) {
+    const target = number === 1 ? `${path}.added` : `${path}.${number}.added`
+    try {
+      // `rename` replaces its target, so the name is first reserved with an empty file.
+      await writeFile(target, '', { flag: 'wx' })
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code === 'EEXIST' && number < MAX_ADDED_NAMES) continue
+      throw error
+    }
+    return await rename(path, target).catch(async (error: Error) => {
+      await rm(target)
+      throw error
+    })
+  }
+}

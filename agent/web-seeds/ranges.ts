@@ -1,0 +1,44 @@
+// Maps a byte range of a torrent to ranges of its files, and files to the URLs of a web seed (BEP 19).
+
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+
+/** `lengthBytes` of a file from `fromBytes` on. `atBytes` is their offset in the range that was mapped. */
+export type Stretch = {
+  readonly file: number
+  readonly fromBytes: number
+  readonly lengthBytes: number
+  readonly atBytes: number
+}
+
+/** The parts of files in a range of the torrent, in order. Padding, which is all zeros, is left out. */
+export function* stretchesOf(
+  { files }: Contents,
+  offsetBytes: number,
+  lengthBytes: number,
+): Iterable<Stretch> {
+  const end = offsetBytes + lengthBytes
+  // Binary search for the last file that starts at or before the range.
+  let [low, high] = [0, files.length - 1]
+  while (low < high) {
+    const middle = Math.ceil((low + high) / 2)
+    if (files[middle]!.offsetBytes <= offsetBytes) low = middle
+    else high = middle - 1
+  }
+  for (let file = low; file < files.length && files[file]!.offsetBytes < end; file++) {
+    const { offsetBytes: start, lengthBytes: size, padding } = files[file]!
+    const from = Math.max(offsetBytes, start)
+    const length = Math.min(end, start + size) - from
+    if (length > 0 && !padding)
+      yield { file, fromBytes: from - start, lengthBytes: length, atBytes: from - offsetBytes }
+  }
+}
+
+/**
+ * Returns a file's URL on a web seed. For a multi-file torrent, the torrent name and the file's path are
+ * appended to `base`. For a single file, `base` is the file's URL, or its directory if it ends with `/`.
+ */
+export function urlOf(base: string, { folder, name, files }: Contents, file: number): string {
+  if (!folder) return base.endsWith('/') ? base + encodeURIComponent(name) : base
+  const path = [name, ...files[file]!.path].map(encodeURIComponent).join('/')
+  return base.endsWith('/') ? base + path : `${base}/${path}`
+}

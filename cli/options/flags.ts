@@ -1,0 +1,114 @@
+// Creates command-line flags from an option table and collects their values. layers.ts validates and merges
+// them.
+
+import { readFileSync } from 'node:fs'
+import { addFlagAliases, flagWarnings } from './aliases.ts'
+import { addHelpAll, type Command, Flag, UsageError } from '../command.ts'
+import { describeFileError } from '../errors.ts'
+import { CONFIG_FILE_BYTES, type Layered, layer, type NamedText, type Sources } from './layers.ts'
+import { defaultText, printConfig } from './manual.ts'
+import { type Key, keysOf, type OptionTable, optionOf, variableOf } from './options.ts'
+
+/** Adds the flags for `keys` and `--config`. Also adds `--print-config` if `keys` covers all options. */
+export function addFlags<C>(
+  command: Command,
+  table: OptionTable<C>,
+  keys: readonly Key<C>[] = keysOf(table),
+): Command {
+  const isWhole = keys.length === keysOf(table).length
+  const advanced: Flag[] = []
+  for (const [group, title] of Object.entries(table.groups))
+    for (const key of keys) {
+      const { flag, type, sentence, group: own } = optionOf(table, key)
+      if (own !== group) continue
+      const value = type.bare ? `[${type.placeholder}]` : `<${type.placeholder}>`
+      const option = new Flag(
+        `--${flag} ${value}`,
+        `${sentence} ${limitsOf(type.limits)} Default: ${defaultText(table, key)}.`,
+      )
+      if (type.list)
+        option.argParser((raw: string, before: readonly string[] | undefined) => [...(before ?? []), raw])
+      command.addOption(option.helpGroup(`${title}:`))
+      if (isWhole && table.common?.includes(key) === false) advanced.push(option)
+      if (type.bare) command.addOption(new Flag(`--no-${flag}`).hideHelp())
+    }
+  command.addOption(
+    new Flag(
+      '--config <file>',
+      `Read options from a YAML or JSON file; its keys are the flag names. [${variableOf(table, 'config')}]`,
+    ).helpGroup('Configuration:'),
+  )
+  if (isWhole)
+    command.addOption(
+      new Flag('--print-config', 'Print all options with their values and sources, and exit.').helpGroup(
+        'Configuration:',
+      ),
+    )
+  if (advanced.length > 0) addHelpAll(command, advanced)
+  return addFlagAliases(command, table.aliases ?? {})
+}
+
+const limitsOf = (limits: string): string => `${limits[0]!.toUpperCase()}${limits.slice(1)}.`
+
+export type Configured<C> = {
+  readonly config: C
+  readonly sources: Sources<C>
+  readonly file: string | null
+  /** One message for each deprecated flag, variable, key or value. The caller logs or prints them. */
+  readonly warnings: readonly string[]
+  /** The text to print if `--print-config` was given, otherwise null. */
+  readonly print: string | null
+  /** Recomputes the configuration with the given runtime overrides on top. */
+  readonly below: (changed: NamedText) => Layered<C>
+}
+
+/**
+ * Returns the configuration of a parsed command. Throws `UsageError` listing all errors. `overridesOf` loads
+ * the runtime overrides, and gets the base configuration because an option may determine their location.
+ */
+export function configOf<C>(
+  command: Command,
+  table: OptionTable<C>,
+  environment: NodeJS.ProcessEnv,
+  overridesOf: (config: C) => NamedText | null = () => null,
+): Configured<C> {
+  const flags = new Map<Key<C>, unknown>()
+  for (const key of keysOf(table)) {
+    const attribute = attributeOf(optionOf(table, key).flag)
+    if (command.getOptionValueSource(attribute) === 'cli') flags.set(key, command.getOptionValue(attribute))
+  }
+  const path =
+    (command.getOptionValue('config') as string | undefined) ?? environment[variableOf(table, 'config')]
+  const file =
+    path === undefined || path === '' ? null : { path, text: readConfigFile(path, `--config ${path}`) }
+  const below = (changed: NamedText | null): Layered<C> => layer(table, { flags, environment, file, changed })
+  const { config, sources, warnings } = unwrapOrThrow(below(overridesOf(unwrapOrThrow(below(null)).config)))
+  const wanted = command.getOptionValue('printConfig') === true
+  return {
+    config,
+    sources,
+    file: file?.path ?? null,
+    warnings: [...flagWarnings(command), ...warnings],
+    print: wanted ? printConfig(table, config, sources, file?.path ?? null) : null,
+    below,
+  }
+}
+
+function unwrapOrThrow<C>(layered: Layered<C>): Extract<Layered<C>, { ok: true }> {
+  if (layered.ok) return layered
+  throw new UsageError(layered.faults.join('\n'))
+}
+
+const attributeOf = (flag: string): string =>
+  flag.replaceAll(/-(\w)/g, (_, letter: string) => letter.toUpperCase())
+
+/** Reads a configuration file. `name` is used in error messages. Throws `UsageError`. */
+export function readConfigFile(path: string, name = path): string {
+  try {
+    const text = readFileSync(path, 'utf8')
+    if (text.length > CONFIG_FILE_BYTES) throw new Error(`it has more than ${CONFIG_FILE_BYTES} bytes`)
+    return text
+  } catch (cause) {
+    throw new UsageError(`${name}: ${describeFileError(cause)}`, { cause })
+  }
+}

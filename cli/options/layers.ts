@@ -1,0 +1,176 @@
+// Merges option sources and records which one set each value. From highest precedence: runtime overrides,
+// flags, environment variables, the file and defaults. Rejects unknown names, with a suggestion, and invalid
+// values. All errors are reported together.
+
+import * as v from 'valibot'
+import { parse } from 'yaml'
+import { currentName, deprecation } from './aliases.ts'
+import { suggestion } from '../suggest.ts'
+import { type Key, keysOf, type OptionTable, optionOf, variableOf } from './options.ts'
+
+export type Source = 'page' | 'flag' | 'environment' | 'file' | 'default'
+
+export type Given<C> = {
+  /** Flag values by key, as parsed by commander. */
+  readonly flags: ReadonlyMap<Key<C>, unknown>
+  readonly environment: Readonly<Record<string, string | undefined>>
+  /** Path and contents of the configuration file, or null if there is none. */
+  readonly file: NamedText | null
+  /** Runtime overrides from the web UI or the API, in the same format as the file. */
+  readonly changed?: NamedText | null
+}
+
+export type NamedText = { readonly path: string; readonly text: string }
+
+export type Sources<C> = ReadonlyMap<Key<C>, Source>
+
+export type Layered<C> =
+  | {
+      readonly ok: true
+      readonly config: C
+      readonly sources: Sources<C>
+      /** One message for each deprecated variable, key or value. */
+      readonly warnings: readonly string[]
+    }
+  | { readonly ok: false; readonly faults: readonly string[] }
+
+/** Maximum size of a configuration file, in bytes. */
+export const CONFIG_FILE_BYTES = 1024 * 1024
+
+export function layer<C>(table: OptionTable<C>, given: Given<C>): Layered<C> {
+  const faults: string[] = []
+  const warnings: string[] = []
+  const values = new Map<Key<C>, unknown>()
+  const sources = new Map<Key<C>, Source>()
+  const set = (key: Key<C>, raw: unknown, source: Source, label: string): void => {
+    const { flag, type } = optionOf(table, key)
+    const value = typeof raw === 'string' ? currentName(table.aliases?.values?.[flag], raw) : raw
+    if (!Object.is(value, raw)) warnings.push(`${label}: ${deprecation(`the value ${raw}`, String(value))}`)
+    const read = v.safeParse(type.schema, value)
+    if (!read.success) faults.push(`${label} is ${JSON.stringify(raw)}: it must be ${type.limits}`)
+    else {
+      values.set(key, read.output)
+      sources.set(key, source)
+    }
+  }
+  for (const key of keysOf(table)) {
+    values.set(key, optionOf(table, key).default)
+    sources.set(key, 'default')
+  }
+  if (given.file !== null)
+    for (const [key, raw] of fileKeys(table, given.file.path, given.file.text, faults, warnings))
+      set(key, raw, 'file', `${given.file.path}: ${optionOf(table, key).flag}`)
+  for (const [key, raw] of variables(table, given.environment, faults, warnings))
+    set(key, raw, 'environment', variableOf(table, optionOf(table, key).flag))
+  for (const [key, raw] of given.flags) set(key, raw, 'flag', `--${optionOf(table, key).flag}`)
+  if (given.changed)
+    for (const [key, raw] of fileKeys(table, given.changed.path, given.changed.text, faults, warnings))
+      set(key, raw, 'page', `${given.changed.path}: ${optionOf(table, key).flag}`)
+  const merged = Object.fromEntries(values) as C
+  const config = table.derive(merged, (key) => sources.get(key) === 'default')
+  if (faults.length === 0) {
+    const conflict = table.fault(config)
+    if (conflict !== null) faults.push(conflict)
+  }
+  return faults.length > 0 ? { ok: false, faults } : { ok: true, config, sources, warnings }
+}
+
+/** Parses one option value. Returns undefined if it is invalid. */
+export function optionValue<C>(table: OptionTable<C>, key: Key<C>, raw: string): unknown {
+  const read = v.safeParse(optionOf(table, key).type.schema, raw)
+  return read.success ? read.output : undefined
+}
+
+function fileKeys<C>(
+  table: OptionTable<C>,
+  path: string,
+  text: string,
+  faults: string[],
+  warnings: string[],
+): [Key<C>, unknown][] {
+  if (Buffer.byteLength(text) > CONFIG_FILE_BYTES) {
+    faults.push(`${path} has more than ${CONFIG_FILE_BYTES} bytes`)
+    return []
+  }
+  let document: unknown
+  try {
+    document = parse(text, { maxAliasCount: 0 })
+  } catch (cause) {
+    faults.push(`${path}: ${cause instanceof Error ? cause.message.trim() : String(cause)}`)
+    return []
+  }
+  if (document === null || document === undefined) return []
+  if (typeof document !== 'object' || Array.isArray(document)) {
+    faults.push(`${path} must hold keys and values, such as "udp-port: 6969"`)
+    return []
+  }
+  const entries = entriesOf(table, path, document, faults)
+  const byFlag = new Map(keysOf(table).map((key) => [optionOf(table, key).flag, key]))
+  const found: [Key<C>, unknown][] = []
+  for (const [name, raw] of entries) {
+    const current = currentName(table.aliases?.options, name)
+    if (current !== name) warnings.push(`${path}: ${deprecation(name, current)}`)
+    // If the file has both names, the current one wins.
+    if (current !== name && entries.some(([other, value]) => other === current && value !== null)) continue
+    const key = byFlag.get(current)
+    if (key === undefined) faults.push(`${path}: unknown key ${name}${suggestion(name, [...byFlag.keys()])}`)
+    // Ignore a key without a value, which templates often produce.
+    else if (raw !== null) found.push([key, raw])
+  }
+  return found
+}
+
+/**
+ * Returns this program's entries: those in its own section, or all top-level entries except other programs'
+ * sections.
+ */
+function entriesOf<C>(
+  { section, otherSections = [] }: OptionTable<C>,
+  path: string,
+  document: object,
+  faults: string[],
+): readonly (readonly [string, unknown])[] {
+  if (section === undefined) return Object.entries(document).filter(([name]) => !otherSections.includes(name))
+  const own = (document as Record<string, unknown>)[section]
+  if (own === null) return []
+  if (typeof own === 'object' && !Array.isArray(own)) return Object.entries(own)
+  faults.push(`${path} must hold its options below "${section}:", such as "${section}: { data-dir: ./data }"`)
+  return []
+}
+
+function variables<C>(
+  table: OptionTable<C>,
+  environment: Given<C>['environment'],
+  faults: string[],
+  warnings: string[],
+): [Key<C>, unknown][] {
+  const byVariable = new Map(keysOf(table).map((key) => [variableOf(table, optionOf(table, key).flag), key]))
+  const known = [...byVariable.keys(), ...table.otherVariables]
+  const others = (table.otherSections ?? []).map((section) => `${variableOf(table, section)}_`)
+  const renames = Object.fromEntries(
+    Object.entries(table.aliases?.options ?? {}).map((names) => names.map((flag) => variableOf(table, flag))),
+  )
+  const found: [Key<C>, unknown][] = []
+  for (const [name, raw] of Object.entries(environment)) {
+    if (!name.startsWith(`${table.prefix}_`) || raw === undefined || isServiceLink(name, raw)) continue
+    const current = currentName(renames, name)
+    if (current !== name) warnings.push(deprecation(name, current))
+    // If both variables are set, the current one wins.
+    if (current !== name && environment[current] !== undefined) continue
+    const key = byVariable.get(current)
+    if (key !== undefined) found.push([key, raw])
+    else if (others.some((prefix) => name.startsWith(prefix))) continue
+    else if (!table.otherVariables.includes(name))
+      faults.push(`unknown variable ${name}${suggestion(name, known)}`)
+  }
+  return found
+}
+
+/**
+ * True for a Kubernetes service link variable. A Service named `skep-udp` sets
+ * `SKEP_UDP_PORT=udp://10.0.0.1:6969` in every pod of the namespace, which looks like one of our options.
+ */
+function isServiceLink(name: string, value: string): boolean {
+  if (/_SERVICE_(HOST|PORT(_\w+)?)$|_PORT_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?$/.test(name)) return true
+  return name.endsWith('_PORT') && /^(tcp|udp|sctp):\/\//.test(value)
+}

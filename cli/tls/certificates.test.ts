@@ -1,0 +1,159 @@
+// Tests certificate reloading with real files and TLS handshakes.
+
+import assert from 'node:assert/strict'
+import { X509Certificate } from 'node:crypto'
+import { once } from 'node:events'
+import { mkdtempSync, rmSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs'
+import type { AddressInfo } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { connect, createServer, type PeerCertificate } from 'node:tls'
+import { CertificateAuthority, createCertificateAuthority, type KeyPair } from './certificate-authority.ts'
+import { type CertificateError, openCertificate, type WatchedCertificate } from './certificates.ts'
+
+const DAY_MS = 86_400_000
+const ca = createCertificateAuthority('Test authority', 30)
+const one = ca.issue({ names: ['one.example', '127.0.0.1', '::1', '2001:db8::a:0:1'], days: 30 })
+const two = ca.issue({ names: ['two.example'], days: 90 })
+const expired = ca.issue({ names: ['old.example'], days: 1, from: Date.now() - 2 * DAY_MS })
+const early = ca.issue({ names: ['early.example'], days: 1, from: Date.now() + DAY_MS })
+
+/** Creates a temporary directory. Files are backdated so that the reader does not wait for them to settle. */
+function folderOf(t: TestContext): { put: (name: string, text: string) => string; folder: string } {
+  const folder = mkdtempSync(join(tmpdir(), 'skep-certificates-'))
+  t.after(() => rmSync(folder, { recursive: true }))
+  return {
+    folder,
+    put(name, text) {
+      const path = join(folder, name)
+      writeFileSync(path, text)
+      utimesSync(path, 1000, 1000)
+      return path
+    },
+  }
+}
+
+/** Opens a watched certificate. The returned `put` replaces files, reloads and returns the error message. */
+async function watched(
+  t: TestContext,
+  pair: KeyPair,
+): Promise<{
+  certificate: WatchedCertificate
+  put: (pair: Partial<KeyPair>) => Promise<string>
+}> {
+  const { put } = folderOf(t)
+  const files = { cert: put('tls.crt', pair.cert), key: put('tls.key', pair.key) }
+  const certificate = await openCertificate(files)
+  t.after(() => certificate.stop())
+  return {
+    certificate,
+    async put({ cert, key }) {
+      if (cert !== undefined) put('tls.crt', cert)
+      if (key !== undefined) put('tls.key', key)
+      await certificate.look()
+      return certificate.fault
+    },
+  }
+}
+
+/** Returns the certificate that a client trusting the CA receives for a server name. */
+async function seenBy(
+  t: TestContext,
+  certificate: WatchedCertificate,
+  servername: string,
+): Promise<PeerCertificate> {
+  const server = createServer({ SNICallback: (_, done) => done(null, certificate.context) }, (socket) =>
+    socket.on('error', () => {}).end(),
+  )
+  t.after(() => server.close())
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const client = connect({ port: (server.address() as AddressInfo).port, ca: ca.pair.cert, servername })
+  await once(client, 'secureConnect')
+  const seen = client.getPeerCertificate()
+  client.destroy()
+  return seen
+}
+
+test('serves a replaced certificate, which clients that trust the CA accept', async (t) => {
+  const { certificate, put } = await watched(t, one)
+  const applied: string[] = []
+  certificate.follow(({ names }) => applied.push(names))
+  assert.equal((await seenBy(t, certificate, 'one.example')).subject.CN, 'one.example')
+  assert.equal(await put(two), '')
+  assert.equal((await seenBy(t, certificate, 'two.example')).subject.CN, 'two.example')
+  assert.deepEqual(applied, ['DNS:two.example'])
+  assert.equal(Math.round((certificate.expiresAt - Date.now()) / DAY_MS), 90)
+  assert.deepEqual(certificate.warnings(), [])
+})
+
+test('keeps the previous certificate and reports why when the new files are invalid', async (t) => {
+  const { certificate, put } = await watched(t, one)
+  const cases: [Partial<KeyPair>, RegExp][] = [
+    [{ cert: two.cert }, /tls\.key is not that of the certificate .*tls\.crt/],
+    [{ cert: ca.pair.cert + one.cert }, /certificate of the key is number 2 in it, and must be the first/],
+    [{ cert: two.cert.slice(0, 300) }, /tls\.crt: its end is missing/],
+    [
+      { cert: `${one.cert}${ca.pair.cert.slice(0, 300)}` },
+      /tls\.crt, certificate 2 of 2: its end is missing/,
+    ],
+    [{ cert: '' }, /tls\.crt: there is no certificate in it/],
+    [{ cert: one.cert.replace(/\n.{9}/, '\nAAAAAAAAA') }, /tls\.crt: /],
+    [{ cert: one.cert, key: one.key.slice(0, 90) }, /tls\.key: there is no private key in it/],
+    [{ key: one.key.replaceAll('PRIVATE', 'ENCRYPTED PRIVATE') }, /needs a passphrase; .* openssl pkey -in/],
+    [expired, /tls\.crt: it expired on 20/],
+    [early, /tls\.crt: it is not valid before 20.*is the clock right/],
+  ]
+  for (const [pair, expected] of cases) {
+    assert.match(await put(pair), expected)
+    assert.match(certificate.warnings().join(), /the certificate that was read before stays in force/)
+    assert.equal(certificate.value.names.slice(0, 15), 'DNS:one.example')
+  }
+  assert.equal(await put(two), '')
+  assert.equal(certificate.value.names, 'DNS:two.example')
+})
+
+test('accepts a chain with a BOM, CRLF line ends and no newline between certificates', async (t) => {
+  const cert = `\ufeff${one.cert.trimEnd()}${ca.pair.cert}`.replaceAll('\n', '\r\n')
+  const { certificate } = await watched(t, { cert, key: one.key })
+  assert.equal((await seenBy(t, certificate, 'one.example')).subject.CN, 'one.example')
+})
+
+test('starts with an expired certificate and replaces it with the next one', async (t) => {
+  const { certificate, put } = await watched(t, expired)
+  assert.match(certificate.warnings().join(), /it expired on/)
+  assert.equal(await put(early), '')
+  assert.match(certificate.warnings().join(), /not valid before/)
+  assert.equal(await put(one), '')
+  assert.deepEqual(certificate.warnings(), [])
+  assert.equal(await put(ca.issue({ names: ['soon.example'], days: 10 })), '')
+  assert.match(certificate.warnings().join(), /tls\.crt: it expires in 9 days/)
+})
+
+test('fails at startup with an actionable error when the files are invalid', async (t) => {
+  const { put, folder } = folderOf(t)
+  const [cert, key] = [put('tls.crt', one.cert), put('tls.key', two.key)]
+  await assert.rejects(openCertificate({ cert, key }), (error: CertificateError) => {
+    assert.match(error.message, /is not that of the certificate/)
+    return error.exitCode === 64
+  })
+  await assert.rejects(openCertificate({ cert, key: join(folder, 'none') }), /none: the file is not there/)
+  symlinkSync('/dev/zero', join(folder, 'endless'))
+  await assert.rejects(openCertificate({ cert: join(folder, 'endless'), key }), /it is a device/)
+  put('tls.key', one.key)
+  await assert.rejects(openCertificate({ cert, key, ca: key }), /there is no certificate in it/)
+})
+
+test('issued certificates have the requested names, issuer and validity', () => {
+  const cert = new X509Certificate(one.cert)
+  assert.equal(
+    cert.subjectAltName,
+    'DNS:one.example, IP Address:127.0.0.1, IP Address:0:0:0:0:0:0:0:1, IP Address:2001:DB8:0:0:0:A:0:1',
+  )
+  assert.ok(cert.checkIssued(new X509Certificate(ca.pair.cert)) && !cert.ca)
+  assert.ok(cert.verify(new X509Certificate(ca.pair.cert).publicKey))
+  // RFC 5280, section 4.1.2.5: the time encoding changes in 2050.
+  const long = new X509Certificate(ca.issue({ names: ['x'], days: 10, from: Date.UTC(2049, 11, 30) }).cert)
+  assert.deepEqual([long.validFrom, long.validTo], ['Dec 30 00:00:00 2049 GMT', 'Jan  9 00:00:00 2050 GMT'])
+  assert.throws(() => new CertificateAuthority(one), /not that of an authority/)
+})

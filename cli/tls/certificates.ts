@@ -1,0 +1,258 @@
+// Loads a TLS certificate, its key and optional CAs, and reloads them together when the files change. The
+// previous certificate stays active if a file is incomplete, the key does not match, or the new certificate
+// is not currently valid while the previous one is.
+
+import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto'
+import { createSecureContext, type SecureContext } from 'node:tls'
+import { TEMPORARY, USAGE } from '../exit-codes.ts'
+import { SettledFile } from '../files/settled-file.ts'
+import { WatchedFile } from '../files/watched-file.ts'
+
+/** Paths of PEM files. */
+export type CertificateFiles = {
+  /** The leaf certificate, followed by any intermediates. */
+  readonly cert: string
+  readonly key: string
+  /** Trusted CAs. The default is the system's trust store. */
+  readonly ca?: string | undefined
+}
+
+export type Certificate = {
+  /** For `tls.connect`, `new TLSSocket` or an `SNICallback`. */
+  readonly context: SecureContext
+  /** For servers that do not accept a context. */
+  readonly pem: { readonly cert: string; readonly key: string; readonly ca?: string | undefined }
+  /** Subject alternative names in OpenSSL's format: `DNS:a.example, IP Address:10.0.0.1`. */
+  readonly names: string
+  /** Validity period in Unix milliseconds. */
+  readonly beginsAt: number
+  readonly expiresAt: number
+}
+
+/** The certificate files are unusable. The message gives the cause and the fix. */
+export class CertificateError extends Error {
+  readonly exitCode: number
+  /** `transient` is true if the problem may resolve itself. */
+  constructor(message: string, transient = false) {
+    super(message)
+    this.exitCode = transient ? TEMPORARY : USAGE
+  }
+}
+
+/** Maximum file size. A chain has only a few kilobytes. */
+const MAX_FILE_BYTES = 1024 * 1024
+/** Interval for checking validity and warnings, in milliseconds. */
+const CHECK_INTERVAL_MS = 1000
+const DAY_MS = 86_400_000
+/** Warn this many days before expiry. */
+const WARN_DAYS = 14
+
+const NEVER = new AbortController().signal
+
+export type CertificateOptions = {
+  /** Aborts the initial read. */
+  readonly signal?: AbortSignal
+  /**
+   * Called once per warning, after it has persisted briefly. The files are replaced one at a time, which
+   * causes transient errors.
+   */
+  readonly tell?: (warning: string) => void
+}
+
+/**
+ * Loads the files and starts watching them. An expired certificate is accepted if there is no other, because
+ * many clients do not check. Rejects with `CertificateError`.
+ */
+export async function openCertificate(
+  files: CertificateFiles,
+  { signal = NEVER, tell = () => {} }: CertificateOptions = {},
+): Promise<WatchedCertificate> {
+  const all = pathsOf(files).map((path) => ({ path, file: new SettledFile(path, MAX_FILE_BYTES) }))
+  for (let settled = false; ; settled = true) {
+    const texts: string[] = []
+    const stamps: string[] = []
+    for (const { path, file } of all) {
+      const read = await (settled ? file.text(signal) : file.now(signal))
+      if (read.kind === 'fault') throw new CertificateError(`TLS file ${path}: ${read.fault}`, read.passes)
+      if (read.kind !== 'text') throw new CertificateError('told to stop', true)
+      texts.push(read.text)
+      stamps.push(read.stamp)
+    }
+    try {
+      return new WatchedCertificate(files, certificateOf(files, texts), stamps, tell)
+    } catch (error) {
+      // The files may be in the middle of an update, so retry once after they have settled.
+      if (settled) throw error
+    }
+  }
+}
+
+const pathsOf = ({ cert, key, ca }: CertificateFiles): string[] => [
+  cert,
+  key,
+  ...(ca === undefined ? [] : [ca]),
+]
+
+export class WatchedCertificate {
+  readonly files: CertificateFiles
+  private readonly file: WatchedFile<Certificate>
+  private readonly timer: NodeJS.Timeout
+  private readonly listeners = new Set<(certificate: Certificate) => void>()
+  /** The active certificate. */
+  value: Certificate
+
+  constructor(
+    files: CertificateFiles,
+    value: Certificate,
+    stamps: readonly string[],
+    tell: (warning: string) => void,
+  ) {
+    this.files = files
+    this.value = value
+    const read = (...texts: string[]): Certificate => certificateOf(files, texts)
+    this.file = new WatchedFile({
+      ...{ what: 'TLS file', paths: pathsOf(files), mostBytes: MAX_FILE_BYTES, read, value, stamps },
+    })
+    this.file.follow(() => this.choose())
+    let before: readonly string[] = []
+    let reported: readonly string[] = []
+    this.timer = setInterval(() => {
+      // A certificate installed ahead of time becomes active when its validity begins.
+      this.choose()
+      const now = this.warnings()
+      const lasting = now.filter((warning) => before.includes(warning))
+      for (const warning of lasting) if (!reported.includes(warning)) tell(warning)
+      before = now
+      reported = lasting
+    }, CHECK_INTERVAL_MS)
+    this.timer.unref()
+  }
+
+  get context(): SecureContext {
+    return this.value.context
+  }
+
+  get pem(): Certificate['pem'] {
+    return this.value.pem
+  }
+
+  /** Expiry in Unix milliseconds. */
+  get expiresAt(): number {
+    return this.value.expiresAt
+  }
+
+  /** The reason why the current files are not active, or empty if they are. */
+  get fault(): string {
+    const found = this.file.value
+    return (
+      this.file.fault ||
+      (found === this.value ? '' : `TLS certificate ${this.files.cert}: ${validityError(found)}`)
+    )
+  }
+
+  /** Calls the listener for each certificate that becomes active from now on. */
+  follow(listener: (certificate: Certificate) => void): void {
+    this.listeners.add(listener)
+  }
+
+  /** Returns warnings for the operator, or an empty list. */
+  warnings(): string[] {
+    const { fault, value, files } = this
+    const warnings = fault === '' ? [] : [`${fault}; the certificate that was read before stays in force`]
+    const days = (value.expiresAt - Date.now()) / DAY_MS
+    if (days < WARN_DAYS)
+      warnings.push(`TLS certificate ${files.cert}: ${validityError(value) || expiryMessage(days)}`)
+    return warnings
+  }
+
+  /** Checks the files now. Resolves when any change has been processed. */
+  look(): Promise<void> {
+    return this.file.look()
+  }
+
+  stop(): void {
+    clearInterval(this.timer)
+    this.file.stop()
+  }
+
+  private choose(): void {
+    const found = this.file.value
+    if (found === this.value || (validityError(found) !== '' && validityError(this.value) === '')) return
+    this.value = found
+    for (const listener of this.listeners) listener(found)
+  }
+}
+
+const expiryMessage = (days: number): string =>
+  `it expires in ${days < 2 ? `${Math.floor(days * 24)} hours` : `${Math.floor(days)} days`}`
+
+/** Returns why the certificate is not valid now, or an empty string if it is. */
+function validityError({ beginsAt, expiresAt }: Certificate): string {
+  const now = Date.now()
+  if (now >= expiresAt) return `it expired on ${new Date(expiresAt).toISOString()}`
+  return now < beginsAt
+    ? `it is not valid before ${new Date(beginsAt).toISOString()}; is the clock right?`
+    : ''
+}
+
+/** Builds a certificate from file contents in the order of `pathsOf`. Throws `CertificateError`. */
+function certificateOf(files: CertificateFiles, [cert = '', key = '', ca]: readonly string[]): Certificate {
+  const chain = certificatesOf(files.cert, cert)
+  const leaf = chain[0]!
+  const own = keyOf(files.key, key)
+  if (!leaf.checkPrivateKey(own)) {
+    const position = chain.findIndex((each) => each.checkPrivateKey(own)) + 1
+    throw new CertificateError(
+      position === 0
+        ? `TLS key ${files.key} is not that of the certificate ${files.cert}`
+        : `TLS file ${files.cert}: the certificate of the key is number ${position} in it, and must be the first`,
+    )
+  }
+  // Re-encode the chain, because OpenSSL rejects certificates joined without a newline.
+  const pem = { cert: chain.join(''), key, ca: ca && certificatesOf(files.ca!, ca).join('') }
+  try {
+    return {
+      context: createSecureContext({ ...pem, minVersion: 'TLSv1.2' }),
+      pem,
+      names: leaf.subjectAltName ?? '',
+      beginsAt: leaf.validFromDate.getTime(),
+      expiresAt: leaf.validToDate.getTime(),
+    }
+  } catch (error) {
+    throw new CertificateError(`TLS certificate ${files.cert}: ${(error as Error).message}`)
+  }
+}
+
+const BEGIN = '-----BEGIN CERTIFICATE-----'
+const END = '-----END CERTIFICATE-----'
+
+/**
+ * Parses all certificates in a PEM text, in order. `path` is used in error messages. Throws
+ * `CertificateError`.
+ */
+export function certificatesOf(path: string, text: string): X509Certificate[] {
+  const pieces = text.split(BEGIN).slice(1)
+  if (pieces.length === 0)
+    throw new CertificateError(`TLS file ${path}: there is no certificate in it (PEM: ${BEGIN})`)
+  return pieces.map((piece, i) => {
+    try {
+      if (!piece.includes(END)) throw new Error('its end is missing')
+      return new X509Certificate(`${BEGIN}${piece.slice(0, piece.indexOf(END))}${END}`)
+    } catch (error) {
+      const which = pieces.length === 1 ? '' : `, certificate ${i + 1} of ${pieces.length}`
+      throw new CertificateError(`TLS file ${path}${which}: ${(error as Error).message}`)
+    }
+  })
+}
+
+function keyOf(path: string, text: string): KeyObject {
+  if (text.includes('ENCRYPTED'))
+    throw new CertificateError(
+      `TLS key ${path} needs a passphrase; write one without: openssl pkey -in ${path} -out plain.key`,
+    )
+  try {
+    return createPrivateKey(text)
+  } catch {
+    throw new CertificateError(`TLS key ${path}: there is no private key in it (PEM), or only a part of one`)
+  }
+}

@@ -1,0 +1,40 @@
+// A button that asks for confirmation before an irreversible action.
+
+import type { ComponentChildren } from 'preact'
+import { useRef } from 'preact/hooks'
+import { Icon, type IconName } from '../components/icon.tsx'
+import { messages } from '../state/preferences.ts'
+
+type Props = {
+  readonly icon: IconName
+  readonly name: string
+  readonly question: string
+  readonly text: string
+  /** Extra controls shown in the dialog. */
+  readonly children?: ComponentChildren
+  readonly act: () => void
+}
+
+export function ConfirmButton({ icon, name, question, text, children, act }: Props) {
+  const dialog = useRef<HTMLDialogElement>(null)
+  return (
+    <>
+      <button type="button" onClick={() => dialog.current?.showModal()}>
+        <Icon name={icon} /> {name}
+      </button>
+      <dialog ref={dialog} aria-label={question}>
+        <form method="dialog">
+          <h2>{question}</h2>
+          <p>{text}</p>
+          {children}
+          <div class="actions">
+            <button type="submit">{messages.value.cancel}</button>
+            <button type="submit" class="danger" onClick={act}>
+              {name}
+            </button>
+          </div>
+        </form>
+      </dialog>
+    </>
+  )
+}

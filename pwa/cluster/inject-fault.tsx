@@ -1,0 +1,59 @@
+// A dialog for injecting a fault to demonstrate failover. The fault expires by itself even if the browser is
+// closed.
+
+import { useState } from 'preact/hooks'
+import { duration } from '../model/format.ts'
+import { call, reportOutcome } from './state/api.ts'
+import { clusterMessages } from './state/language.ts'
+import { ConfirmButton } from './confirm-button.tsx'
+import { instances } from './state/watch.ts'
+
+/**
+ * `InjectFault` parameters. Those with `own` affect the replica itself, and the others affect its links to
+ * all other replicas.
+ */
+const FAULTS = {
+  pause: { own: 'OWN_FAULT_PAUSE' },
+  slowDisk: { own: 'OWN_FAULT_SLOW_DISK', delayMs: 500 },
+  cut: { cut: 'CUT_BOTH' },
+  slow: { delayMs: 500 },
+  lossy: { loss: 0.33 },
+} as const
+type Fault = keyof typeof FAULTS
+const KINDS = Object.keys(FAULTS) as Fault[]
+const SECONDS = [10, 30, 60, 300] as const
+
+export function InjectFault({ name }: { name: string }) {
+  const [kind, setKind] = useState<Fault>('cut')
+  const [seconds, setSeconds] = useState(30)
+  const w = clusterMessages.value
+  const act = (): void => {
+    const fault = { ...FAULTS[kind], durationMs: seconds * 1000 }
+    const others = instances.value.filter((each) => each.name !== name)
+    const all =
+      'own' in fault
+        ? [call('InjectFault', fault, name)]
+        : others.map((each) => call('InjectFault', { ...fault, member: each.name }, name))
+    reportOutcome(Promise.all(all), w.failed(name))
+  }
+  return (
+    <ConfirmButton icon="trouble" name={w.fail} question={w.failQuestion(name)} text={w.failText} act={act}>
+      {KINDS.map((each) => (
+        <label key={each} class="switch">
+          <input type="radio" name="fault" checked={each === kind} onChange={() => setKind(each)} />
+          {w.faults[each]}
+        </label>
+      ))}
+      <label class="field">
+        {w.heals}
+        <select value={seconds} onChange={({ currentTarget }) => setSeconds(Number(currentTarget.value))}>
+          {SECONDS.map((each) => (
+            <option key={each} value={each}>
+              {duration(each)}
+            </option>
+          ))}
+        </select>
+      </label>
+    </ConfirmButton>
+  )
+}

@@ -1,0 +1,44 @@
+// Shows the cluster screen, or a sign-in form if there is no valid cluster token.
+
+import { useState } from 'preact/hooks'
+import { messages } from '../state/preferences.ts'
+import { paired } from '../state/store.ts'
+import { enterCluster } from './entry.ts'
+import { clusterMessages } from './state/language.ts'
+import { Cluster } from './screen.tsx'
+import { tokenRejected } from './state/watch.ts'
+
+export function ClusterSignIn() {
+  const [token, setToken] = useState('')
+  const w = clusterMessages.value
+  if (paired.value !== null && !tokenRejected.value) return <Cluster />
+  const submit = (event: Event): void => {
+    event.preventDefault()
+    tokenRejected.value = false
+    void enterCluster(token.trim())
+  }
+  return (
+    <form class="add" aria-labelledby="title" onSubmit={submit}>
+      <h1 id="title">{messages.value.cluster}</h1>
+      <p>{w.tokenText}</p>
+      <label>
+        {w.token}
+        <input
+          value={token}
+          required
+          autocomplete="off"
+          autocapitalize="off"
+          spellcheck={false}
+          aria-describedby="problem"
+          onInput={({ currentTarget }) => setToken(currentTarget.value)}
+        />
+      </label>
+      <p id="problem" class="problem" role="alert">
+        {tokenRejected.value ? w.wrongToken : ''}
+      </p>
+      <button type="submit" class="main">
+        {messages.value.connect}
+      </button>
+    </form>
+  )
+}

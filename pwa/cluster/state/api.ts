@@ -1,0 +1,165 @@
+// The web UI's client for the cluster's Connect API. Calls go to the UI's own origin, which forwards them to
+// the target replica.
+
+import { MEMBER_HEADER } from '@skep/wire/tracker/relay-headers.ts'
+import type { ClusterEvent } from '../../model/elections.ts'
+import { showToast } from '../../state/toast.ts'
+import { paired } from '../../state/store.ts'
+import { clusterMessages } from './language.ts'
+
+/** Default call timeout in milliseconds. */
+export const CALL_TIMEOUT_MS = 3000
+/** Timeout for listing swarms, in milliseconds. The first listing after startup can be slow. */
+const LIST_TIMEOUT_MS = 15_000
+const CLUSTER = '/skep.cluster.v1.Cluster/'
+const LIST = '/skep.tracker.v1.Tracker/ListSwarms'
+const WATCH = '/skep.tracker.v1.Tracker/WatchSwarms'
+
+/** A failed call. `code` is a Connect error code such as `permission_denied`. */
+export class CallError extends Error {
+  readonly code: string
+
+  constructor(code: string, message: string) {
+    super(message)
+    this.code = code
+  }
+}
+
+async function post(
+  path: string,
+  type: string,
+  body: BodyInit,
+  member: string,
+  signal: AbortSignal = AbortSignal.timeout(CALL_TIMEOUT_MS),
+): Promise<Response> {
+  const response = await fetch(path, {
+    method: 'POST',
+    headers: {
+      ...{ authorization: `Bearer ${paired.value?.token ?? ''}`, 'content-type': type },
+      ...(member === '' ? {} : { [MEMBER_HEADER]: member }),
+    },
+    body,
+    signal,
+  }).catch(() => {
+    throw new CallError('unavailable', clusterMessages.value.silent)
+  })
+  if (response.ok) return response
+  const { code = 'unknown', message = response.statusText } = (await response.json().catch(() => ({}))) as {
+    code?: string
+    message?: string
+  }
+  throw new CallError(code, message)
+}
+
+/**
+ * Calls a method of the Cluster service. `member` names the target replica, and empty means any. Rejects with
+ * `CallError`, or with the error from reading the response.
+ */
+export async function call<T>(
+  method: string,
+  request: object = {},
+  member = '',
+  timeoutMs = CALL_TIMEOUT_MS,
+): Promise<T> {
+  const body = JSON.stringify(request)
+  const signal = AbortSignal.timeout(timeoutMs)
+  return (await (await post(CLUSTER + method, 'application/json', body, member, signal)).json()) as T
+}
+
+/** Shows `text` when the promise resolves, or the error message when it rejects. */
+export const reportOutcome = (action: Promise<unknown>, text: string): void =>
+  void action.then(
+    () => showToast({ text }),
+    (error: Error) => showToast({ text: error.message }),
+  )
+
+export type ListedSwarms = {
+  readonly swarms: readonly {
+    /** Base64. */
+    readonly infoHash: string
+    readonly seeders: number
+    readonly leechers: number
+    readonly completed: number
+    readonly publication?: { readonly name: string; readonly sizeBytes: string }
+  }[]
+  /** Empty on the last page. */
+  readonly nextPageToken: string
+  /** Total across all pages. */
+  readonly totalCount: number
+}
+
+export const listSwarms = async (request: object): Promise<ListedSwarms> =>
+  (await (
+    await post(LIST, 'application/json', JSON.stringify(request), '', AbortSignal.timeout(LIST_TIMEOUT_MS))
+  ).json()) as ListedSwarms
+
+/** Returns a member's events after sequence number `since`, oldest first. */
+export async function eventsSince(since: number, member: string): Promise<ClusterEvent[]> {
+  const events: ClusterEvent[] = []
+  const payload = { since: String(since) }
+  const signal = AbortSignal.timeout(CALL_TIMEOUT_MS)
+  for await (const event of stream<ClusterEvent>(`${CLUSTER}Events`, payload, member, signal))
+    events.push(event)
+  return events
+}
+
+export type WatchedSwarm = {
+  readonly swarms: ListedSwarms['swarms']
+  readonly gone: readonly string[]
+  readonly peers: readonly { readonly peers: readonly SwarmPeer[]; readonly moreCount: number }[]
+}
+export type SwarmPeer = {
+  /** Base64. Empty if the cluster does not store peer IDs. */
+  readonly peerId: string
+  /** Empty for a WebTorrent peer. */
+  readonly address: string
+  readonly port: number
+  readonly seeder: boolean
+  readonly downloadedBytes: string
+  readonly leftBytes: string
+}
+
+/** Streams the swarm's current state and then its changes, until `signal` aborts. */
+export const watchSwarm = (request: object, signal: AbortSignal): AsyncGenerator<WatchedSwarm> =>
+  stream<WatchedSwarm>(WATCH, request, '', signal)
+
+/**
+ * Makes a server-streaming Connect call. Each message has a flags byte and a 4-byte length, and the last one
+ * carries the status.
+ */
+async function* stream<T>(
+  path: string,
+  request: object,
+  member: string,
+  signal: AbortSignal,
+): AsyncGenerator<Awaited<T>> {
+  const payload = new TextEncoder().encode(JSON.stringify(request))
+  const body = new Uint8Array(5 + payload.length)
+  new DataView(body.buffer).setUint32(1, payload.length)
+  body.set(payload, 5)
+  const response = await post(path, 'application/connect+json', body, member, signal)
+  const reader = response.body!.getReader()
+  let bytes = new Uint8Array(0)
+  for (;;) {
+    const length = bytes.length < 5 ? 0 : new DataView(bytes.buffer, bytes.byteOffset).getUint32(1)
+    if (bytes.length >= 5 + length && bytes.length >= 5) {
+      const parsed: unknown = JSON.parse(new TextDecoder().decode(bytes.subarray(5, 5 + length)))
+      if ((bytes[0]! & 2) !== 0) {
+        const { error } = parsed as EndOfStream
+        if (error) throw new CallError(error.code, error.message ?? error.code)
+        return
+      }
+      yield parsed as Awaited<T>
+      bytes = bytes.subarray(5 + length)
+      continue
+    }
+    const { value, done } = await reader.read()
+    if (done) return
+    const more = new Uint8Array(bytes.length + value.length)
+    more.set(bytes)
+    more.set(value, bytes.length)
+    bytes = more
+  }
+}
+
+type EndOfStream = { readonly error?: { readonly code: string; readonly message?: string } }

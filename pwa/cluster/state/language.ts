@@ -1,0 +1,12 @@
+// The cluster screens' messages in the current language.
+
+import { computed } from '@preact/signals'
+import { language } from '../../state/preferences.ts'
+import { clusterEn } from '../../locales/cluster-en.ts'
+import { clusterEs } from '../../locales/cluster-es.ts'
+
+export const clusterMessages = computed(() => (language.value === 'es' ? clusterEs : clusterEn))
+
+/** Formats a number for the current locale with exactly `digits` decimals. */
+export const number = (value: number, digits = 0): string =>
+  value.toLocaleString(language.value, { maximumFractionDigits: digits, minimumFractionDigits: digits })

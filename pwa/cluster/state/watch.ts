@@ -1,0 +1,97 @@
+// Polls the status of all replicas once per second while the cluster screen is visible. Any replica that
+// responds supplies the member list.
+
+import { batch, signal } from '@preact/signals'
+import { type Instance, instancesOf, type Status, upgraded } from '../../model/cluster.ts'
+import { type ClusterEvent, leaderTermsOf } from '../../model/elections.ts'
+import { type Sample, withSample } from '../../model/history.ts'
+import { checkInvariants, INITIAL_INVARIANT_STATE } from '../../model/invariants.ts'
+import { CALL_TIMEOUT_MS, CallError, call, eventsSince } from './api.ts'
+
+/** Polling interval in milliseconds. */
+const PERIOD_MS = 1000
+const UNREACHABLE_TIMEOUT_MS = 800
+
+export const instances = signal<readonly Instance[]>([])
+/** Each responding replica's event log, by name. */
+export const events = signal<ReadonlyMap<string, readonly ClusterEvent[]>>(new Map())
+/** Metric samples, one per poll. */
+export const samples = signal<readonly Sample[]>([])
+export const promises = signal(INITIAL_INVARIANT_STATE)
+let last: { readonly atMs: number; readonly instances: readonly Instance[] } | null = null
+/** True if the cluster rejected the token. */
+export const tokenRejected = signal(false)
+/** The error of the last poll, or empty. */
+export const pollError = signal('')
+
+/** Starts polling. Returns a function that stops it. */
+export function watch(): () => void {
+  let timer = 0
+  let ended = false
+  const tick = async (): Promise<void> => {
+    if (document.visibilityState === 'visible') await poll()
+    if (!ended) timer = window.setTimeout(tick, PERIOD_MS)
+  }
+  void tick()
+  return () => {
+    ended = true
+    clearTimeout(timer)
+  }
+}
+
+async function poll(): Promise<void> {
+  try {
+    const first = upgraded(await call<Status>('Status'))
+    const own = first.name ?? ''
+    const known = [
+      ...(first.raft?.members ?? []),
+      ...instances.value.map(({ name }) => ({ name, connection: '' })),
+    ]
+    const others = known.filter(
+      ({ name }, i) => name !== own && known.findIndex((one) => one.name === name) === i,
+    )
+    const told = await Promise.all(
+      others.map(async ({ name, connection }) => {
+        // A replica that its peers cannot reach may still respond to us. Use a short timeout if it did not
+        // last time.
+        const wasResponding = instances.value.some((one) => one.name === name && one.status !== null)
+        const timeoutMs =
+          wasResponding || connection === 'connected' ? CALL_TIMEOUT_MS : UNREACHABLE_TIMEOUT_MS
+        return [name, await call<Status>('Status', {}, name, timeoutMs).then(upgraded, () => null)] as const
+      }),
+    )
+    const all = new Map([[own, first] as const, ...told])
+    const now = { atMs: Date.now(), instances: instancesOf(all) }
+    const seen = await Promise.all(
+      [...all]
+        .filter(([, status]) => status !== null)
+        .map(async ([name]) => [name, await fetchEvents(name)] as const),
+    )
+    batch(() => {
+      pollError.value = ''
+      tokenRejected.value = false
+      samples.value = withSample(samples.value, last, now)
+      instances.value = now.instances
+      events.value = new Map(seen)
+      promises.value = checkInvariants(
+        promises.value,
+        now.instances,
+        seen.map(([, told]) => leaderTermsOf(told)),
+      )
+      last = now
+    })
+  } catch (error) {
+    tokenRejected.value = error instanceof CallError && error.code === 'unauthenticated'
+    pollError.value = error instanceof CallError ? error.message : String((error as Error).message)
+  }
+}
+
+/**
+ * Returns a replica's event log with new events appended. The log of an unreachable replica is dropped and
+ * fetched in full later, since it may have restarted.
+ */
+async function fetchEvents(name: string): Promise<readonly ClusterEvent[]> {
+  const known = events.value.get(name) ?? []
+  const more = await eventsSince(Number(known.at(-1)?.number ?? 0), name).catch(() => [])
+  return more.length === 0 ? known : [...known, ...more]
+}

@@ -1,0 +1,70 @@
+// A file and folder picker for the agent's machine. The agent decides which folders can be browsed.
+
+import type { Folder } from '@skep/wire/agent/control.ts'
+import { useEffect, useState } from 'preact/hooks'
+import { send } from '../state/outbox.ts'
+import { bytes } from '../model/format.ts'
+import { language } from '../state/preferences.ts'
+import { Icon } from './icon.tsx'
+
+type Props = {
+  /** Description shown until a folder is opened. */
+  readonly about: string
+  /** Label of the select button. */
+  readonly name: string
+  /** True if files can be selected as well as folders. */
+  readonly files: boolean
+  readonly choose: (path: string) => void
+  readonly complain: (problem: string) => void
+}
+
+export function Browse({ about, name, files, choose, complain }: Props) {
+  const [folder, setFolder] = useState<Folder | null>(null)
+  const browse = (path?: string): void => {
+    send({ command: 'browse', ...(path === undefined ? {} : { path }) }).then(
+      (found) => setFolder(found as Folder),
+      (error: Error) => complain(error.message),
+    )
+  }
+  useEffect(() => browse(), [])
+  if (folder === null) return null
+  const within = (entry: string): string => (folder.path === '' ? entry : `${folder.path}/${entry}`)
+  return (
+    <>
+      <p class="path">
+        {folder.path === '' ? (
+          about
+        ) : (
+          <button type="button" onClick={() => browse()}>
+            <Icon name="back" /> <bdi>{folder.path}</bdi>
+          </button>
+        )}
+      </p>
+      <ul class="rows">
+        {folder.entries
+          .filter((entry) => files || entry.folder)
+          .map((entry) => (
+            <li key={entry.name}>
+              {entry.folder ? (
+                <button type="button" class="plain" onClick={() => browse(within(entry.name))}>
+                  <Icon name="folder" /> <bdi class={folder.path === '' ? 'whole' : 'name'}>{entry.name}</bdi>
+                </button>
+              ) : (
+                <span class="plain">
+                  <Icon name="file" /> <bdi class="name">{entry.name}</bdi>
+                  <small>{bytes(entry.sizeBytes, language.value)}</small>
+                </span>
+              )}
+              <button
+                type="button"
+                aria-label={`${name}: ${entry.name}`}
+                onClick={() => choose(within(entry.name))}
+              >
+                {name}
+              </button>
+            </li>
+          ))}
+      </ul>
+    </>
+  )
+}

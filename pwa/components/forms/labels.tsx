@@ -1,0 +1,66 @@
+// An editor for the labels of one or more torrents.
+
+import { useId, useState } from 'preact/hooks'
+import { send } from '../../state/outbox.ts'
+import { allLabels } from '../../state/store.ts'
+import { lazyMessages } from '../../locales/lazy.ts'
+import { Icon } from '../icon.tsx'
+
+type Props = { readonly torrents: readonly string[]; readonly labels: readonly string[] }
+
+export function Labels({ torrents, labels }: Props) {
+  const w = lazyMessages.value
+  const [text, setText] = useState('')
+  const [problem, setProblem] = useState('')
+  const datalistId = useId()
+  const change = (edit: { add?: string[]; remove?: string[] }): void => {
+    setProblem('')
+    send({ command: 'label', torrents: [...torrents], ...edit }).catch((error: Error) =>
+      setProblem(error.message),
+    )
+  }
+  return (
+    <form
+      class="labels"
+      onSubmit={(event) => {
+        event.preventDefault()
+        if (text.trim() === '') return
+        change({ add: [text.trim()] })
+        setText('')
+      }}
+    >
+      <span>{w.labels}</span>
+      {labels.map((label) => (
+        <button
+          key={label}
+          type="button"
+          aria-label={w.removeLabel(label)}
+          onClick={() => change({ remove: [label] })}
+        >
+          <bdi>{label}</bdi> <Icon name="close" />
+        </button>
+      ))}
+      <span class="typed">
+        <input
+          value={text}
+          list={datalistId}
+          maxLength={50}
+          placeholder={w.newLabel}
+          aria-label={w.newLabel}
+          onInput={({ currentTarget }) => setText(currentTarget.value)}
+        />
+        <button type="submit">{w.addLabel}</button>
+      </span>
+      <datalist id={datalistId}>
+        {allLabels.value
+          .filter((label) => !labels.includes(label))
+          .map((label) => (
+            <option key={label} value={label} />
+          ))}
+      </datalist>
+      <p class="problem" role="alert">
+        {problem}
+      </p>
+    </form>
+  )
+}

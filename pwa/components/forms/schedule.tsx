@@ -1,0 +1,69 @@
+// An editor for the schedule of the alternative rate limits: a time range and weekdays.
+
+import type { Settings } from '@skep/wire/agent/control.ts'
+import { language, messages } from '../../state/preferences.ts'
+import { Switch } from './switch.tsx'
+
+type Times = NonNullable<Settings['alternative']['schedule']>
+type Props = { readonly times: Times | null; readonly choose: (times: Times | null) => void }
+
+const WORKDAYS: Times = { fromMinute: 8 * 60, toMinute: 18 * 60, days: [1, 2, 3, 4, 5] }
+/** Monday first. */
+const DAYS = [1, 2, 3, 4, 5, 6, 0]
+/** An arbitrary Sunday, used to format weekday names. */
+const SUNDAY = Date.UTC(2023, 0, 1)
+
+const clock = (minute: number): string =>
+  [Math.floor(minute / 60), minute % 60].map((part) => String(part).padStart(2, '0')).join(':')
+
+export function Schedule({ times, choose }: Props) {
+  const w = messages.value
+  const day = (style: 'short' | 'long', day: number): string =>
+    new Date(SUNDAY + day * 86_400_000).toLocaleDateString(language.value, {
+      weekday: style,
+      timeZone: 'UTC',
+    })
+  const time = (name: string, end: 'fromMinute' | 'toMinute') => (
+    <label>
+      {name}{' '}
+      <input
+        type="time"
+        required
+        value={clock(times![end])}
+        onChange={({ currentTarget }) => {
+          const [hours, minutes] = currentTarget.value.split(':').map(Number)
+          if (minutes !== undefined) choose({ ...times!, [end]: hours! * 60 + minutes })
+        }}
+      />
+    </label>
+  )
+  return (
+    <>
+      <Switch name={w.schedule} on={times !== null} turn={(on) => choose(on ? WORKDAYS : null)} />
+      {times === null ? null : (
+        <>
+          <div class="times">
+            {time(w.from, 'fromMinute')} {time(w.until, 'toMinute')}
+          </div>
+          <div class="days">
+            {DAYS.map((each) => {
+              const on = times.days.includes(each)
+              const days = on ? times.days.filter((one) => one !== each) : [...times.days, each]
+              return (
+                <button
+                  key={each}
+                  type="button"
+                  aria-pressed={on}
+                  aria-label={day('long', each)}
+                  onClick={() => choose(days.length === 0 ? null : { ...times, days })}
+                >
+                  {day('short', each).slice(0, 2)}
+                </button>
+              )
+            })}
+          </div>
+        </>
+      )}
+    </>
+  )
+}

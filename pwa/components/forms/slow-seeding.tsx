@@ -1,0 +1,46 @@
+// An editor for the rule that limits a torrent's upload rate, instead of pausing it, once it reaches a share
+// ratio.
+
+import type { Settings } from '@skep/wire/agent/control.ts'
+import { language } from '../../state/preferences.ts'
+import { lazyMessages } from '../../locales/lazy.ts'
+import { Rate } from './rate.tsx'
+import { Switch } from './switch.tsx'
+
+type Rule = Settings['slowSeeding']
+type Props = { readonly rule: Rule; readonly choose: (rule: Rule) => void }
+
+const RATIOS = [1, 1.5, 2, 3, 5, 10]
+const DEFAULT_RULE = { ratio: 2, up: 50_000 }
+
+export function SlowSeeding({ rule, choose }: Props) {
+  const w = lazyMessages.value
+  return (
+    <>
+      <Switch name={w.slowAfter} on={rule !== null} turn={(on) => choose(on ? DEFAULT_RULE : null)} />
+      <p class="hint">{w.slowText}</p>
+      {rule === null ? null : (
+        <>
+          <label class="field">
+            {w.fromRatio}
+            <select
+              value={rule.ratio}
+              onChange={({ currentTarget }) => choose({ ...rule, ratio: Number(currentTarget.value) })}
+            >
+              {[...new Set([...RATIOS, rule.ratio])].map((ratio) => (
+                <option key={ratio} value={ratio}>
+                  {ratio.toLocaleString(language.value)}
+                </option>
+              ))}
+            </select>
+          </label>
+          <Rate
+            name={w.slowly}
+            value={rule.up}
+            choose={(up) => choose(up === null ? null : { ...rule, up })}
+          />
+        </>
+      )}
+    </>
+  )
+}

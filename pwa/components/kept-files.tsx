@@ -1,0 +1,47 @@
+// Lists the files that a remove or move has left where they were, and why.
+
+import type { KeptFiles } from '@skep/wire/agent/control.ts'
+import { useEffect, useRef } from 'preact/hooks'
+import { keptFiles } from '../state/toast.ts'
+import { messages } from '../state/preferences.ts'
+import '../styles/screens.css'
+import { lazyMessages } from '../locales/lazy.ts'
+
+export function KeptFilesDialog({ kept, keptCount }: KeptFiles) {
+  const w = lazyMessages.value
+  const dialog = useRef<HTMLDialogElement>(null)
+  useEffect(() => dialog.current?.showModal(), [])
+  const close = (): void => {
+    keptFiles.value = null
+  }
+  return (
+    <dialog ref={dialog} aria-labelledby="kept-files" onClose={close}>
+      <form method="dialog">
+        <h2 id="kept-files">{w.filesKept(keptCount)}</h2>
+        {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll the list */}
+        <div class="kept" tabIndex={0}>
+          {[...new Set(kept.map(({ reason }) => reason))].map((reason) => (
+            <section key={reason}>
+              <h3>{w.keptBecause[reason]}</h3>
+              <ul>
+                {kept
+                  .filter((file) => file.reason === reason)
+                  .map(({ path }) => (
+                    <li key={path}>
+                      <bdi>{path}</bdi>
+                    </li>
+                  ))}
+              </ul>
+            </section>
+          ))}
+          {keptCount > kept.length && <p>{w.moreFiles(keptCount - kept.length)}</p>}
+        </div>
+        <div class="actions">
+          <button type="submit" class="main" autofocus>
+            {messages.value.close}
+          </button>
+        </div>
+      </form>
+    </dialog>
+  )
+}

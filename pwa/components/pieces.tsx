@@ -1,0 +1,50 @@
+// The piece map: completed pieces, pieces in progress and the availability of the rest. It draws one canvas
+// column per pixel, so drawing does not grow with the piece count.
+
+import type { PieceMap } from '@skep/wire/agent/control.ts'
+import { useLayoutEffect, useRef } from 'preact/hooks'
+import { columns } from '../model/piece-columns.ts'
+
+const HEIGHT = 28
+
+type Props = { readonly map: PieceMap | undefined; readonly progress: number; readonly label: string }
+
+export function Pieces({ map, progress, label }: Props) {
+  const canvas = useRef<HTMLCanvasElement>(null)
+  useLayoutEffect(() => {
+    const { current } = canvas
+    if (current === null) return
+    const width = Math.max(1, Math.round(current.clientWidth * devicePixelRatio))
+    current.width = width
+    current.height = HEIGHT
+    const context = current.getContext('2d')!
+    const style = getComputedStyle(current)
+    const colour = (name: string): string => style.getPropertyValue(name)
+    const [have, begun, seen] = [colour('--have'), colour('--begun'), colour('--seen')]
+    if (map === undefined) {
+      context.fillStyle = have
+      context.fillRect(0, 0, width * progress, HEIGHT)
+      return
+    }
+    columns(map, width).forEach((column, x) => {
+      context.globalAlpha = 1
+      context.fillStyle = have
+      context.fillRect(x, HEIGHT * (1 - column.have), 1, HEIGHT * column.have)
+      const rest = HEIGHT * (1 - column.have)
+      context.fillStyle = column.begun ? begun : seen
+      context.globalAlpha = column.begun ? 1 : Math.min(1, column.peers / 8)
+      context.fillRect(x, 0, 1, rest)
+    })
+  }, [map, progress])
+  return (
+    <div
+      role="progressbar"
+      aria-label={label}
+      aria-valuemin={0}
+      aria-valuemax={100}
+      aria-valuenow={Math.floor(progress * 100)}
+    >
+      <canvas ref={canvas} class="pieces" />
+    </div>
+  )
+}

@@ -1,0 +1,115 @@
+// Plays or saves a torrent's file. Audio and video stream while downloading, from a temporary URL, and the
+// agent prioritizes the pieces being played. Through the relay there is no URL, so the file is downloaded
+// over the control connection (fetched.ts).
+
+import type { Media } from '@skep/wire/agent/control.ts'
+import { useEffect, useRef, useState } from 'preact/hooks'
+import { send, showCommandError } from '../state/outbox.ts'
+import { percent } from '../model/format.ts'
+import { language, messages } from '../state/preferences.ts'
+import { paired } from '../state/store.ts'
+import { lazyMessages } from '../locales/lazy.ts'
+import { Icon } from './icon.tsx'
+
+const PLAYABLE = /\.(mp4|m4v|webm|mkv|mov|mp3|m4a|ogg|oga|opus|flac|wav)$/i
+/** True if the file can be streamed while it downloads, which is not possible through the relay. */
+export const isPlayable = (path: string): boolean => paired.value?.key === undefined && PLAYABLE.test(path)
+
+const AUDIO = /\.(mp3|m4a|ogg|oga|opus|flac|wav)$/i
+
+type Props = { readonly infoHash: string; readonly file: number; readonly path: string }
+
+export function Play({ infoHash, file, path }: Props) {
+  const w = messages.value
+  const plays = PLAYABLE.test(path)
+  const dialog = useRef<HTMLDialogElement>(null)
+  const ending = useRef<AbortController>(null)
+  const [address, setAddress] = useState('')
+  const [share, setShare] = useState(0)
+  const isRelayed = paired.value?.key !== undefined
+  // Navigating back unmounts the screen without closing the dialog, so abort here.
+  useEffect(() => () => ending.current?.abort(), [])
+  const fetchAll = async (): Promise<void> => {
+    const end = new AbortController()
+    ending.current = end
+    setShare(0)
+    dialog.current?.showModal()
+    const { downloadFile: fetched } = await import('../state/download.ts')
+    const all = await fetched({ torrent: infoHash, file, told: setShare, signal: end.signal })
+    if (all === null) return
+    const url = URL.createObjectURL(all)
+    end.signal.addEventListener('abort', () => URL.revokeObjectURL(url))
+    setAddress(url)
+  }
+  const open = async (): Promise<void> => {
+    if (isRelayed) return await fetchAll()
+    const media = (await send({ command: 'media', torrent: infoHash, file })) as Media
+    if (!plays) return save(media.path, nameOf(path))
+    setAddress(media.path)
+    dialog.current?.showModal()
+  }
+  const fail = (error: Error): void => {
+    dialog.current?.close()
+    showCommandError(error)
+  }
+  return (
+    <>
+      <button
+        type="button"
+        class="round"
+        aria-label={`${plays ? w.play : lazyMessages.value.save}: ${path}`}
+        onClick={() => void open().catch(fail)}
+      >
+        <Icon name={plays ? 'resume' : 'down'} />
+      </button>
+      <dialog
+        ref={dialog}
+        class={plays ? 'player' : ''}
+        aria-label={path}
+        onClose={() => {
+          ending.current?.abort()
+          setAddress('')
+        }}
+      >
+        <PlayerContent path={path} address={address} share={share} />
+        <form method="dialog" class="actions">
+          {address === '' ? null : (
+            <a class="pick" href={address} download={nameOf(path)}>
+              {lazyMessages.value.save}
+            </a>
+          )}
+          {address === '' || isRelayed ? null : (
+            <a class="pick" href={address} target="_blank" rel="noreferrer">
+              {w.openElsewhere}
+            </a>
+          )}
+          <button type="submit">{w.close}</button>
+        </form>
+      </dialog>
+    </>
+  )
+}
+
+function PlayerContent({ path, address, share }: { path: string; address: string; share: number }) {
+  if (address === '')
+    return (
+      <label>
+        {lazyMessages.value.comes(percent(share, language.value))}
+        <progress value={share} />
+      </label>
+    )
+  if (!PLAYABLE.test(path)) return <bdi>{nameOf(path)}</bdi>
+  return AUDIO.test(path) ? (
+    // biome-ignore lint/a11y/useMediaCaption: the torrent's own tracks are what there is
+    <audio src={address} controls autoplay />
+  ) : (
+    // biome-ignore lint/a11y/useMediaCaption: the torrent's own tracks are what there is
+    <video src={address} controls autoplay playsInline />
+  )
+}
+
+const nameOf = (path: string): string => path.slice(path.lastIndexOf('/') + 1)
+
+function save(href: string, download: string): void {
+  Object.assign(document.createElement('a'), { href, download }).click()
+}

@@ -1,0 +1,28 @@
+// Displays the current toast in a live region, which screen readers announce.
+
+import { toast } from '../state/toast.ts'
+import { messages } from '../state/preferences.ts'
+
+export const ToastBar = () => {
+  const now = toast.value
+  return (
+    <div class="notice" role="status" data-open={now !== null}>
+      {now === null ? null : (
+        <>
+          <span>{now.text}</span>
+          {now.undo === undefined ? null : (
+            <button
+              type="button"
+              onClick={() => {
+                now.undo?.()
+                toast.value = null
+              }}
+            >
+              {messages.value.undo}
+            </button>
+          )}
+        </>
+      )}
+    </div>
+  )
+}

@@ -1,0 +1,25 @@
+// Tests the combined torrent list of several agents.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { TorrentRow } from '@skep/wire/agent/control.ts'
+import { selectAcrossAgents } from './all-agents.ts'
+
+const torrents = (...names: string[]): Map<string, TorrentRow> =>
+  new Map(
+    names.map((name, i) => [name, { infoHash: name, name, addedAt: i, state: 'seeding' } as TorrentRow]),
+  )
+
+test('a torrent on two agents yields two rows in a stable order', () => {
+  const agents = new Map([
+    ['home', torrents('b', 'a')],
+    ['work', torrents('c', 'a')],
+  ])
+  const all = selectAcrossAgents(agents, { filter: 'all', order: 'name', search: '' })
+  assert.deepEqual(
+    all.map(({ agent, row }) => `${row.infoHash} ${agent}`),
+    ['a home', 'a work', 'b home', 'c work'],
+  )
+  const found = selectAcrossAgents(agents, { filter: 'all', order: 'name', search: 'c' })
+  assert.deepEqual([found.length, found[0]!.agent], [1, 'work'])
+})

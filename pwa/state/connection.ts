@@ -1,0 +1,142 @@
+// The WebSocket connection to an agent. It reconnects with backoff and detects connections that go silent
+// without closing, as happens on mobile networks. Pending commands are kept by the outbox (outbox.ts).
+
+import type { CommandInput, FromAgent } from '@skep/wire/agent/control.ts'
+import { CLOSE, CONTROL_PATH, PROTOCOL, tokenProtocol } from '@skep/wire/agent/control-socket.ts'
+
+export type LinkState = 'connecting' | 'open' | 'closed' | 'refused'
+
+export type LinkHandlers = {
+  readonly heard: (message: FromAgent) => void
+  readonly changed: (state: LinkState) => void
+}
+
+/** The subset of WebSocket that is used here. */
+export type Socket = {
+  /** Either number changes while a long message is in transit. */
+  readonly bufferedAmount?: number
+  readonly recordsReceived?: number
+  readonly readyState: number
+  onmessage: ((message: { readonly data: unknown }) => void) | null
+  onclose: ((end: { readonly code: number; readonly reason: string }) => void) | null
+  send(text: string): void
+  close(): void
+}
+
+/** Connects to the agent that served the web UI. */
+export function connectToOwnAgent(token: string): Socket {
+  const url = new URL(CONTROL_PATH, location.href)
+  url.protocol = location.protocol === 'https:' ? 'wss:' : 'ws:'
+  return new WebSocket(url, [PROTOCOL, tokenProtocol(token)]) as Socket
+}
+
+/** Initial reconnect delay in milliseconds. It doubles after each failure. */
+const MIN_RETRY_MS = 500
+const MAX_RETRY_MS = 15_000
+/** After this many milliseconds of silence the agent is pinged, and it then has as long again to reply. */
+const IDLE_TIMEOUT_MS = 12_000
+/** Command ID for pings, outside the range of real commands. */
+const PING_ID = Number.MAX_SAFE_INTEGER
+
+export class Link {
+  private readonly dial: () => Socket
+  private readonly handlers: LinkHandlers
+  private socket: Socket | null = null
+  private timer = 0
+  private retryMs = MIN_RETRY_MS
+  private pinged = false
+  private lastProgress: number | undefined
+  private ended = false
+
+  constructor(dial: () => Socket, handlers: LinkHandlers) {
+    this.dial = dial
+    this.handlers = handlers
+    addEventListener('online', this.checkNow)
+    document.addEventListener('visibilitychange', this.checkNow)
+    this.open()
+  }
+
+  /** Sends a command. Returns false if the socket is not open. */
+  send(command: CommandInput): boolean {
+    if (this.socket?.readyState !== WebSocket.OPEN) return false
+    this.socket.send(JSON.stringify(command))
+    return true
+  }
+
+  end(): void {
+    this.ended = true
+    clearTimeout(this.timer)
+    removeEventListener('online', this.checkNow)
+    document.removeEventListener('visibilitychange', this.checkNow)
+    this.drop()
+  }
+
+  private open(): void {
+    this.handlers.changed('connecting')
+    const socket = this.dial()
+    this.socket = socket
+    this.resetIdleTimer()
+    socket.onmessage = ({ data }) => {
+      if (socket !== this.socket) return
+      this.resetIdleTimer()
+      const message = JSON.parse(data as string) as FromAgent
+      if (message.kind === 'welcome') {
+        this.retryMs = MIN_RETRY_MS
+        this.handlers.changed('open')
+      }
+      if (message.kind !== 'reply' || message.id !== PING_ID) this.handlers.heard(message)
+    }
+    socket.onclose = ({ code }) => {
+      if (socket !== this.socket) return
+      this.socket = null
+      clearTimeout(this.timer)
+      if (code === CLOSE.unauthorized) return this.handlers.changed('refused')
+      this.handlers.changed('closed')
+      this.timer = window.setTimeout(() => this.open(), this.retryMs * (0.75 + Math.random() / 2))
+      this.retryMs = Math.min(this.retryMs * 2, MAX_RETRY_MS)
+    }
+  }
+
+  /** Restarts the idle timer. */
+  private resetIdleTimer(): void {
+    this.pinged = false
+    clearTimeout(this.timer)
+    this.timer = window.setTimeout(() => this.onIdle(), IDLE_TIMEOUT_MS)
+  }
+
+  private progress(): number | undefined {
+    return this.socket?.recordsReceived ?? this.socket?.bufferedAmount
+  }
+
+  private onIdle(): void {
+    // A large .torrent file can take minutes, and a reconnect would start it over.
+    if (this.pinged && this.progress() !== this.lastProgress) {
+      this.resetIdleTimer()
+      return
+    }
+    if (!this.pinged && this.send({ id: PING_ID, command: 'settings' })) {
+      this.pinged = true
+      this.lastProgress = this.progress()
+      this.timer = window.setTimeout(() => this.onIdle(), IDLE_TIMEOUT_MS)
+      return
+    }
+    this.drop()
+    if (!this.ended) this.open()
+  }
+
+  private drop(): void {
+    const { socket } = this
+    this.socket = null
+    socket?.close()
+  }
+
+  /** Reconnects or pings immediately when the network returns or the tab becomes visible. */
+  private readonly checkNow = (): void => {
+    if (document.visibilityState === 'hidden' || this.ended) return
+    this.retryMs = MIN_RETRY_MS
+    if (this.socket === null) {
+      clearTimeout(this.timer)
+      this.open()
+    } else if (this.socket.readyState === WebSocket.OPEN && !this.pinged) this.onIdle()
+  }
+}

@@ -1,0 +1,65 @@
+// Receives magnet links and files that the OS opens with the app or that other apps share (stored by
+// pwa/worker/sw.ts until the app runs). Nothing is added automatically: the user confirms on the add screen.
+
+import { signal } from '@preact/signals'
+import { addressOf } from '../model/route.ts'
+import { pairFromFragment } from './store.ts'
+import { SHARED } from '../worker/shared.ts'
+
+type Launch = { readonly targetURL?: string; readonly files: readonly { getFile(): Promise<File> }[] }
+declare global {
+  interface Window {
+    /** The Launch Handler API. The first launch is delivered through it too. */
+    readonly launchQueue?: { setConsumer(consumer: (launch: Launch) => void): void }
+  }
+}
+
+/** Files waiting on the add screen. */
+export const given = signal<readonly File[]>([])
+
+export function receive(): void {
+  if (window.launchQueue === undefined) void take(location.href, [])
+  else {
+    window.launchQueue.setConsumer(({ targetURL, files }) => {
+      void Promise.all(files.map((file) => file.getFile())).then((read) => take(targetURL ?? '', read))
+    })
+    // A typed URL is not a launch and never reaches the consumer.
+    void take(location.href, [])
+  }
+}
+
+async function take(address: string, files: readonly File[]): Promise<void> {
+  const url = URL.parse(address)
+  if (pairFromFragment(url?.hash ?? '')) return
+  const params = url?.searchParams
+  let text = params?.get('add') ?? ''
+  let all = files
+  if (params?.has('shared')) {
+    const shared = await sharedFiles()
+    all = [...files, ...shared.files]
+    text ||= shared.text
+  }
+  if (text !== '' || all.length > 0) openAddScreen(text, all)
+}
+
+/** Opens the add screen with the given text and files. */
+export function openAddScreen(text: string, files: readonly File[]): void {
+  given.value = files
+  const { pathname } = location
+  history.replaceState(null, '', `${pathname}${addressOf({ screen: 'add', given: text })}`)
+  dispatchEvent(new HashChangeEvent('hashchange'))
+}
+
+async function sharedFiles(): Promise<{ text: string; files: File[] }> {
+  const cache = await caches.open(SHARED)
+  const found = { text: '', files: [] as File[] }
+  for (const request of await cache.keys()) {
+    const response = await cache.match(request)
+    await cache.delete(request)
+    if (response === undefined) continue
+    const name = response.headers.get('x-name')
+    if (name === null) found.text = await response.text()
+    else found.files.push(new File([await response.blob()], decodeURIComponent(name)))
+  }
+  return found
+}

@@ -1,0 +1,105 @@
+// Notifications on this device. They arrive by Web Push from the agent or, if the browser has no push
+// service, are raised by the open web UI itself. Permission is requested only in response to a tap.
+
+import { signal } from '@preact/signals'
+import type { PushKey } from '@skep/wire/agent/control.ts'
+import { type Notice, noticeOf } from '@skep/wire/agent/notification.ts'
+import { send } from './outbox.ts'
+import { textOf } from '../model/notification-text.ts'
+import { showToast } from './toast.ts'
+import { read, write } from './storage.ts'
+import { agent, torrentChangeHook } from './store.ts'
+import { subscribe } from './subscribe.ts'
+import { lazyMessages } from '../locales/lazy.ts'
+import type { OpenRouteMessage } from '../worker/shared.ts'
+
+/** `page` means that there is no push service, so notifications work only while the web UI is open. */
+export type NotificationMode = 'off' | 'push' | 'page'
+export const notificationMode = signal<NotificationMode>('off')
+
+/** The `beforeinstallprompt` event, which the standard DOM types lack. */
+type InstallPromptEvent = Event & { prompt(): Promise<unknown> }
+/** The pending install prompt, or null if the app is installed or the browser offers none. */
+export const installPrompt = signal<InstallPromptEvent | null>(null)
+
+/** Installs the event listeners. Call it at startup, because these events fire only once. */
+export function listen(): void {
+  addEventListener('beforeinstallprompt', (event) => {
+    installPrompt.value = event as InstallPromptEvent
+  })
+  addEventListener('appinstalled', () => {
+    installPrompt.value = null
+  })
+  if (!('serviceWorker' in navigator)) return
+  navigator.serviceWorker.addEventListener('message', ({ data }: MessageEvent<OpenRouteMessage>) => {
+    location.hash = data.open
+  })
+  navigator.serviceWorker.startMessages()
+}
+
+/** Restores this device's notification setting at startup. */
+export async function resume(): Promise<void> {
+  const chosen = ((await read('preferences', 'notices')) as NotificationMode | undefined) ?? 'off'
+  if (chosen !== 'off' && Notification.permission === 'granted') await begin()
+}
+
+/**
+ * Requests permission and enables notifications. Must be called from a user gesture. Returns false if denied.
+ */
+export async function allow(): Promise<boolean> {
+  if ((await Notification.requestPermission()) !== 'granted') return false
+  await begin()
+  return true
+}
+
+async function begin(): Promise<void> {
+  const { publicKey } = (await send({ command: 'push-key' })) as PushKey
+  const place = await subscribe(await navigator.serviceWorker.ready, publicKey).catch(() => null)
+  if (place !== null) await send({ command: 'push', subscription: place })
+  await setMode(place === null ? 'page' : 'push')
+  if (place !== null && agent.value?.cluster) await cluster((tell) => tell.begin())
+}
+
+/** Runs an action against the cluster and ignores errors. Subscribing is retried at the next startup. */
+const cluster = (action: (tell: typeof import('../cluster/notices.ts')) => Promise<void>): Promise<void> =>
+  import('../cluster/notices.ts').then(action).catch(() => {})
+
+export async function end(): Promise<void> {
+  const { pushManager } = await navigator.serviceWorker.ready
+  const subscription = (await pushManager?.getSubscription()) ?? null
+  await setMode('off')
+  if (agent.value?.cluster) await cluster((tell) => tell.end())
+  if (subscription === null) return
+  void send({ command: 'push-end', endpoint: subscription.endpoint }).catch(() => {})
+  await subscription.unsubscribe()
+}
+
+/** Sends a test notification. Rejects with the reason if it cannot be sent. */
+export async function test(): Promise<void> {
+  if (notificationMode.value === 'page') return await show({ kind: 'test' })
+  const { pushManager } = await navigator.serviceWorker.ready
+  const subscription = await pushManager.getSubscription()
+  await send({ command: 'push-test', endpoint: subscription?.endpoint ?? '-' })
+}
+
+async function setMode(chosen: NotificationMode): Promise<void> {
+  notificationMode.value = chosen
+  torrentChangeHook.hear =
+    chosen !== 'page'
+      ? null
+      : (before, after) => {
+          const notice = noticeOf(before, after)
+          if (notice !== null) void show(notice)
+        }
+  await write('preferences', 'notices', chosen)
+}
+
+/** Shows a toast if the tab is visible, otherwise a system notification. */
+async function show(notice: Notice): Promise<void> {
+  const text = textOf(notice, lazyMessages.value.notices)
+  if (text === null) return
+  const { title, body, tag, address } = text
+  if (document.visibilityState === 'visible') return showToast({ text: `${title}: ${body}` })
+  const registration = await navigator.serviceWorker.ready
+  await registration.showNotification(title, { body, tag, data: address, icon: '/icon-192.png' })
+}

@@ -1,0 +1,160 @@
+// The outbox. Mutating commands are stored until the agent replies, so they survive disconnects and reloads.
+// Each has an idempotency key, so a resend takes effect only once. Destructive commands can be delayed to
+// allow undo. Queries are not persisted.
+
+import { signal } from '@preact/signals'
+import type { Command, CommandInput, ErrorCode, Reply, Results } from '@skep/wire/agent/control.ts'
+import { showKept, showToast } from './toast.ts'
+import { messages } from './preferences.ts'
+import { all, forget, type OutboxEntry, read, write } from './storage.ts'
+
+type Without<T, K extends PropertyKey> = T extends unknown ? Omit<T, K> : never
+/** A command as the views submit it, without ID or key. */
+export type CommandRequest = Without<CommandInput, 'id' | 'key'>
+type Result = Results[keyof Results] | null
+
+/** The agent rejected a command. */
+export class CommandRejectedError extends Error {
+  override readonly name = 'Refused'
+}
+
+/**
+ * Shows a command error in the notification bar, for commands whose screen may have closed by the time of the
+ * reply.
+ */
+export const showCommandError = ({ message }: Error): void =>
+  showToast({ text: messages.value.notDone(message) })
+
+type PendingCommand = { readonly waiting: OutboxEntry; settle(reply: Reply): void }
+
+const QUERIES: readonly Command['command'][] = [
+  'browse',
+  'devices',
+  'export',
+  'list',
+  'media',
+  'pair',
+  'push-key',
+  'push-test',
+  'read',
+  'show',
+]
+const open = new Map<number, PendingCommand>()
+/** Infohashes of the torrents that have a command pending. */
+export const pending = signal<ReadonlySet<string>>(new Set())
+/** Progress of the current long-running command, from 0 to 1, or null if there is none. */
+export const progress = signal<number | null>(null)
+let agent = ''
+let lastId = 0
+let transmit: (command: CommandInput) => boolean = () => false
+
+/**
+ * Loads the commands that were still pending when the app was closed. `sender` returns false while
+ * disconnected.
+ */
+export async function openOutbox(ofAgent: string, sender: typeof transmit): Promise<void> {
+  agent = ofAgent
+  transmit = sender
+  open.clear()
+  const stored = (await all('outbox')).filter((each) => each.agent === ofAgent).sort((a, b) => a.at - b.at)
+  for (const waiting of stored) {
+    const id = ++lastId
+    const command = { ...waiting.command, id }
+    const settle = (reply: Reply): void => {
+      if ('error' in reply) showCommandError(toError(reply.error))
+    }
+    open.set(id, { waiting: { ...waiting, command }, settle })
+    // Another tab may have undone it.
+    sendWhenDue(id, async () => (await read('outbox', command.key!)) !== undefined)
+  }
+  updatePending()
+}
+
+/**
+ * Sends a command. The promise stays pending while the agent is unreachable, and rejects if the agent rejects
+ * the command. `afterMs` delays sending, so that the command can be undone.
+ */
+export function send(request: CommandRequest, afterMs = 0): Promise<Result> {
+  const id = ++lastId
+  const isQuery = QUERIES.includes(request.command)
+  const key = newKey()
+  const command = { ...request, id, ...(isQuery ? {} : { key }) } as CommandInput
+  const waiting = { agent, at: Date.now() + afterMs, command }
+  if (!isQuery) void write('outbox', key, waiting)
+  return new Promise((resolve, reject) => {
+    const settle = (reply: Reply): void =>
+      'error' in reply ? reject(toError(reply.error)) : resolve(reply.result)
+    open.set(id, { waiting, settle })
+    updatePending()
+    if (afterMs > 0) sendWhenDue(id, async () => true)
+    else transmit(command)
+  })
+}
+
+/** Undoes the last command if it has not been sent yet. */
+export function undoLastCommand(): void {
+  const last = open.get(lastId)
+  if (last === undefined || last.waiting.at <= Date.now()) return
+  open.delete(lastId)
+  void forget('outbox', last.waiting.command.key!)
+  updatePending()
+}
+
+function sendWhenDue(id: number, isStillWanted: () => Promise<boolean>): void {
+  const { at, command } = open.get(id)!.waiting
+  const ms = at - Date.now()
+  if (ms > 0)
+    setTimeout(async () => {
+      if (await isStillWanted()) {
+        if (open.has(id)) transmit(command)
+      } else if (open.delete(id)) updatePending()
+    }, ms)
+}
+
+/** Converts an error reply. The `unknown` error gets a translated message. */
+const toError = ({
+  code,
+  message,
+}: {
+  readonly code: ErrorCode
+  readonly message: string
+}): CommandRejectedError => new CommandRejectedError(code === 'unknown' ? messages.value.gone : message)
+
+/** Resends the pending commands in order after a reconnect. */
+export function resend(): void {
+  const now = Date.now()
+  for (const { waiting } of open.values()) if (waiting.at <= now && !transmit(waiting.command)) return
+}
+
+export function handleReply(reply: Reply): void {
+  const one = open.get(reply.id)
+  if (one === undefined) return
+  open.delete(reply.id)
+  const { key } = one.waiting.command
+  if (key !== undefined) void forget('outbox', key)
+  progress.value = null
+  updatePending()
+  // The screen that sent the command may be closed by now, or the page reloaded.
+  if ('result' in reply && reply.result !== null && 'keptCount' in reply.result) showKept(reply.result)
+  one.settle(reply)
+}
+
+/**
+ * Generates an idempotency key. `crypto.randomUUID` needs a secure context, which an agent on plain HTTP
+ * lacks.
+ */
+const newKey = (): string =>
+  Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, '0')).join(
+    '',
+  )
+
+function updatePending(): void {
+  const found = new Set<string>()
+  for (const { waiting } of open.values()) {
+    const { command } = waiting
+    if (QUERIES.includes(command.command)) continue
+    if ('torrents' in command) for (const infoHash of command.torrents ?? []) found.add(infoHash)
+    if ('torrent' in command && command.torrent !== null) found.add(command.torrent)
+  }
+  pending.value = found
+}

@@ -1,0 +1,153 @@
+// A WebSocket-like connection to an agent through a tracker cluster's relay (wire/agent/agent-relay.ts). Traffic is
+// end-to-end encrypted, and the agent must prove the key that was learned at pairing. Close codes from the
+// relay are not trusted, except for pairing rejections.
+
+import {
+  keyText,
+  NAMEPLATE_LENGTH,
+  PAIRING_CHANNEL,
+  RELAY_CLOSE,
+  readKey,
+  SESSION_PROLOGUE,
+  TO,
+  WEB_UI_PROTOCOL,
+} from '@skep/wire/agent/agent-relay.ts'
+import { MAX_CONTROL_MESSAGE_BYTES, RELAY_PATH, tokenProtocol } from '@skep/wire/agent/control-socket.ts'
+import { SESSION_BYTES, share } from '@skep/wire/crypto/cpace.ts'
+import { type Ciphers, ciphersOf, noiseInitiate } from '@skep/wire/crypto/noise.ts'
+import type { PairingReply } from '@skep/wire/agent/pairing.ts'
+import { CLOSE_ABNORMAL, EncryptedChannel } from '@skep/wire/crypto/secure-channel.ts'
+import type { Socket } from './connection.ts'
+
+/** Handshake timeout in milliseconds. */
+const HANDSHAKE_TIMEOUT_MS = 15_000
+
+/**
+ * A handshake's first message and the function that completes it. `finish` returns null if authentication
+ * fails.
+ */
+type ClientHandshake = { readonly message: Uint8Array; finish(response: Uint8Array): Ciphers | null }
+
+function byKey(key: Uint8Array): ClientHandshake {
+  const { message, finish } = noiseInitiate(key, SESSION_PROLOGUE)
+  return {
+    message: Uint8Array.of(TO.key, ...key, ...message),
+    finish: (response) => finish(response)?.ciphers ?? null,
+  }
+}
+
+function byCode(code: string): ClientHandshake {
+  const session = crypto.getRandomValues(new Uint8Array(SESSION_BYTES))
+  const channel = new TextEncoder().encode(PAIRING_CHANNEL)
+  const shared = share({ password: code, channel, session, begins: true })
+  const nameplate = new TextEncoder().encode(code.slice(0, NAMEPLATE_LENGTH))
+  return {
+    message: Uint8Array.of(TO.plate, ...nameplate, ...session, ...shared.share),
+    finish: (response) => {
+      const secret = shared.finish(response)
+      return secret === null ? null : ciphersOf(secret, channel, true)
+    },
+  }
+}
+
+class RelayedSocket implements Socket {
+  readyState: number = WebSocket.CONNECTING
+  recordsReceived = 0
+  onmessage: Socket['onmessage'] = null
+  onclose: Socket['onclose'] = null
+  private readonly webSocket: WebSocket
+  private sealed: EncryptedChannel | null = null
+  private readonly handshakeTimer: number
+
+  /**
+   * `first` is the first encrypted message. `home` is this browser's token for the agent that served the web
+   * UI and proxies to its cluster, or null if the cluster served it directly.
+   */
+  constructor({ message, finish }: ClientHandshake, first: string, home: string | null) {
+    const url = new URL(RELAY_PATH, location.href)
+    url.protocol = location.protocol === 'https:' ? 'wss:' : 'ws:'
+    const webSocket = new WebSocket(
+      url,
+      home === null ? WEB_UI_PROTOCOL : [WEB_UI_PROTOCOL, tokenProtocol(home)],
+    )
+    this.webSocket = webSocket
+    webSocket.binaryType = 'arraybuffer'
+    this.handshakeTimer = window.setTimeout(() => webSocket.close(), HANDSHAKE_TIMEOUT_MS)
+    webSocket.onopen = () => webSocket.send(Uint8Array.from(message))
+    webSocket.onmessage = ({ data }) => {
+      const bytes = new Uint8Array(data as ArrayBuffer)
+      this.recordsReceived++
+      if (this.sealed !== null) return this.sealed.hear(bytes)
+      clearTimeout(this.handshakeTimer)
+      const ciphers = finish(bytes)
+      if (ciphers === null) return webSocket.close()
+      this.open(ciphers)
+      this.send(first)
+    }
+    // This close code comes from the untrusted relay, so only a pairing rejection is passed on.
+    webSocket.onclose = ({ code, reason }) =>
+      this.ended(code === RELAY_CLOSE.code ? code : CLOSE_ABNORMAL, reason)
+  }
+
+  private open(ciphers: Ciphers): void {
+    this.readyState = WebSocket.OPEN
+    this.sealed = new EncryptedChannel({
+      ciphers,
+      mostBytes: MAX_CONTROL_MESSAGE_BYTES,
+      send: (record) => {
+        if (this.webSocket.readyState === WebSocket.OPEN) this.webSocket.send(Uint8Array.from(record))
+      },
+      heard: (data) => this.onmessage?.({ data }),
+      closed: (code, reason) => this.ended(code, reason),
+    })
+  }
+
+  private ended(code: number, reason: string): void {
+    if (this.readyState === WebSocket.CLOSED) return
+    this.readyState = WebSocket.CLOSED
+    clearTimeout(this.handshakeTimer)
+    this.webSocket.close()
+    this.onclose?.({ code, reason })
+  }
+
+  send(text: string): void {
+    this.sealed?.send(text)
+  }
+
+  close(): void {
+    this.ended(CLOSE_ABNORMAL, '')
+  }
+}
+
+/** Connects to an agent by its public key, in the format of `keyText`. */
+export const dial = (key: string, token: string, home: string | null): Socket =>
+  new RelayedSocket(byKey(readKey(key)!), token, home)
+
+export type RelayedReply = PairingReply & { readonly key?: string; readonly agent?: string }
+
+/**
+ * Pairs through the relay. `key` is the agent's key from a QR code's URL, or null to find the agent by code
+ * alone.
+ */
+export function pairBy(
+  code: string,
+  key: string | null,
+  request: object,
+  home: string | null,
+): Promise<RelayedReply> {
+  const known = key === null ? null : readKey(key)
+  return new Promise((resolve, reject) => {
+    const socket = new RelayedSocket(
+      known === null ? byCode(code) : byKey(known),
+      JSON.stringify({ ...request, code }),
+      home,
+    )
+    socket.onmessage = ({ data }) => {
+      const reply = JSON.parse(data as string) as RelayedReply
+      // The handshake authenticated this key, so ignore any other key in the reply.
+      resolve({ ...reply, ...(known === null ? {} : { key: keyText(known) }) })
+    }
+    socket.onclose = ({ code: end, reason }) =>
+      end === RELAY_CLOSE.code ? resolve({ refused: reason as 'wrong' }) : reject(new Error(reason))
+  })
+}

@@ -1,0 +1,70 @@
+// Browser storage in IndexedDB: paired agents, preferences, each agent's last state and pending commands.
+// This is the only module that imports idb. The database closes when a newer version needs to upgrade it. If
+// IndexedDB is unavailable, nothing is stored.
+
+import type { AgentRow, CommandInput, TorrentRow } from '@skep/wire/agent/control.ts'
+import { type DBSchema, type IDBPDatabase, openDB } from 'idb'
+
+/** An agent that this browser is paired with. */
+export type Paired = {
+  /** An ID that is local to this browser. */
+  readonly id: string
+  readonly name: string
+  /** The secret token for its control port. */
+  readonly token: string
+  /** Its public key, if it is reached through a cluster's relay. */
+  readonly key?: string
+}
+
+export type LastState = {
+  readonly agent: AgentRow
+  readonly torrents: readonly TorrentRow[]
+  /** Unix time in milliseconds. */
+  readonly at: number
+}
+
+/** A mutating command that awaits its reply. `command.key` makes it idempotent. */
+export type OutboxEntry = { readonly agent: string; readonly at: number; readonly command: CommandInput }
+
+interface Schema extends DBSchema {
+  agents: { key: string; value: Paired }
+  states: { key: string; value: LastState }
+  outbox: { key: string; value: OutboxEntry }
+  preferences: { key: string; value: unknown }
+}
+
+const VERSION = 1
+let database: Promise<IDBPDatabase<Schema> | null> | undefined
+
+function opened(): Promise<IDBPDatabase<Schema> | null> {
+  database ??= openDB<Schema>('skep', VERSION, {
+    // Do not await anything else here, or the upgrade transaction ends before the stores exist.
+    upgrade(db) {
+      for (const store of ['agents', 'states', 'outbox', 'preferences'] as const) db.createObjectStore(store)
+    },
+    blocking: (_from, _to, event) => (event.target as IDBDatabase).close(),
+  }).catch(() => null)
+  return database
+}
+
+type Store = 'agents' | 'states' | 'outbox' | 'preferences'
+
+export async function read<S extends Store>(store: S, key: string): Promise<Schema[S]['value'] | undefined> {
+  return await (await opened())?.get(store, key).catch(() => undefined)
+}
+
+export async function all<S extends Store>(store: S): Promise<Schema[S]['value'][]> {
+  return (await (await opened())?.getAll(store).catch(() => [])) ?? []
+}
+
+export async function write<S extends Store>(
+  store: S,
+  key: string,
+  value: Schema[S]['value'],
+): Promise<void> {
+  await (await opened())?.put(store, value, key).catch(() => {})
+}
+
+export async function forget(store: Store, key: string): Promise<void> {
+  await (await opened())?.delete(store, key).catch(() => {})
+}

@@ -1,0 +1,277 @@
+// The web UI's state as signals: the agent's torrents, the user's view selection and the connection state.
+
+import { batch, computed, type Signal, signal } from '@preact/signals'
+import type { AgentRow, Details, FromAgent, TorrentRow } from '@skep/wire/agent/control.ts'
+import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
+import { handleReply, openOutbox, progress, resend } from './outbox.ts'
+import { left } from './view-state.ts'
+import { connectToOwnAgent, Link, type LinkState, type Socket } from './connection.ts'
+import { codeIn, type Route, routeOf } from '../model/route.ts'
+import { counts, labelsOf, mayMove, type Selection, select } from '../model/selection.ts'
+import { type TransferChanges, Transfers } from '../model/transfers.ts'
+import type { PairingResult } from './pairing.ts'
+import { saver } from './preferences.ts'
+import { all, forget, type Paired, read, write } from './storage.ts'
+
+/** Minimum interval between writes of the cached state, in milliseconds. */
+const CACHE_INTERVAL_MS = 5000
+/** Added to that interval per torrent, because large states are slow to write. */
+const CACHE_INTERVAL_PER_TORRENT_MS = 10
+
+export const route = signal<Route>(routeOf(location.hash))
+export const paired = signal<Paired | null>(null)
+export const linkState = signal<LinkState>('connecting')
+export type PairingFailure = Extract<PairingResult, { refused: string }>['refused']
+/** The reason why this browser was rejected, or null. */
+export const refusal = signal<PairingFailure | 'revoked' | null>(null)
+/** Unix time in milliseconds of the cached state being shown, or null if the state is live. */
+export const staleSince = signal<number | null>(null)
+export const agent = signal<AgentRow | null>(null)
+export const selection = signal<Selection>({
+  ...{ filter: 'all', order: 'added', search: '', label: null },
+  ...left.selection,
+})
+selection.subscribe((chosen) => {
+  left.selection = chosen
+})
+export const details = signal<Details | null>(null)
+
+/** Hook for torrent changes, set when the web UI raises notifications itself (notifications.ts). */
+export const torrentChangeHook: { hear: ((before: TorrentRow, after: TorrentRow) => void) | null } = {
+  hear: null,
+}
+
+const transfers = new Transfers()
+const rows = new Map<string, Signal<TorrentRow>>()
+/** Incremented when the order or membership of the list may have changed. */
+const version = signal(0)
+
+export const allLabels = computed(() => {
+  version.value
+  return labelsOf(transfers.torrents.values())
+})
+export const shown = computed(() => {
+  version.value
+  const chosen = selection.value
+  // Ignore a label filter that no torrent matches any more.
+  const label = allLabels.value.find((each) => each === chosen.label) ?? null
+  return select(transfers.torrents.values(), { ...chosen, label })
+})
+/** Returns all torrents, ignoring the current filter. */
+export const allTorrents = (): TorrentRow[] => [...transfers.torrents.values()]
+
+export const filterCounts = computed(() => {
+  version.value
+  return counts(transfers.torrents.values())
+})
+
+/** Returns a torrent's own signal, which updates without re-rendering the list. */
+export const rowOf = (infoHash: string): Signal<TorrentRow> | undefined => rows.get(infoHash)
+
+/** True if a tracker serves the web UI, in which case agents are reached only through its relay. */
+export const isServedByTracker = location.pathname === AGENTS_PATH
+/** Returns the paired agents that can be used from this origin. */
+export const agents = async (): Promise<Paired[]> =>
+  // On a tracker's origin, the cluster UI stores its own token in the same place.
+  (await all('agents')).filter(({ key }) => !isServedByTracker || key !== undefined)
+
+/** Returns an agent's display name, falling back to the host name or a key prefix. */
+export const nameOf = ({ name, key }: Paired): string =>
+  name || (key === undefined ? location.hostname : key.slice(0, 6))
+/** True if more than one agent is paired. */
+export const hasSeveralAgents = signal(false)
+
+let link: Link | null = null
+let cachedAt = 0
+
+/** Starts the app: handles a token or pairing code in the URL, or else connects to the last used agent. */
+export async function begin(): Promise<void> {
+  addEventListener('hashchange', () => {
+    if (!pairFromFragment(location.hash)) route.value = routeOf(location.hash)
+  })
+  if (pairFromFragment(location.hash)) return
+  const given = /^#token=([\w-]+)$/.exec(location.hash)?.[1]
+  if (given !== undefined) {
+    history.replaceState(null, '', '#/transfers')
+    route.value = routeOf('')
+    await pair({ id: 'own', name: '', token: given })
+    return
+  }
+  const known = await agents()
+  hasSeveralAgents.value = known.length > 1
+  const last = await read('preferences', 'agent')
+  const one = known.find(({ id }) => id === last) ?? known[0]
+  if (one !== undefined) await connect(one)
+  else linkState.value = 'refused'
+}
+
+/** Switches to another agent. It reloads the app, so that no state carries over. */
+export async function choose(id: string, address = '#/transfers'): Promise<void> {
+  await write('preferences', 'agent', id)
+  history.replaceState(null, '', address)
+  left.top = 0
+  delete left.selection
+  location.reload()
+}
+
+/** The last code tried. Some browsers deliver a launch URL twice. */
+export const triedCode = signal('')
+
+/**
+ * Starts pairing if the fragment has a code, and otherwise returns false. The outcome appears in `linkState`
+ * and `refusal`.
+ */
+export function pairFromFragment(fragment: string): boolean {
+  const code = codeIn(fragment)
+  if (code === null) return false
+  history.replaceState(null, '', '#/transfers')
+  route.value = routeOf('')
+  if (code !== triedCode.value) void pairWithCode(code)
+  return true
+}
+
+/** Pairs with a code. Resolves to the reason for failure, or null on success. */
+export async function pairWithCode(code: string): Promise<PairingFailure | null> {
+  triedCode.value = code
+  const known = await agents()
+  const { redeemPairingCode: trade } = await import('./pairing.ts')
+  const result = await trade(code, known, isServedByTracker)
+  if ('token' in result) {
+    await pair(result)
+    return null
+  }
+  if (linkState.value !== 'open') refusal.value = result.refused
+  // The user may have reopened an old pairing URL and be paired already.
+  if (known.length === 0) linkState.value = 'refused'
+  else if (paired.value === null) await connect(known[0]!)
+  return result.refused
+}
+
+export async function pair(one: Paired): Promise<void> {
+  await write('agents', one.id, one)
+  if (paired.value !== null && paired.value.id !== one.id) return await choose(one.id)
+  await write('preferences', 'agent', one.id)
+  await connect(one)
+}
+
+async function connect(one: Paired): Promise<void> {
+  link?.end()
+  const last = await read('states', one.id)
+  if (last !== undefined && agent.value === null)
+    batch(() => {
+      applyChanges(transfers.remember(last.agent, last.torrents))
+      staleSince.value = last.at
+    })
+  await openOutbox(one.id, (command) => link?.send(command) ?? false)
+  // Screens may send commands from here on.
+  paired.value = one
+  link = new Link(await dialer(one), { heard, changed })
+}
+
+/** Returns a function that opens a socket to the agent. */
+export async function dialer({ key, token }: Paired): Promise<() => Socket> {
+  if (key === undefined) return () => connectToOwnAgent(token)
+  const { dial } = await import('./relay-socket.ts')
+  const home = (await agents()).find((one) => one.key === undefined)?.token ?? null
+  return () => dial(key, token, home)
+}
+
+function changed(state: LinkState): void {
+  linkState.value = state
+  if (state !== 'refused') return
+  // Delete the cached state, so that a lost phone shows nothing after it is revoked.
+  refusal.value ??= 'revoked'
+  agent.value = null
+  void forget('states', paired.value!.id)
+}
+
+/** Sends the `sparing` field only when needed, because older agents do not know it. */
+const sparing = (): { sparing?: true } => (saver.value ? { sparing: true } : {})
+
+function subscribe(): void {
+  link?.send({ id: 0, command: 'subscribe', ...sparing() })
+}
+
+function heard(message: FromAgent): void {
+  switch (message.kind) {
+    case 'welcome':
+      refusal.value = null
+      subscribe()
+      resend()
+      watchCurrentTorrent()
+      return
+    case 'state':
+    case 'patch': {
+      const taken = transfers.take(message)
+      if (taken === null) subscribe()
+      else
+        batch(() => {
+          applyChanges(taken)
+          staleSince.value = null
+        })
+      return
+    }
+    case 'details': {
+      const before = details.value?.infoHash === message.infoHash ? details.value : null
+      details.value = { ...before, ...message, ...filesOf(before, message) }
+      return
+    }
+    case 'progress':
+      progress.value = message.progress
+      return
+    case 'reply':
+      handleReply(message)
+  }
+}
+
+/** Merges file rows. An update contains only the changed ones. */
+function filesOf(before: Details | null, { files }: Details): Pick<Details, 'files'> {
+  if (files === undefined || before?.files === undefined) return files === undefined ? {} : { files }
+  const merged = [...before.files]
+  for (const row of files) merged[row.file] = row
+  return { files: merged }
+}
+
+function applyChanges({ changed, removed }: TransferChanges): void {
+  agent.value = transfers.agent
+  const { order } = selection.peek()
+  let moved = removed.length > 0
+  for (const infoHash of removed) rows.delete(infoHash)
+  for (const infoHash of changed) {
+    const row = transfers.torrents.get(infoHash)!
+    const known = rows.get(infoHash)
+    moved ||= known === undefined || mayMove(known.peek(), row, order)
+    if (known === undefined) rows.set(infoHash, signal(row))
+    else {
+      torrentChangeHook.hear?.(known.peek(), row)
+      known.value = row
+    }
+  }
+  if (moved) version.value++
+  cacheState()
+}
+
+function cacheState(): void {
+  const now = Date.now()
+  const pause = CACHE_INTERVAL_MS + rows.size * CACHE_INTERVAL_PER_TORRENT_MS
+  if (now - cachedAt < pause || paired.value === null || transfers.agent === null) return
+  cachedAt = now
+  void write('states', paired.value.id, {
+    agent: transfers.agent,
+    torrents: [...transfers.torrents.values()],
+    at: now,
+  })
+}
+
+/** Subscribes to the details of the torrent on screen. */
+function watchCurrentTorrent(): void {
+  const at = route.value
+  const torrent = at.screen === 'torrent' ? at.infoHash : null
+  if (torrent !== details.value?.infoHash) details.value = null
+  link?.send({ id: 0, command: 'watch', torrent, ...sparing() })
+}
+route.subscribe(watchCurrentTorrent)
+saver.subscribe(() => {
+  subscribe()
+  watchCurrentTorrent()
+})

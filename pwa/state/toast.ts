@@ -1,0 +1,29 @@
+// The toast: a short message at the bottom of the screen, with an optional undo action.
+
+import { signal } from '@preact/signals'
+import type { KeptFiles } from '@skep/wire/agent/control.ts'
+
+export type Toast = { readonly text: string; readonly undo?: () => void }
+
+/** Time for which a toast is shown and can be undone, in milliseconds. */
+export const TOAST_MS = 10_000
+
+export const toast = signal<Toast | null>(null)
+let timer = 0
+
+export function showToast(next: Toast): void {
+  clearTimeout(timer)
+  toast.value = next
+  timer = window.setTimeout(() => {
+    toast.value = null
+  }, TOAST_MS)
+}
+
+/** Files that commands have left in place. They are shown until the user closes the list. */
+export const keptFiles = signal<KeptFiles | null>(null)
+
+export function showKept({ kept, keptCount }: KeptFiles): void {
+  const shown = keptFiles.value ?? { kept: [], keptCount: 0 }
+  if (keptCount > 0)
+    keptFiles.value = { kept: [...shown.kept, ...kept], keptCount: shown.keptCount + keptCount }
+}

@@ -1,0 +1,170 @@
+// A combined list of the torrents of all paired agents. Opening a torrent switches to its agent. There is no
+// outbox here, so the buttons of a disconnected agent are disabled.
+
+import { signal } from '@preact/signals'
+import type { FromAgent, TorrentRow } from '@skep/wire/agent/control.ts'
+import { useEffect, useState } from 'preact/hooks'
+import { Link, type LinkState } from '../state/connection.ts'
+import { selectAcrossAgents } from '../model/all-agents.ts'
+import { bytes, percent, rate } from '../model/format.ts'
+import { hasProblem } from '../model/selection.ts'
+import { Transfers } from '../model/transfers.ts'
+import { showToast } from '../state/toast.ts'
+import { Icon } from '../components/icon.tsx'
+import { List } from '../components/list.tsx'
+import { language, messages } from '../state/preferences.ts'
+import { type Paired, read } from '../state/storage.ts'
+import { agents, choose, dialer, nameOf } from '../state/store.ts'
+import '../styles/screens.css'
+
+const ROW_REM = 5.25
+/** ID for mutating commands, which distinguishes their replies from those to subscriptions. */
+const FIRST_ID = 1
+
+type AgentConnection = {
+  readonly paired: Paired
+  readonly transfers: Transfers
+  state: LinkState
+  link: Link | null
+}
+
+/** Incremented on every update, to trigger a render. */
+const version = signal(0)
+
+async function connectAgent(paired: Paired): Promise<AgentConnection> {
+  const known: AgentConnection = { paired, transfers: new Transfers(), state: 'connecting', link: null }
+  const last = await read('states', paired.id)
+  if (last !== undefined) known.transfers.remember(last.agent, last.torrents)
+  const heard = (message: FromAgent): void => {
+    if (message.kind === 'welcome') known.link?.send({ id: 0, command: 'subscribe' })
+    else if (message.kind === 'state' || message.kind === 'patch') {
+      if (known.transfers.take(message) === null) known.link?.send({ id: 0, command: 'subscribe' })
+      version.value++
+    } else if (message.kind === 'reply' && 'error' in message) showToast({ text: message.error.message })
+  }
+  const changed = (state: LinkState): void => {
+    known.state = state
+    version.value++
+  }
+  known.link = new Link(await dialer(paired), { heard, changed })
+  return known
+}
+
+export function AllAgents() {
+  const w = messages.value
+  const [all, setAll] = useState<readonly AgentConnection[]>([])
+  const [only, setOnly] = useState('')
+  const [search, setSearch] = useState('')
+  useEffect(() => {
+    let isGone = false
+    const opening = agents().then((paired) => Promise.all(paired.map(connectAgent)))
+    void opening.then((opened) => isGone || setAll(opened))
+    return () => {
+      isGone = true
+      void opening.then((opened) => {
+        for (const { link } of opened) link?.end()
+      })
+    }
+  }, [])
+  version.value
+  const shown = all.filter(({ paired }) => only === '' || paired.id === only)
+  const rows = selectAcrossAgents(
+    new Map(shown.map(({ paired, transfers }) => [paired.id, transfers.torrents])),
+    { filter: 'all', order: 'added', search },
+  )
+  const byKey = new Map(rows.map((owned) => [`${owned.agent}/${owned.row.infoHash}`, owned]))
+  return (
+    <section aria-labelledby="title">
+      <h1 id="title">{w.allAgents}</h1>
+      <div class="choice">
+        <label class="search">
+          <Icon name="search" />
+          <input
+            type="search"
+            value={search}
+            placeholder={w.search}
+            aria-label={w.search}
+            onInput={({ currentTarget }) => setSearch(currentTarget.value)}
+          />
+        </label>
+        <fieldset class="chips" aria-label={w.agents}>
+          {all.map(({ paired, transfers, state }) => (
+            <button
+              key={paired.id}
+              type="button"
+              aria-pressed={only === paired.id}
+              onClick={() => setOnly(only === paired.id ? '' : paired.id)}
+            >
+              <bdi>{nameOf(paired)}</bdi>{' '}
+              <small>
+                {state === 'open' ? transfers.torrents.size : state === 'refused' ? w.isOut : w.offline}
+              </small>
+            </button>
+          ))}
+        </fieldset>
+      </div>
+      {rows.length === 0 ? (
+        <p class="nothing">{search === '' ? w.emptyTitle : w.nothingFound}</p>
+      ) : (
+        <List
+          keys={[...byKey.keys()]}
+          rem={ROW_REM}
+          label={w.allAgents}
+          row={(key) => {
+            const { agent, row } = byKey.get(key)!
+            return <Row known={all.find(({ paired }) => paired.id === agent)!} row={row} />
+          }}
+        />
+      )}
+    </section>
+  )
+}
+
+function Row({ known, row }: { known: AgentConnection; row: TorrentRow }) {
+  const w = messages.value
+  const locale = language.value
+  const { paired, link, state } = known
+  const isStopped = row.state === 'paused' || row.state === 'failed'
+  const name = row.name || row.infoHash
+  const facts = [
+    row.problem ?? w.state[row.state],
+    row.progress < 1
+      ? w.of(percent(row.progress, locale), bytes(row.sizeBytes, locale))
+      : bytes(row.sizeBytes, locale),
+    row.downBytesPerSecond > 0 ? `↓ ${rate(row.downBytesPerSecond, locale)}` : '',
+    row.upBytesPerSecond > 0 ? `↑ ${rate(row.upBytesPerSecond, locale)}` : '',
+  ]
+  return (
+    <div class={`transfer ${row.state}`} data-trouble={hasProblem(row)}>
+      <button
+        type="button"
+        class="round"
+        disabled={state !== 'open'}
+        aria-label={`${isStopped ? w.resume : w.pause}: ${name}, ${nameOf(paired)}`}
+        onClick={() =>
+          link?.send({ id: FIRST_ID, command: isStopped ? 'resume' : 'pause', torrents: [row.infoHash] })
+        }
+      >
+        <Icon name={isStopped ? 'resume' : row.state === 'seeding' ? 'up' : 'pause'} />
+      </button>
+      <a
+        href={`#/torrent/${row.infoHash}`}
+        onClick={(event) => {
+          event.preventDefault()
+          void choose(paired.id, `#/torrent/${row.infoHash}`)
+        }}
+      >
+        <bdi class="name">{name}</bdi>
+        <progress value={row.progress} max={1} aria-label={w.orders.progress} />
+        <span class="facts">
+          <bdi class="whose">{nameOf(paired)}</bdi>
+          {facts
+            .filter((fact) => fact !== '')
+            .map((fact) => (
+              <span key={fact}>{fact}</span>
+            ))}
+        </span>
+      </a>
+    </div>
+  )
+}

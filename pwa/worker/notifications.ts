@@ -1,0 +1,54 @@
+// Shows Web Push messages as notifications in the user's language, and opens the related screen on click.
+// Every message must produce a notification, or browsers revoke the permission.
+
+import type { Notice } from '@skep/wire/agent/notification.ts'
+import { type DisplayedNotification, type NotificationMessages, textOf } from '../model/notification-text.ts'
+import { read } from '../state/storage.ts'
+import { lazyEn } from '../locales/lazy-en.ts'
+import { lazyEs } from '../locales/lazy-es.ts'
+import type { OpenRouteMessage } from './shared.ts'
+
+declare const self: ServiceWorkerGlobalScope
+
+export function handlePushEvents(): void {
+  self.addEventListener('push', (event) => event.waitUntil(show(event.data)))
+  self.addEventListener('notificationclick', (event) => {
+    event.notification.close()
+    event.waitUntil(open(event.notification.data as string))
+  })
+}
+
+async function show(data: PushMessageData | null): Promise<void> {
+  const chosen = (await read('preferences', 'language')) ?? navigator.language.slice(0, 2)
+  const messages = chosen === 'es' ? lazyEs.notices : lazyEn.notices
+  const { title, body, tag, address } = noticeIn(data, messages) ?? textOf({ kind: 'test' }, messages)!
+  const options = {
+    body,
+    tag,
+    data: address,
+    icon: '/icon-192.png',
+    badge: '/icon-192.png',
+    lang: String(chosen),
+  }
+  await self.registration.showNotification(title, options)
+}
+
+function noticeIn(
+  data: PushMessageData | null,
+  messages: NotificationMessages,
+): DisplayedNotification | null {
+  try {
+    return textOf(data?.json() as Notice, messages)
+  } catch {
+    return null
+  }
+}
+
+/** Opens the route in an existing tab without reloading it, or else in a new tab. */
+async function open(address: string): Promise<void> {
+  const pages = await self.clients.matchAll({ type: 'window', includeUncontrolled: true })
+  const page = pages.find(({ url }) => new URL(url).pathname === '/')
+  if (page === undefined) return void (await self.clients.openWindow(`/${address}`))
+  page.postMessage({ open: address } satisfies OpenRouteMessage)
+  await page.focus().catch(() => {})
+}

@@ -1,0 +1,179 @@
+// Watches an access list file (info_hashes or networks) and commits its content when it changes. Detects
+// in-place writes, replacement by rename, and the symlink swaps that Kubernetes uses for ConfigMaps. A partly
+// written or invalid file is rejected entirely, and the active list is kept.
+
+import { type FSWatcher, watch } from 'node:fs'
+import { readFile, writeFile } from 'node:fs/promises'
+import { dirname, resolve } from 'node:path'
+import { setTimeout as wait } from 'node:timers/promises'
+import type { Logger } from '@skep/cli/log.ts'
+import { SettledFile } from '@skep/cli/files/settled-file.ts'
+import { counted } from '@skep/wire/format.ts'
+import {
+  type InfoHashes,
+  type ListEntryType,
+  type ListParseResult,
+  readInfoHashes,
+} from './info-hash-list.ts'
+
+/** Polling interval in milliseconds. Polling is needed because some file systems emit no change events. */
+const POLL_INTERVAL_MS = 10_000
+/** Delay before a failed commit is retried, in milliseconds. */
+const RETRY_MS = 2000
+
+export type AccessFileOptions = {
+  readonly path: string
+  /** Name of the flag, for messages. Example: `--deny-list`. */
+  readonly option: string
+  /**
+   * Path of the file that stores the digest of the last committed list. It prevents a restart from committing
+   * an unchanged file again, which would undo changes made through the admin API.
+   */
+  readonly memory: string
+  /** The cluster ID. The stored digest is valid only for this cluster. */
+  readonly scope: string
+  /** Commits the list. If the promise rejects, the commit is retried. */
+  readonly commit: (hashes: InfoHashes) => Promise<void>
+  readonly of: ListEntryType
+  /** Returns the number of entries in the active list. */
+  readonly entries: () => number
+  readonly log: Logger
+}
+
+export type AccessFile = {
+  /**
+   * Checks the file now and resolves when its content has been processed. Used by tests and signal handlers.
+   */
+  look(): Promise<void>
+  /** Returns the reason why the file's current content is not applied, or '' if it is applied. */
+  fault(): string
+  /** Stops watching. Does not wait for pending reads, because a read may hang forever. */
+  stop(): void
+}
+
+export async function watchAccessFile(options: AccessFileOptions): Promise<AccessFile> {
+  const { path, log } = options
+  const file = new SettledFile(path)
+  let committed = await committedDigest(options)
+  let lastError = ''
+  let stopped = false
+  const folders = watchFolders(path, () => void look())
+  const stopping = new AbortController()
+
+  /** Records the current error and logs it only if it differs from the previous one. */
+  const reportError = (fault: string): void => {
+    if (fault !== lastError && fault !== '')
+      log.warn({ file: path }, `${options.option} ${path}: ${fault}; the list stays as it is`)
+    lastError = fault
+  }
+
+  const follow = async (): Promise<void> => folders.follow(await file.folder(stopping.signal))
+  const checkOnce = async (): Promise<void> => {
+    const found = await file.text(stopping.signal)
+    if (found.kind === 'stopped' || found.kind === 'same') return
+    if (found.kind === 'fault') {
+      if (!found.passes) await follow()
+      return reportError(found.fault)
+    }
+    await follow()
+    const read = parseListFile(found.text, options.entries(), options.of)
+    if (!read.ok) return reportError(read.faults.join('; '))
+    reportError('')
+    const { hashes } = read
+    if (hashes.digest === committed) return
+    await options.commit(hashes)
+    committed = hashes.digest
+    await saveCommittedDigest(options, committed)
+    log.info({ file: path, entries: hashes.count }, `${options.option}: list in force`)
+  }
+
+  // Checks run one at a time. All callers that arrive during a check share the next one.
+  let running: Promise<void> = Promise.resolve()
+  let waiting: Promise<void> | null = null
+  const look = (): Promise<void> => {
+    waiting ??= running.then(() => {
+      waiting = null
+      running = stopped
+        ? Promise.resolve()
+        : checkOnce().catch((error: unknown) => {
+            if (stopped) return
+            lastError = `${error instanceof Error ? error.message : String(error)}; tried again`
+            log.warn({ file: path }, `${options.option} ${path}: ${lastError}`)
+            void wait(RETRY_MS, undefined, { ref: false, signal: stopping.signal }).then(look, () => {})
+          })
+      return running
+    })
+    return waiting
+  }
+  const timer = setInterval(() => void look(), POLL_INTERVAL_MS)
+  timer.unref()
+  void look()
+  return {
+    look,
+    fault: () => (lastError === '' ? '' : `${options.option} ${path}: ${lastError}`),
+    stop() {
+      stopped = true
+      stopping.abort()
+      clearInterval(timer)
+      folders.close()
+    },
+  }
+}
+
+/**
+ * Watches the directory that contains `path` and the directory of its symlink target. Call `follow` with the
+ * target directory, which changes when a symlink is swapped.
+ */
+function watchFolders(path: string, wake: () => void): { follow(target: string): void; close(): void } {
+  const watchers = new Map<string, FSWatcher>()
+  let closed = false
+  const unwatch = (folder: string): void => {
+    watchers.get(folder)?.close()
+    watchers.delete(folder)
+  }
+  return {
+    follow(target) {
+      const folders = new Set([dirname(resolve(path)), target])
+      for (const folder of watchers.keys()) if (!folders.has(folder)) unwatch(folder)
+      for (const folder of folders) {
+        if (watchers.has(folder) || closed) continue
+        try {
+          const watcher = watch(folder, { persistent: false }, wake)
+          watchers.set(folder, watcher)
+          watcher.on('error', () => unwatch(folder))
+        } catch {
+          // The directory does not exist yet. The next check tries again.
+        }
+      }
+    },
+    close() {
+      closed = true
+      for (const folder of watchers.keys()) unwatch(folder)
+    },
+  }
+}
+
+/**
+ * Returns the stored digest of the last committed list, or '' if there is none or it belongs to another
+ * cluster.
+ */
+export async function committedDigest({ memory, scope }: DigestLocation): Promise<string> {
+  const [of, digest = ''] = (await readFile(memory, 'utf8').catch(() => '')).trim().split(' ')
+  return of === scope ? digest : ''
+}
+
+export const saveCommittedDigest = ({ memory, scope }: DigestLocation, digest: string): Promise<void> =>
+  writeFile(memory, `${scope} ${digest}\n`)
+
+type DigestLocation = Pick<AccessFileOptions, 'memory' | 'scope'>
+
+/**
+ * Parses a list file. `entries` is the size of the active list. A zero-byte file is rejected unless the
+ * active list is empty too.
+ */
+export function parseListFile(text: string, entries: number, of: ListEntryType): ListParseResult {
+  if (text !== '' || entries === 0) return readInfoHashes(text, of)
+  // A zero-byte file is most likely about to be rewritten, or the disk is full.
+  const why = `the file is empty, the list in force has ${counted(entries, 'entry', 'entries')}; a line with # alone empties it`
+  return { ok: false, faults: [why] }
+}

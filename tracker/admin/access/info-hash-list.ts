@@ -1,0 +1,64 @@
+// Parses access lists with one entry per line. An entry is an info_hash (hex, base32 or magnet link) or a
+// network, and `#` starts a comment. One invalid line rejects the whole list, so that a typo cannot silently
+// drop an entry.
+
+import { createHash } from 'node:crypto'
+import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
+import { parseNetwork } from '@skep/wire/net/network.ts'
+
+export { readInfoHash }
+
+/** Maximum number of invalid lines that are reported individually. The rest are only counted. */
+const MAX_REPORTED_ERRORS = 10
+
+export type InfoHashes = {
+  /** The entries, 20 bytes each, sorted and deduplicated. */
+  readonly bytes: Uint8Array
+  readonly count: number
+  /** SHA-256 of `bytes` in hex. It is independent of the file's comments, order and encoding of entries. */
+  readonly digest: string
+}
+
+export type ListParseResult =
+  | { readonly ok: true; readonly hashes: InfoHashes }
+  | { readonly ok: false; readonly faults: readonly string[] }
+
+/** The type of entry that a list contains. */
+export type ListEntryType = {
+  /** Parses an entry into 40 hex digits. Returns null if the text is not a valid entry. */
+  readonly read: (text: string) => string | null
+  readonly noun: string
+}
+export const INFO_HASH: ListEntryType = { read: readInfoHash, noun: 'an info_hash' }
+export const NETWORK: ListEntryType = {
+  read: (text) => {
+    const network = parseNetwork(text)
+    return network === null ? null : Buffer.from(network).toString('hex')
+  },
+  noun: 'a network such as 192.0.2.0/24',
+}
+
+export function readInfoHashes(text: string, of = INFO_HASH): ListParseResult {
+  const found = new Set<string>()
+  const faults: string[] = []
+  let invalidLines = 0
+  text.split('\n').forEach((line, index) => {
+    const entry = line.replace(/#.*$/, '').trim()
+    if (entry === '') return
+    const hash = of.read(entry)
+    if (hash !== null) found.add(hash)
+    else if (++invalidLines <= MAX_REPORTED_ERRORS)
+      faults.push(`line ${index + 1}: ${shorten(entry)} is not ${of.noun}`)
+  })
+  if (invalidLines > MAX_REPORTED_ERRORS) faults.push(`and ${invalidLines - MAX_REPORTED_ERRORS} more`)
+  return invalidLines > 0 ? { ok: false, faults } : { ok: true, hashes: infoHashes([...found]) }
+}
+
+/** Builds a sorted, deduplicated list from entries of 40 hex digits each. */
+export function infoHashes(hex: readonly string[]): InfoHashes {
+  const sorted = [...new Set(hex)].sort()
+  const bytes = Buffer.from(sorted.join(''), 'hex')
+  return { bytes, count: sorted.length, digest: createHash('sha256').update(bytes).digest('hex') }
+}
+
+const shorten = (text: string): string => JSON.stringify(text.length > 60 ? `${text.slice(0, 57)}...` : text)

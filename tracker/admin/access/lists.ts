@@ -1,0 +1,191 @@
+// Replicates the files named by `--allow-list`, `--deny-list` and `--deny-networks` through the Raft log and
+// watches them for changes. The lists are applied before the replica serves its first request. A missing or
+// invalid file fails startup. A list whose flag is not set is left alone, because `skep ctl access` may
+// manage it.
+
+import { join } from 'node:path'
+import { setTimeout as wait } from 'node:timers/promises'
+import { TEMPORARY, USAGE } from '@skep/cli/exit-codes.ts'
+import type { Logger } from '@skep/cli/log.ts'
+import { SettledFile } from '@skep/cli/files/settled-file.ts'
+import type { TrackerConfig } from '../../config/types.ts'
+import { type Changes, changesOf, type Propose } from '../control/changes.ts'
+import { ALLOW, DENY } from '../../swarm/table/access.ts'
+import { clusterIdOf } from '../../swarm/apply.ts'
+import type { StoreBuffers } from '../../swarm/table/layout.ts'
+import { type AnyList, DENIED_NETWORKS } from '../../swarm/table/networks.ts'
+import { Store } from '../../swarm/table/store.ts'
+import {
+  type AccessFile,
+  committedDigest,
+  parseListFile,
+  saveCommittedDigest,
+  watchAccessFile,
+} from './file.ts'
+import { INFO_HASH, type InfoHashes, type ListEntryType, NETWORK } from './info-hash-list.ts'
+
+/** Delay between attempts to commit a list at startup, in milliseconds. */
+const COMMIT_RETRY_MS = 100
+/**
+ * How long a follower waits for the leader to commit the same list from its own file, in milliseconds. The
+ * leader may have no such file, for example during a rolling change of flags, and that must not block the
+ * follower forever.
+ */
+const LEADER_WAIT_MS = 10_000
+
+/** A list file that prevents the replica from starting. The message names the file and any invalid lines. */
+export class InvalidListError extends Error {
+  readonly exitCode: number
+  constructor(message: string, temporary: boolean) {
+    super(message)
+    this.exitCode = temporary ? TEMPORARY : USAGE
+  }
+}
+
+export type ListName = 'allow' | 'deny' | 'networks'
+
+type Lists = Pick<TrackerConfig, 'allowList' | 'denyList' | 'denyNetworks' | 'dataDir'>
+type InitialList = {
+  readonly path: string
+  readonly name: ListName
+  readonly list: AnyList
+  readonly of: ListEntryType
+  readonly option: string
+  readonly text: string
+  readonly hashes: InfoHashes
+}
+
+/** A replica that is open but does not serve clients yet. */
+type OpenedReplica = {
+  readonly store: StoreBuffers
+  readonly propose: Propose
+  status(): Promise<{ readonly role: string }>
+  readonly serving: Promise<void>
+  readonly failed: Promise<Error>
+}
+
+export type AccessFiles = {
+  /**
+   * Commits the initial lists and then starts watching their files. Rejects with an InvalidListError if a
+   * list cannot be applied.
+   */
+  settle(replica: OpenedReplica, signal: AbortSignal): Promise<void>
+  /** Returns, for each list, the reason why its file is not applied, or '' if it is applied. */
+  faults(): Readonly<Record<ListName, string>>
+  stop(): void
+}
+
+/** Reads the configured list files. Rejects with an InvalidListError if one is unreadable or invalid. */
+export async function accessFiles(config: Lists, log: Logger, signal: AbortSignal): Promise<AccessFiles> {
+  const first: InitialList[] = []
+  for (const [name, path, list] of [
+    ['allow', config.allowList, ALLOW],
+    ['deny', config.denyList, DENY],
+    ['networks', config.denyNetworks, DENIED_NETWORKS],
+  ] as const)
+    if (path !== null) first.push(await readInitialList(name, path, list, signal))
+  const watched = new Map<ListName, AccessFile>()
+  const errorOf = (name: ListName): string => watched.get(name)?.fault() ?? ''
+  return {
+    async settle(replica, until) {
+      if (first.length === 0) return
+      const store = new Store(replica.store)
+      const changes = changesOf(store, replica.propose)
+      await Promise.race([replica.serving, replica.failed, aborted(until)])
+      for (const one of first) {
+        if (until.aborted) return
+        // A newly bootstrapped cluster has empty lists, even if an earlier cluster committed this file.
+        const scope = clusterIdOf(store)
+        const memory = join(config.dataDir, `${one.name}-list.seen`)
+        await commitInitialList(one, { scope, memory }, changes, replica, until, log)
+        const options = {
+          ...{ path: one.path, option: one.option, of: one.of, scope, memory, log },
+          commit: ({ bytes }: InfoHashes) => commit(changes, one.list, bytes),
+          entries: () => changes.access(one.list).entries,
+        }
+        watched.set(one.name, await watchAccessFile(options))
+      }
+    },
+    faults: () => ({ allow: errorOf('allow'), deny: errorOf('deny'), networks: errorOf('networks') }),
+    stop() {
+      for (const file of watched.values()) file.stop()
+    },
+  }
+}
+
+async function readInitialList(
+  name: ListName,
+  path: string,
+  list: AnyList,
+  signal: AbortSignal,
+): Promise<InitialList> {
+  const [option, of] = name === 'networks' ? ['--deny-networks', NETWORK] : [`--${name}-list`, INFO_HASH]
+  const found = await new SettledFile(path).text(signal)
+  if (found.kind === 'stopped' || found.kind === 'same')
+    return { path, name, list, of, option, text: '', hashes: NO_HASHES }
+  if (found.kind === 'fault')
+    throw new InvalidListError(`${option} ${path}: ${found.fault}. ${UNREADABLE_LIST_HINT}`, found.passes)
+  const read = parseListFile(found.text, 0, of)
+  if (!read.ok)
+    throw new InvalidListError(`${option} ${path}, ${read.faults.join('; ')}. ${UNREADABLE_LIST_HINT}`, false)
+  return { path, name, list, of, option, text: found.text, hashes: read.hashes }
+}
+
+const NO_HASHES: InfoHashes = { bytes: new Uint8Array(0), count: 0, digest: '' }
+const UNREADABLE_LIST_HINT =
+  'Nothing is served with a list that cannot be read: mend it, or leave the option out'
+
+const aborted = (signal: AbortSignal): Promise<void> =>
+  new Promise((resolve) => {
+    if (signal.aborted) resolve()
+    signal.addEventListener('abort', () => resolve(), { once: true })
+  })
+
+const isApplied = (changes: Changes, list: AnyList, bytes: Uint8Array): boolean =>
+  changes.access(list).active && Buffer.concat(changes.infoHashes(list)).equals(bytes)
+
+async function commit(changes: Changes, list: AnyList, bytes: Uint8Array): Promise<void> {
+  // The leader may have committed the same list from its own file already. Only the leader can change lists.
+  if (isApplied(changes, list, bytes)) return
+  const changed = await changes.changeAccess(list, 'replace', null, bytes)
+  if (changed.kind !== 'done') throw new Error(changed.why)
+}
+
+/**
+ * Retries until this replica or the leader has committed the list. A follower gives up with a warning if the
+ * cluster already has another list or the wait for the leader times out.
+ */
+async function commitInitialList(
+  { path, list, of, option, text, hashes }: InitialList,
+  seen: { readonly scope: string; readonly memory: string },
+  changes: Changes,
+  replica: OpenedReplica,
+  signal: AbortSignal,
+  log: Logger,
+): Promise<void> {
+  if ((await committedDigest(seen)) === hashes.digest) return
+  const read = parseListFile(text, changes.access(list).entries, of)
+  if (!read.ok)
+    throw new InvalidListError(`${option} ${path}, ${read.faults.join('; ')}. ${UNREADABLE_LIST_HINT}`, false)
+  const until = performance.now() + LEADER_WAIT_MS
+  while (!signal.aborted) {
+    if (isApplied(changes, list, hashes.bytes)) break
+    const changed = await changes.changeAccess(list, 'replace', null, hashes.bytes)
+    if (changed.kind === 'done') break
+    if (changed.kind === 'full' || changed.kind === 'invalid')
+      throw new InvalidListError(`${option} ${path}: ${changed.why}. ${UNREADABLE_LIST_HINT}`, false)
+    const { role } = await replica.status()
+    const givesUp = role !== 'leader' && (changes.access(list).revision > 0 || performance.now() > until)
+    if (givesUp) {
+      log.warn(
+        { file: path },
+        `${option} ${path}: the leader has not taken this list; what the cluster has stays`,
+      )
+      return
+    }
+    await wait(COMMIT_RETRY_MS, undefined, { signal }).catch(() => {})
+  }
+  if (signal.aborted) return
+  await saveCommittedDigest(seen, hashes.digest)
+  log.info({ file: path, entries: hashes.count }, `${option}: list in force`)
+}

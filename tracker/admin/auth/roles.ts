@@ -1,0 +1,84 @@
+// The required role of each control API method, and whether it is audited. A method that is missing from the
+// table is denied, and roles.test.ts checks that none is missing.
+
+import type { DescMethod } from '@bufbuild/protobuf'
+import { Code, ConnectError } from '@connectrpc/connect'
+import type { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+
+/** Roles in ascending order. Each includes the permissions of the previous ones. */
+export const ROLES = ['reader', 'operator', 'admin'] as const
+export type Role = (typeof ROLES)[number]
+
+/** An authenticated caller. */
+export type Caller = {
+  /** Token name. Tokens derived from the network key are named `root`. */
+  readonly name: string
+  readonly role: Role
+}
+
+type Rule = {
+  readonly role: Role
+  /** True if the call is written to the audit log (tracker/admin/control/audit.ts). */
+  readonly audited: boolean
+}
+
+const unaudited = (role: Role): Rule => ({ role, audited: false })
+const auditedRule = (role: Role): Rule => ({ role, audited: true })
+
+/** Rules by the method's JavaScript name. */
+export const CALLS: { readonly [K in keyof (typeof Cluster)['method']]: Rule } = {
+  status: unaudited('reader'),
+  watch: unaudited('reader'),
+  notifyBrowser: unaudited('reader'),
+  events: unaudited('reader'),
+  getSettings: unaudited('reader'),
+  getConfiguration: unaudited('reader'),
+  getAccess: unaudited('reader'),
+  listPasskeys: unaudited('reader'),
+  listKeys: unaudited('reader'),
+
+  // Reveals which client networks request which torrents.
+  top: unaudited('operator'),
+  changeSettings: auditedRule('operator'),
+  changeAccess: auditedRule('operator'),
+  snapshot: auditedRule('operator'),
+  // The backup contains all peers.
+  saveSnapshot: auditedRule('operator'),
+  drain: auditedRule('operator'),
+  transferLeadership: auditedRule('operator'),
+  // Returns the secret passkey.
+  getPasskey: auditedRule('operator'),
+  addPasskey: auditedRule('operator'),
+  revokePasskey: auditedRule('operator'),
+  rotatePasskeyKey: auditedRule('operator'),
+  addKey: auditedRule('operator'),
+  revokeKey: auditedRule('operator'),
+
+  promoteMembers: auditedRule('admin'),
+  demoteMembers: auditedRule('admin'),
+  removeMember: auditedRule('admin'),
+  restoreSwarms: auditedRule('admin'),
+  injectFault: auditedRule('admin'),
+  stop: auditedRule('admin'),
+  start: auditedRule('admin'),
+  changeConfiguration: auditedRule('admin'),
+  listTokens: unaudited('admin'),
+  addToken: auditedRule('admin'),
+  revokeToken: auditedRule('admin'),
+}
+
+export const hasRole = (role: Role, needed: Role): boolean => ROLES.indexOf(role) >= ROLES.indexOf(needed)
+
+/** Returns a PermissionDenied error that names the required role, or null if the caller may make the call. */
+export function refusalOf({ name, role }: Caller, method: DescMethod): ConnectError | null {
+  const needed = ruleOf(method)?.role
+  if (needed !== undefined && hasRole(role, needed)) return null
+  return new ConnectError(
+    `${method.name} needs the role ${needed ?? 'admin'}, and the token "${name}" has the role ${role}`,
+    Code.PermissionDenied,
+  )
+}
+
+/** Returns the method's rule, or undefined if it is not in the table. */
+export const ruleOf = ({ localName }: DescMethod): Rule | undefined =>
+  (CALLS as Readonly<Record<string, Rule | undefined>>)[localName]

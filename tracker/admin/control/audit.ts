@@ -1,0 +1,103 @@
+// Audit log for the control API: who changed what, when and from where. Each audited call adds a line to the
+// event log and to standard output. Only requests are logged, because secrets appear only in responses.
+
+import type { DescMessage, Message } from '@bufbuild/protobuf'
+import { isReflectMessage, reflect } from '@bufbuild/protobuf/reflect'
+import {
+  Code,
+  ConnectError,
+  createContextKey,
+  type HandlerContext,
+  type Interceptor,
+} from '@connectrpc/connect'
+import { type Caller, refusalOf, ruleOf } from '../auth/roles.ts'
+
+/** An audit record: a requested change and its outcome. */
+export type AuditRecord = {
+  /** Name of the caller's token. */
+  readonly who: string
+  readonly role: string
+  /** The caller's address. */
+  readonly from: string
+  /** The method and its fields, such as `ChangeSettings interval_seconds=900`. */
+  readonly what: string
+  /** `done` or the error code. After `deadline_exceeded` the change may still have been applied. */
+  readonly outcome: string
+}
+
+export type CallerInfo = { readonly caller: Caller; readonly address: string }
+
+/** Context key for the authenticated caller. It is set before each request is handled. */
+export const CALLER_KEY = createContextKey<CallerInfo>({ caller: { name: '', role: 'reader' }, address: '' })
+
+/** Maximum length of `what`, and maximum number of list elements that are logged. */
+const MAX_SUMMARY_LENGTH = 300
+const MAX_LOGGED_ELEMENTS = 3
+
+type AuditSink = (audited: AuditRecord) => void
+
+/**
+ * Returns an authorization check that runs before a request's body is read. It throws if the caller lacks
+ * permission, and audits the denial.
+ */
+export const authorizing =
+  (note: AuditSink) =>
+  ({ method, values }: HandlerContext): void => {
+    const { caller, address } = values.get(CALLER_KEY)
+    const refused = refusalOf(caller, method)
+    if (refused === null) return
+    const reflected = { who: caller.name, role: caller.role, from: address, what: method.name }
+    if (ruleOf(method)?.audited !== false) note({ ...reflected, outcome: codeOf(refused) })
+    throw refused
+  }
+
+/** Returns an interceptor that records each audited call when it completes. */
+export const auditing =
+  (note: AuditSink): Interceptor =>
+  (next) =>
+  async (request) => {
+    if (ruleOf(request.method)?.audited !== true) return await next(request)
+    const { caller, address } = request.contextValues.get(CALLER_KEY)
+    const fields = request.stream ? '' : fieldsOf(request.method.input, request.message)
+    const what = `${request.method.name}${fields}`.slice(0, MAX_SUMMARY_LENGTH)
+    const record = (outcome: string): void =>
+      note({ who: caller.name, role: caller.role, from: address, what, outcome })
+    try {
+      const response = await next(request)
+      record('done')
+      return response
+    } catch (error) {
+      // Unavailable is not audited: nothing changed, and the client retries at the leader.
+      if (ConnectError.from(error).code !== Code.Unavailable) record(codeOf(error))
+      throw error
+    }
+  }
+
+const codeOf = (error: unknown): string =>
+  Code[ConnectError.from(error).code]!.replaceAll(/(?<=[a-z])[A-Z]/g, '_$&').toLowerCase()
+
+/** Formats the fields that are set, such as ` interval_seconds=900 members=r1,r2`. */
+function fieldsOf(schema: DescMessage, message: Message): string {
+  const reflected = reflect(schema, message)
+  return schema.fields
+    .filter((field) => reflected.isSet(field))
+    .map((field) => {
+      const value = reflected.get(field)
+      const word = (one: unknown): string =>
+        field.enum === undefined
+          ? textOf(one)
+          : (field.enum.value[one as number]?.localName.toLowerCase() ?? String(one))
+      if (field.fieldKind !== 'list') return ` ${field.name}=${word(value)}`
+      const all = [...(value as Iterable<unknown>)]
+      const more = all.length > MAX_LOGGED_ELEMENTS ? ` and ${all.length - MAX_LOGGED_ELEMENTS} more` : ''
+      return ` ${field.name}=${all.slice(0, MAX_LOGGED_ELEMENTS).map(word).join(',')}${more}`
+    })
+    .join('')
+}
+
+/** Formats bytes as hexadecimal, and quotes text that could be mistaken for another field or line. */
+const textOf = (value: unknown): string => {
+  if (value instanceof Uint8Array) return Buffer.from(value).toString('hex')
+  const text = isReflectMessage(value) ? fieldsOf(value.desc, value.message).trim() : String(value)
+  return /^[\w.:/+-]*$/.test(text) ? text : JSON.stringify(text)
+}

@@ -1,0 +1,190 @@
+// Implements the control API service, skep.cluster.v1.Cluster, on top of a replica. Transport and
+// authentication are handled in server.ts.
+
+import { setTimeout as wait } from 'node:timers/promises'
+import type { MessageInitShape } from '@bufbuild/protobuf'
+import { Code, ConnectError, type ConnectRouter } from '@connectrpc/connect'
+import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
+import {
+  AccessList,
+  AccessOperation,
+  Cluster,
+  type StatusResponseSchema,
+} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type { Setup } from '../../config/overrides.ts'
+import type { Notices } from '../../notices/notices.ts'
+import { ALLOW, DENY, type AccessOperation as Operation } from '../../swarm/table/access.ts'
+import { type AnyList, DENIED_NETWORKS } from '../../swarm/table/networks.ts'
+import type { Changes } from './changes.ts'
+import { credentialCalls } from './credential-handlers.ts'
+import { type MemberCalls, memberCalls } from './membership-handlers.ts'
+import { notifyBrowser } from './notify-browser.ts'
+import { settingsChange, settingsMessage } from './settings.ts'
+import { type Top, topMessage } from './top.ts'
+import { assertChanged } from './errors.ts'
+
+export type StatusMessage = MessageInitShape<typeof StatusResponseSchema>
+
+/** Operations available once the replica is a member of a cluster. */
+export type MemberOperations = {
+  readonly changes: Changes
+  readonly members: MemberCalls
+  /** Returns the current top clients and torrents. */
+  top(): Top
+  readonly notices: Pick<Notices, 'keys' | 'tell'>
+  /** Takes a snapshot. Resolves with its index once it is on disk. */
+  snapshot(): Promise<number>
+  /** Streams a backup of the current state in the portable file format. */
+  save(): Promise<{ readonly totalBytes: number; readonly pieces: AsyncIterable<Uint8Array> }>
+}
+
+/** Operations available on any replica. */
+export type ControlledReplica = {
+  status(): Promise<StatusMessage>
+  /** Returns the member operations, or null if the replica is not a running member. */
+  born(): MemberOperations | null
+  /** Describes what the replica is waiting for while it is not a member. */
+  awaits(): string
+  /**
+   * Transfers leadership and fails readiness, then keeps serving for `forMs` or until `signal` aborts.
+   * Resolves with a message about the result.
+   */
+  drain(forMs: number, undo: boolean, signal: AbortSignal): Promise<string>
+  /**
+   * Starts stopping the replica and returns immediately. With `keepControl`, the control API stays up so that
+   * the replica can be restarted.
+   */
+  stop(purge: boolean, keepControl: boolean): void
+  /** True if the replica was stopped with `keepControl` and can be restarted. */
+  stopped(): boolean
+  /** Starts a stopped replica and returns immediately. */
+  start(): void
+  readonly setup: Pick<Setup, 'shown' | 'change'>
+}
+
+/** A lifecycle request to the replica's process. */
+export type LifecycleRequest =
+  | { readonly what: 'stop'; readonly purge: boolean; readonly keepControl: boolean }
+  | { readonly what: 'start' }
+
+const WATCH_DEFAULT_MS = 1000
+const MIN_WATCH_MS = 100
+const MAX_WATCH_MS = 60_000
+/** Maximum drain duration. */
+const MAX_DRAIN_MS = 600_000
+
+const OPERATIONS: Readonly<Record<number, Operation>> = {
+  [AccessOperation.REPLACE]: 'replace',
+  [AccessOperation.ADD]: 'add',
+  [AccessOperation.REMOVE]: 'remove',
+  [AccessOperation.OFF]: 'off',
+}
+
+export const clusterRoutes =
+  (replica: ControlledReplica) =>
+  (router: ConnectRouter): void => {
+    const requireMember = (): MemberOperations => {
+      const member = replica.born()
+      if (member !== null) return member
+      throw new ConnectError(
+        replica.stopped()
+          ? `this replica is stopped: ${replica.awaits()}`
+          : `this replica is no member of a cluster yet, and only tells its status: ${replica.awaits()}`,
+        Code.Unavailable,
+      )
+    }
+    router.service(Cluster, {
+      status: () => replica.status(),
+      async *watch({ periodMs }, { signal }) {
+        const period = periodMs === 0 ? WATCH_DEFAULT_MS : periodMs
+        if (period < MIN_WATCH_MS || period > MAX_WATCH_MS)
+          throw new ConnectError(`period_ms must be ${MIN_WATCH_MS} to ${MAX_WATCH_MS}`, Code.InvalidArgument)
+        while (!signal.aborted) {
+          yield { status: await replica.status() }
+          await wait(period, undefined, { signal, ref: false }).catch(() => {})
+        }
+      },
+      getSettings: () => ({ settings: settingsMessage(requireMember().changes.settings()) }),
+      async changeSettings(request) {
+        const { changes } = requireMember()
+        assertChanged(await changes.changeSettings(settingsChange(request)))
+        return { settings: settingsMessage(changes.settings()) }
+      },
+      getAccess({ list }) {
+        const { changes } = requireMember()
+        const number = listOf(list)
+        const { active, revision } = changes.access(number)
+        return { active, revision, infoHashes: changes.infoHashes(number) as Uint8Array<ArrayBuffer>[] }
+      },
+      async changeAccess({ list, operation, infoHashes, expectedRevision }) {
+        const { changes } = requireMember()
+        const number = listOf(list)
+        const named = OPERATIONS[operation]
+        if (named === undefined)
+          throw new ConnectError('operation must be replace, add, remove or off', Code.InvalidArgument)
+        if (infoHashes.some((hash) => hash.length !== INFO_HASH_BYTES))
+          throw new ConnectError(`each info_hash must have ${INFO_HASH_BYTES} bytes`, Code.InvalidArgument)
+        assertChanged(
+          await changes.changeAccess(number, named, expectedRevision ?? null, Buffer.concat(infoHashes)),
+        )
+        return changes.access(number)
+      },
+      top: () => topMessage(requireMember().top()),
+      notifyBrowser: (request) => notifyBrowser(requireMember().notices, request),
+      ...memberCalls(() => requireMember().members),
+      ...credentialCalls(() => requireMember().changes.credentials),
+      snapshot: async () => ({ snapshotIndex: BigInt(await requireMember().snapshot()) }),
+      async *saveSnapshot() {
+        const { totalBytes, pieces } = await requireMember().save()
+        for await (const piece of pieces)
+          yield { chunk: piece as Uint8Array<ArrayBuffer>, totalBytes: BigInt(totalBytes) }
+      },
+      async restoreSwarms(requests) {
+        const { changes } = requireMember()
+        assertChanged(await changes.restore(requests))
+        const { torrents, peers } = changes.swarms()
+        return { torrents: BigInt(torrents), peers: BigInt(peers) }
+      },
+      async drain({ forMs, undo }, { signal }) {
+        if (forMs > MAX_DRAIN_MS)
+          throw new ConnectError(`for_ms must be 0 to ${MAX_DRAIN_MS}`, Code.InvalidArgument)
+        return { message: await replica.drain(forMs, undo, signal) }
+      },
+      stop({ purge, keepControl }) {
+        if (keepControl && purge)
+          throw new ConnectError('purge and keep_control do not go together', Code.InvalidArgument)
+        if (purge && replica.stopped())
+          throw new ConnectError(
+            'this replica is stopped and cannot leave its cluster: start it first (skep ctl start)',
+            Code.FailedPrecondition,
+          )
+        // Throws if the replica is not a member yet: others may be waiting for it to bootstrap, and it has no
+        // state to restart from.
+        if (keepControl && !replica.stopped()) requireMember()
+        replica.stop(purge, keepControl)
+        return {}
+      },
+      start() {
+        if (replica.stopped()) replica.start()
+        return {}
+      },
+      getConfiguration: () => ({ options: replica.setup.shown() }),
+      changeConfiguration({ changes }) {
+        if (!replica.stopped())
+          throw new ConnectError(
+            'this replica runs: stop it first, and keep its control API (skep ctl stop --standby)',
+            Code.FailedPrecondition,
+          )
+        const problem = replica.setup.change(changes)
+        if (problem !== '') throw new ConnectError(problem, Code.InvalidArgument)
+        return { options: replica.setup.shown() }
+      },
+    })
+  }
+
+function listOf(list: AccessList): AnyList {
+  if (list === AccessList.ALLOW) return ALLOW
+  if (list === AccessList.DENY) return DENY
+  if (list === AccessList.NETWORKS) return DENIED_NETWORKS
+  throw new ConnectError('list must be allow or deny, or networks', Code.InvalidArgument)
+}

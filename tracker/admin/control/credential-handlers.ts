@@ -1,0 +1,133 @@
+// Control API handlers for passkeys, client keys and tokens. They convert messages; the logic is in
+// credentials.ts. List calls never return secrets.
+
+import type { MessageInitShape } from '@bufbuild/protobuf'
+import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
+import {
+  type Cluster,
+  type KeySchema,
+  type PasskeySchema,
+  TokenRole,
+  type TokenSchema,
+} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type { Credential } from '../../swarm/credentials/credentials.ts'
+import { type Credentials, missing } from './credentials.ts'
+import type { Role } from '../auth/roles.ts'
+import { assertChanged } from './errors.ts'
+
+type Calls = Pick<
+  ServiceImpl<typeof Cluster>,
+  | 'listPasskeys'
+  | 'getPasskey'
+  | 'addPasskey'
+  | 'revokePasskey'
+  | 'rotatePasskeyKey'
+  | 'listKeys'
+  | 'addKey'
+  | 'revokeKey'
+  | 'listTokens'
+  | 'addToken'
+  | 'revokeToken'
+>
+
+export const TOKEN_ROLES: { readonly [R in Role]: TokenRole } = {
+  reader: TokenRole.READER,
+  operator: TokenRole.OPERATOR,
+  admin: TokenRole.ADMIN,
+}
+
+/** Returns the handlers. `cluster` throws the client-facing error if the replica is not a member yet. */
+export function credentialCalls(cluster: () => Credentials): Calls {
+  const revoke = async (kind: 'passkey' | 'key' | 'token', name: string): Promise<Record<string, never>> => {
+    assertChanged(await cluster().revoke(kind, name))
+    return {}
+  }
+  const page = (
+    kind: 'passkey' | 'key',
+    { pageSize, pageToken }: { pageSize: number; pageToken: string },
+  ) => {
+    if (!/^\d{0,5}$/.test(pageToken))
+      throw new ConnectError(
+        'page_token: the next_page_token of the page before is needed',
+        Code.InvalidArgument,
+      )
+    const { found, next } = cluster().page(kind, Number(pageToken), pageSize || undefined)
+    return { found, nextPageToken: next === 0 ? '' : String(next) }
+  }
+  return {
+    listPasskeys(request) {
+      const { found, nextPageToken } = page('passkey', request)
+      return { passkeys: found.map(passkeyMessage), nextPageToken }
+    },
+    getPasskey({ name }) {
+      const passkey = cluster().named('passkey', name)
+      if (passkey === null) throw new ConnectError(missing('passkey', name).why, Code.NotFound)
+      const text = cluster().textOf(passkey)
+      if (text !== null) return { passkey: passkeyMessage(passkey), text }
+      throw new ConnectError(
+        'this cluster began with a saved table, and has no passkey key yet: skep ctl passkeys rotate draws one',
+        Code.FailedPrecondition,
+      )
+    },
+    async addPasskey({ name, infoHash, lifetimeSeconds, maxPeers }) {
+      const lifetime = { lifetimeSeconds: Number(lifetimeSeconds) }
+      const hash = infoHash.length === 0 ? null : infoHash
+      const added = await cluster().add({ kind: 'passkey', name, infoHash: hash, maxPeers, ...lifetime })
+      assertChanged(added)
+      return { passkey: passkeyMessage(added.credential), text: added.text }
+    },
+    revokePasskey: ({ name }) => revoke('passkey', name),
+    async rotatePasskeyKey() {
+      assertChanged(await cluster().rotate())
+      return { generation: cluster().generation }
+    },
+    listKeys(request) {
+      const { found, nextPageToken } = page('key', request)
+      return { keys: found.map(keyMessage), nextPageToken }
+    },
+    async addKey({ name, lifetimeSeconds }) {
+      const added = await cluster().add({ kind: 'key', name, lifetimeSeconds: Number(lifetimeSeconds) })
+      assertChanged(added)
+      return { key: keyMessage(added.credential), text: added.text }
+    },
+    revokeKey: ({ name }) => revoke('key', name),
+    listTokens: () => ({ tokens: cluster().list('token').map(tokenMessage) }),
+    async addToken({ name, role, lifetimeSeconds }) {
+      const named = Object.entries(TOKEN_ROLES).find(([, each]) => each === role)?.[0] as Role | undefined
+      if (named === undefined)
+        throw new ConnectError('role must be reader, operator or admin', Code.InvalidArgument)
+      const lifetime = { lifetimeSeconds: Number(lifetimeSeconds) }
+      const added = await cluster().add({ kind: 'token', name, role: named, ...lifetime })
+      assertChanged(added)
+      return { token: tokenMessage(added.credential), text: added.text }
+    },
+    revokeToken: ({ name }) => revoke('token', name),
+  }
+}
+
+const common = ({ name, expirySeconds, madeSeconds }: Credential) => ({
+  name,
+  expiresAt: BigInt(expirySeconds),
+  createdAt: BigInt(madeSeconds),
+})
+
+const seen = ({ seenSecondsAgo }: Credential) =>
+  seenSecondsAgo === null ? {} : { seenSecondsAgo: BigInt(seenSecondsAgo) }
+
+const passkeyMessage = (passkey: Credential): MessageInitShape<typeof PasskeySchema> => ({
+  ...common(passkey),
+  ...seen(passkey),
+  infoHash: new Uint8Array(passkey.infoHash ?? []),
+  maxPeers: passkey.maxPeers,
+  peers: passkey.peers,
+  uploadedBytes: BigInt(passkey.uploadedBytes),
+  downloadedBytes: BigInt(passkey.downloadedBytes),
+  announces: BigInt(passkey.announces),
+})
+
+const keyMessage = (key: Credential): MessageInitShape<typeof KeySchema> => ({ ...common(key), ...seen(key) })
+
+const tokenMessage = (token: Credential): MessageInitShape<typeof TokenSchema> => ({
+  ...common(token),
+  role: TOKEN_ROLES[token.role ?? 'reader'],
+})

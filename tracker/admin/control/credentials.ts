@@ -1,0 +1,190 @@
+// Creates and revokes passkeys, client keys and tokens through the Raft log, and reads them from the swarm
+// table. Issued secrets are not stored. Passkeys and client keys are derived from the cluster's keys on
+// demand, and a token is returned only once.
+
+import { randomBytes } from 'node:crypto'
+import { clientKeyLine } from '@skep/wire/crypto/signing.ts'
+import { encodePasskey, keySecret } from '../../frontend/auth/passkey.ts'
+import {
+  addEntry,
+  type NewCredential,
+  revokeEntry,
+  rotateEntry,
+  validateCredential,
+} from '../../swarm/credentials/credential-entry.ts'
+import {
+  CREDENTIALS_FROM,
+  type Credential,
+  type CredentialKind,
+  type CredentialPage,
+  credentialKeys,
+  credentialNamed,
+  credentialsFrom,
+  credentialsOf,
+  credentialsRevision,
+} from '../../swarm/credentials/credentials.ts'
+import { MAX_CREDENTIALS } from '../../swarm/table/layout.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import type { ChangeFailure, ChangeResult } from './changes.ts'
+import { digestOf, isAmong, ROOT, type StoredToken } from '../auth/tokens.ts'
+
+export type CredentialRequest = Pick<NewCredential, 'kind' | 'name' | 'infoHash' | 'role' | 'maxPeers'> & {
+  /** 0 means that the credential never expires. */
+  readonly lifetimeSeconds: number
+}
+
+export type Added = { readonly kind: 'done'; readonly credential: Credential; readonly text: string }
+
+/** The table, and the functions that serialize and commit changes. */
+type CredentialDependencies = {
+  readonly store: Store
+  readonly inTurn: <T>(change: () => Promise<T>) => Promise<T>
+  readonly commit: (entry: Uint8Array) => Promise<ChangeResult>
+  /** Returns Unix time in milliseconds. */
+  readonly nowMs?: () => number
+}
+
+/** Number of random bytes in a token. */
+const TOKEN_BYTES = 32
+/** Maximum number of tokens. Authentication compares against all of them. */
+const MAX_TOKENS = 256
+/** Maximum page size. A full page takes on the order of ten milliseconds to read and serialize. */
+const MAX_PAGE_SIZE = 1000
+/** Prefix that lets people and secret scanners recognize a leaked token. */
+const TOKEN_PREFIX = 'skep_'
+
+export class Credentials {
+  private readonly dependencies: CredentialDependencies
+  private tokens: { readonly revision: number; readonly all: readonly Credential[] } = {
+    revision: -1,
+    all: [],
+  }
+
+  constructor(dependencies: CredentialDependencies) {
+    this.dependencies = dependencies
+  }
+
+  list(kind: CredentialKind): readonly Credential[] {
+    return credentialsOf(this.dependencies.store, kind)
+  }
+
+  /**
+   * Returns one page, starting at `slot`. Listing all passkeys or keys at once would block the event loop.
+   */
+  page(kind: 'passkey' | 'key', slot: number, limit = MAX_PAGE_SIZE): CredentialPage {
+    return credentialsFrom(this.dependencies.store, kind, slot, Math.min(limit, MAX_PAGE_SIZE))
+  }
+
+  /** Returns the credential with this name, or null if there is none. */
+  named(kind: CredentialKind, name: string): Credential | null {
+    return credentialNamed(this.dependencies.store, kind, normalizeName(name))
+  }
+
+  /** Looks up an issued token by its SHA-256 hash. */
+  readonly token = (digest: Uint8Array): StoredToken | null => {
+    const { store } = this.dependencies
+    const revision = credentialsRevision(store)
+    if (revision !== this.tokens.revision) this.tokens = { revision, all: credentialsOf(store, 'token') }
+    return tokenLookup(this.tokens.all)(digest)
+  }
+
+  /**
+   * Returns the secret text of a passkey or client key, or null if the cluster has no key to derive it from
+   * yet.
+   */
+  textOf(credential: Credential): string | null {
+    const { generation, passkeyKey, clientSecret } = credentialKeys(this.dependencies.store)
+    if (credential.kind === 'passkey')
+      return passkeyKey && encodePasskey({ ...credential, key: passkeyKey, generation })
+    return (
+      clientSecret && clientKeyLine({ ...credential, secret: keySecret(clientSecret, credential.number) })
+    )
+  }
+
+  add({ lifetimeSeconds, ...fields }: CredentialRequest): Promise<Added | ChangeFailure> {
+    const { inTurn, commit, nowMs = Date.now } = this.dependencies
+    const request = { ...fields, name: normalizeName(fields.name) }
+    return inTurn(async () => {
+      const { kind, name } = request
+      const versionError = this.versionError()
+      if (versionError !== null) return versionError
+      const token = kind === 'token' ? `${TOKEN_PREFIX}${randomBytes(TOKEN_BYTES).toString('base64url')}` : ''
+      const madeSeconds = Math.floor(nowMs() / 1000)
+      const expirySeconds = lifetimeSeconds === 0 ? 0 : madeSeconds + lifetimeSeconds
+      const candidate = { ...request, expirySeconds, ...(token !== '' && { tokenHash: digestOf(token) }) }
+      const problem = kind === 'token' && name === ROOT ? ROOT_NAME_RESERVED : validateCredential(candidate)
+      if (problem !== null) return { kind: 'invalid', why: problem }
+      if (this.named(kind, name) !== null) return nameTaken(kind, name)
+      if (kind === 'token' && this.list(kind).length >= MAX_TOKENS)
+        return { kind: 'full', why: `there are ${MAX_TOKENS} tokens, which is the most: revoke some` }
+      const mark = randomBytes(4).readUInt32LE()
+      const result = await commit(addEntry({ ...candidate, madeSeconds, mark, spare: randomBytes(64) }))
+      if (result.kind !== 'done') return result
+      const credential = this.named(kind, name)
+      if (credential === null)
+        return {
+          kind: 'full',
+          why: `there are ${MAX_CREDENTIALS} credentials, which is the most: revoke some`,
+        }
+      if (credential.mark !== mark) return nameTaken(kind, name)
+      // Adding a credential generates the cluster's keys if there were none.
+      return { kind: 'done', credential, text: token === '' ? this.textOf(credential)! : token }
+    })
+  }
+
+  revoke(kind: CredentialKind, name: string): Promise<ChangeResult> {
+    const { inTurn, commit } = this.dependencies
+    return inTurn(async () =>
+      this.named(kind, name) === null
+        ? missing(kind, name)
+        : await commit(revokeEntry({ kind, name: normalizeName(name) })),
+    )
+  }
+
+  /**
+   * Rotates the passkey signing key. Passkeys signed with the previous key stay valid until the next
+   * rotation.
+   */
+  rotate(): Promise<ChangeResult> {
+    const { inTurn, commit } = this.dependencies
+    return inTurn(async () => this.versionError() ?? (await commit(rotateEntry({ key: randomBytes(32) }))))
+  }
+
+  /** Generation of the current passkey signing key. */
+  get generation(): number {
+    return credentialKeys(this.dependencies.store).generation
+  }
+
+  private versionError(): ChangeFailure | null {
+    const { level } = this.dependencies.store
+    return level >= CREDENTIALS_FROM ? null : { kind: 'refused', why: clusterVersionTooLow(level) }
+  }
+}
+
+/** Returns a lookup by SHA-256 hash. It compares against every token in constant time. */
+export const tokenLookup =
+  (tokens: readonly Credential[]) =>
+  (digest: Uint8Array): StoredToken | null => {
+    const found = tokens.filter(({ tokenHash }) => isAmong(digest, [tokenHash!]))[0]
+    return found === undefined ? null : { ...found, role: found.role! }
+  }
+
+/** Normalizes a name to Unicode NFC, so that composed and decomposed forms of é are equal. */
+const normalizeName = (name: string): string => name.normalize()
+
+const ROOT_NAME_RESERVED = `${ROOT} is the name of the tokens that are made from the network key: choose another one`
+
+const nameTaken = (kind: CredentialKind, name: string): ChangeFailure => ({
+  kind: 'conflict',
+  why: `there is a ${kind} called ${name} already: revoke it first, or choose another name`,
+})
+
+export const missing = (kind: CredentialKind, name: string): ChangeFailure => ({
+  kind: 'missing',
+  why: `there is no ${kind} called ${name}`,
+})
+
+/** Returns the error message for a feature that needs a higher cluster version. */
+export const clusterVersionTooLow = (level: number): string =>
+  `the cluster works at level ${level}, and cannot do this yet: its level rises when every replica has run ` +
+  'this version for a while (skep ctl status)'

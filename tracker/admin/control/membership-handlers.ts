@@ -1,0 +1,100 @@
+// Control API handlers for membership changes, leadership transfer, the event log and fault injection. The
+// leader validates membership requests (membership/requests.ts), and its error messages are passed through
+// unchanged.
+
+import { setTimeout as wait } from 'node:timers/promises'
+import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
+import { type Cluster, Cut, OwnFault } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { notLeaderMessage } from '../../replica/membership/requests.ts'
+import type { ReplicaHandle } from '../../replica/thread/handle.ts'
+import { monotonicMs } from '../../threads/state.ts'
+
+export type MemberCalls = Pick<ReplicaHandle, 'members' | 'events' | 'fault' | 'ownFault' | 'status'>
+
+type Calls = Pick<
+  ServiceImpl<typeof Cluster>,
+  'promoteMembers' | 'demoteMembers' | 'removeMember' | 'transferLeadership' | 'events' | 'injectFault'
+>
+
+/** Polling interval for new events. */
+const EVENT_POLL_MS = 200
+/** Maximum duration of an injected fault, so that it ends even if the client is gone. */
+const MAX_FAULT_MS = 600_000
+const MAX_DELAY_MS = 60_000
+
+const NOT_ALLOWED = 'faults are not allowed here: start this replica with --allow-faults'
+
+const CUTS = { [Cut.OUT]: 'out', [Cut.IN]: 'in', [Cut.BOTH]: 'both' } as const
+
+/** Returns the handlers. `replica` throws the client-facing error if the replica is not a member yet. */
+export function memberCalls(replica: () => MemberCalls): Calls {
+  const asked = async (request: Parameters<MemberCalls['members']>[0]): Promise<{ message: string }> => {
+    const { ok, sentence, again } = await replica().members(request)
+    if (ok) return { message: sentence }
+    throw new ConnectError(sentence, again ? Code.Unavailable : Code.FailedPrecondition)
+  }
+  return {
+    promoteMembers: ({ members }) => asked({ kind: 'promote', who: requireMembers(members) }),
+    demoteMembers: ({ members }) => asked({ kind: 'demote', who: requireMembers(members) }),
+    removeMember: ({ member }) => asked({ kind: 'remove', who: requireMembers([member])[0]! }),
+    transferLeadership: ({ member }) => asked({ kind: 'transfer', to: member }),
+    async *events({ since, follow }, { signal }) {
+      let seen = Number(since)
+      do {
+        for (const { number, at, kind, term, member, name, called, detail } of await replica().events(seen)) {
+          seen = number
+          const ids = { number: BigInt(number), term: BigInt(term), memberId: BigInt(member) }
+          yield { ...ids, at, kind, memberName: name, memberNumber: called, detail }
+        }
+        if (follow) await wait(EVENT_POLL_MS, undefined, { signal, ref: false }).catch(() => {})
+      } while (follow && !signal.aborted)
+    },
+    async injectFault({ member, cut, delayMs, loss, durationMs, own }) {
+      const fault = {
+        ...(cut !== Cut.UNSPECIFIED && { cut: CUTS[cut] }),
+        ...(delayMs > 0 && { delayMs }),
+        ...(loss > 0 && { loss }),
+        untilMs: monotonicMs() + durationMs,
+      }
+      if (durationMs > MAX_FAULT_MS || delayMs > MAX_DELAY_MS || !(loss >= 0 && loss <= 1))
+        throw new ConnectError(
+          `a fault has duration_ms up to ${MAX_FAULT_MS}, delay_ms up to ${MAX_DELAY_MS}, and loss from 0 to 1`,
+          Code.InvalidArgument,
+        )
+      if (own !== OwnFault.UNSPECIFIED) {
+        const alone = member === '' && cut === Cut.UNSPECIFIED && loss === 0
+        if (!alone || (own === OwnFault.PAUSE) !== (delayMs === 0))
+          throw new ConnectError(
+            'own goes without member, cut and loss, and with delay_ms where it is OWN_FAULT_SLOW_DISK',
+            Code.InvalidArgument,
+          )
+        const slow = { kind: 'slow disk', delayMs, forMs: durationMs } as const
+        const asked = own === OwnFault.PAUSE ? ({ kind: 'pause', forMs: durationMs } as const) : slow
+        if (!(await replica().ownFault(asked))) throw new ConnectError(NOT_ALLOWED, Code.FailedPrecondition)
+        return {}
+      }
+      if (durationMs > 0 && Object.keys(fault).length === 1)
+        throw new ConnectError('a fault needs cut, delay_ms or loss', Code.InvalidArgument)
+      const { members } = await replica().status()
+      const other = members.find((m) => !m.self && [m.name, String(m.number), String(m.id)].includes(member))
+      if (other === undefined)
+        throw new ConnectError(`there is no other member called ${member}`, Code.InvalidArgument)
+      if (!(await replica().fault(other.id, durationMs === 0 ? null : fault)))
+        throw new ConnectError(NOT_ALLOWED, Code.FailedPrecondition)
+      return {}
+    },
+  }
+}
+
+function requireMembers(members: readonly string[]): readonly string[] {
+  if (members.length > 0 && members.every((member) => member !== '')) return members
+  throw new ConnectError('a member must be named', Code.InvalidArgument)
+}
+
+/** Returns a message that names the leader to contact, or '' if this replica is the leader. */
+export async function redirectToLeader(replica: Pick<ReplicaHandle, 'status'>): Promise<string> {
+  const { role, leader, members } = await replica.status()
+  if (role === 'leader') return ''
+  const led = members.find((member) => member.id === leader)
+  return notLeaderMessage(led?.name ?? '', led?.controlAddress ?? '')
+}

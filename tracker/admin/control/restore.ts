@@ -1,0 +1,143 @@
+// Restores a backup into a running cluster, driven by the leader. The chunks (`sheet` in the API) are
+// committed to the log one by one, and a final entry activates them (swarm/replace.ts). Both kinds of entry
+// are idempotent, so they can be proposed again. A non-empty table is replaced only if the caller names the
+// cluster ID. Malformed chunks and concurrent restores are rejected.
+
+import { randomBytes } from 'node:crypto'
+import { setTimeout as wait } from 'node:timers/promises'
+import { clusterIdOf } from '../../swarm/apply.ts'
+import { replaceEntry, restoreChunkEntry } from '../../swarm/entry.ts'
+import { C_RESTORED } from '../../swarm/table/layout.ts'
+import { REPLACED_FROM } from '../../swarm/snapshot/replace.ts'
+import { RestoreChunkValidator } from '../../swarm/snapshot/restore-chunks.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import { monotonicMs } from '../../threads/state.ts'
+import type { ChangeResult, Propose } from './changes.ts'
+
+/**
+ * How long to keep retrying one entry. The state machine discards an unfinished restore after twice this
+ * time.
+ */
+const PROPOSE_TIMEOUT_MS = 30_000
+const RETRY_MS = 50
+
+export type RestoreRequest = {
+  readonly replaceClusterId: string
+  readonly chunk: Uint8Array
+  readonly chunkCount?: number | undefined
+}
+export type Restore = (requests: AsyncIterable<RestoreRequest>) => Promise<ChangeResult>
+
+export function createRestore(store: Store, propose: Propose, leaderHint: () => Promise<string>): Restore {
+  let busy = false
+  return async (requests) => {
+    if (busy) return { kind: 'refused', why: 'another restore is under way here: wait for its end' }
+    busy = true
+    try {
+      return await new Restoring(store, propose, leaderHint).run(requests)
+    } finally {
+      busy = false
+    }
+  }
+}
+
+class Restoring {
+  private readonly store: Store
+  private readonly propose: Propose
+  private readonly leaderHint: () => Promise<string>
+  private readonly id: readonly [number, number]
+  private readonly reader = new RestoreChunkValidator()
+
+  constructor(store: Store, propose: Propose, leaderHint: () => Promise<string>) {
+    this.store = store
+    this.propose = propose
+    this.leaderHint = leaderHint
+    const bytes = randomBytes(8)
+    this.id = [bytes.readInt32LE(0), bytes.readInt32LE(4)]
+  }
+
+  async run(requests: AsyncIterable<RestoreRequest>): Promise<ChangeResult> {
+    let replace: string | null = null
+    let number = 0
+    for await (const { replaceClusterId, chunk, chunkCount } of requests) {
+      if (replace === null) {
+        const no = await this.refusal(replaceClusterId)
+        if (no !== null) return no
+        replace = replaceClusterId
+      }
+      if (chunkCount !== undefined) {
+        if (chunkCount === number) return await this.activate(number, replace === '')
+        return {
+          kind: 'invalid',
+          why: `${chunkCount} sheets were announced, ${number} came: nothing was replaced`,
+        }
+      }
+      const words = new Int32Array(Uint8Array.from(chunk.subarray(0, chunk.length & ~3)).buffer)
+      const problem = chunk.length % 4 === 0 ? this.reader.fault(words) : 'a sheet that ends within a word'
+      if (problem !== null)
+        return { kind: 'invalid', why: `sheet ${number}: ${problem}; nothing was replaced` }
+      const outcome = await this.proposeWithRetry(restoreChunkEntry(this.id, number, words), () => false)
+      if (outcome !== '') return { kind: 'refused', why: `nothing was replaced: ${outcome}` }
+      number++
+    }
+    return { kind: 'invalid', why: 'the sheets end in the middle: nothing was replaced' }
+  }
+
+  /** Returns why the restore cannot start, or null if it can. */
+  private async refusal(replace: string): Promise<ChangeResult | null> {
+    const { store } = this
+    const leader = await this.leaderHint()
+    if (leader !== '') return { kind: 'refused', why: leader }
+    if (store.level < REPLACED_FROM)
+      return {
+        kind: 'refused',
+        why:
+          `the cluster works at level ${store.level}, and takes a table from level ${REPLACED_FROM} on: it rises ` +
+          'when every replica has run this version for a while (skep ctl status)',
+      }
+    if (replace !== '' && replace !== clusterIdOf(store))
+      return {
+        kind: 'invalid',
+        why: `${replace} is not the ID of this cluster, and nothing was replaced: skep ctl status shows it`,
+      }
+    if (replace === '' && store.torrentCount > 0)
+      return {
+        kind: 'conflict',
+        why: 'the cluster has torrents, which would be forgotten: name it by its ID, which skep ctl status shows',
+      }
+    return null
+  }
+
+  private async activate(sheets: number, onlyEmpty: boolean): Promise<ChangeResult> {
+    const { store, id } = this
+    const done = (): boolean => store.control[C_RESTORED] === id[0] && store.control[C_RESTORED + 1] === id[1]
+    const outcome = await this.proposeWithRetry(replaceEntry(id, sheets, onlyEmpty), done)
+    if (done()) return { kind: 'done' }
+    if (outcome !== '')
+      return {
+        kind: 'unknown',
+        why: `${outcome}; the last entry was sent and may still take effect: see whether it has (--dry-run)`,
+      }
+    return {
+      kind: 'conflict',
+      why: onlyEmpty
+        ? 'torrents have come meanwhile: nothing was replaced'
+        : 'what had come was given up, since the cluster stood still for too long: nothing was replaced; try again',
+    }
+  }
+
+  /**
+   * Proposes an entry until it is committed or `done` returns true. Returns '' on success, or else the reason
+   * for giving up.
+   */
+  private async proposeWithRetry(entry: Uint8Array, done: () => boolean): Promise<string> {
+    for (const untilMs = monotonicMs() + PROPOSE_TIMEOUT_MS; ; ) {
+      const outcome = await this.propose(entry)
+      if (outcome === 'committed' || done()) return ''
+      const leader = await this.leaderHint()
+      if (leader !== '') return `leadership has moved: ${leader}`
+      if (monotonicMs() > untilMs) return 'the cluster cannot store changes now'
+      await wait(RETRY_MS)
+    }
+  }
+}

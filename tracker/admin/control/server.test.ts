@@ -1,0 +1,153 @@
+// Tests that unauthenticated connections cannot lock out a client with a valid token.
+
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { request as http1Request } from 'node:http'
+import { connect as connectHttp2 } from 'node:http2'
+import { connect, type Socket } from 'node:net'
+import { type TestContext, test } from 'node:test'
+import { State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { clusterClient } from '../../commands/ctl/common/client.ts'
+import { clusterRoutes } from './cluster.ts'
+import { startControlServer } from './server.ts'
+import { Tokens } from '../auth/tokens.ts'
+import { RUNNING_STUBS } from './world.case.ts'
+import { INVALID_TOKEN_BURST } from '../auth/token-rate-limit.ts'
+
+const TOKEN = 'a-token-of-the-owner'
+
+async function world(t: TestContext) {
+  const tokens = new Tokens()
+  tokens.setRoot([TOKEN])
+  const server = await startControlServer({
+    controlHost: '127.0.0.1',
+    controlPort: 0,
+    tokens,
+    audit: () => {},
+    routes: clusterRoutes({
+      status: async () => ({ name: 'r0', state: State.SERVING }),
+      born: () => null,
+      awaits: () => '',
+      drain: async () => '',
+      stop: () => {},
+      ...RUNNING_STUBS,
+    }),
+    live: () => ({ ok: true, reason: '' }),
+  })
+  t.after(() => server.stop())
+  const { port } = server
+  const owner = clusterClient(`http://127.0.0.1:${port}`, [TOKEN])
+  return { server, port, tokens, owner }
+}
+
+/** Opens `count` connections that each write `bytes` and then stay open. */
+async function openConnections(
+  t: TestContext,
+  port: number,
+  count: number,
+  bytes: string,
+): Promise<Socket[]> {
+  const sockets: Socket[] = []
+  t.after(() => {
+    for (const socket of sockets) socket.destroy()
+  })
+  for (let i = 0; i < count; i++) {
+    const socket = connect(port, '127.0.0.1')
+    socket.on('error', () => {})
+    sockets.push(socket)
+    await once(socket, 'connect')
+    socket.write(bytes)
+  }
+  return sockets
+}
+
+const requestHead = 'POST /skep.cluster.v1.Cluster/Status HTTP/1.1\r\nhost: 127.0.0.1\r\n'
+
+for (const [what, bytes] of [
+  ['unfinished headers', requestHead],
+  ['unfinished bodies without the token', `${requestHead}content-length: 100\r\n\r\n{`],
+  ['nothing at all', ''],
+  ['the beginning of HTTP/2', 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'],
+] as const)
+  test(`200 connections with ${what} do not lock out an authenticated client`, async (t) => {
+    const { port, owner, server } = await world(t)
+    await openConnections(t, port, 200, bytes)
+    assert.equal((await owner.status({}, { timeoutMs: 5000 })).name, 'r0')
+    if (!bytes.endsWith('{')) assert.ok(server.counts.unauthenticatedEvicted >= 200 - 64)
+  })
+
+test('a client is told when all authenticated slots are busy, and gets in once one is free', async (t) => {
+  const { port, owner } = await world(t)
+  const unfinished = `${requestHead}authorization: Bearer ${TOKEN}\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{`
+  const held = await openConnections(t, port, 64, unfinished)
+  // All authenticated slots are in use, so the request fails immediately instead of timing out.
+  await assert.rejects(owner.status({}, { timeoutMs: 5000 }), /64 connections with the token are open/)
+  held[0]!.destroy()
+  for (;;)
+    try {
+      assert.equal((await owner.status({})).name, 'r0')
+      break
+    } catch (error) {
+      assert.match(String(error), /64 connections/)
+    }
+})
+
+function postStatus(port: number, token: string, body = '{}') {
+  return new Promise<{ status: number; text: string; again: string | undefined }>((resolve, reject) => {
+    const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' }
+    const path = '/skep.cluster.v1.Cluster/Status'
+    const request = http1Request({ port, host: '127.0.0.1', path, method: 'POST', headers }, (response) => {
+      let text = ''
+      response.on('data', (part) => {
+        text += part
+      })
+      response.on('end', () =>
+        resolve({ status: response.statusCode!, text, again: response.headers['retry-after'] }),
+      )
+    })
+    request.on('error', reject)
+    request.end(body)
+  })
+}
+
+test('invalid tokens are counted and rate-limited, while a valid token from the same address works', async (t) => {
+  const { port, owner, server } = await world(t)
+  for (let i = 0; i < INVALID_TOKEN_BURST; i++)
+    assert.equal((await postStatus(port, `wrong-${i}`)).status, 401)
+  const { status, text, again } = await postStatus(port, 'wrong-again')
+  assert.equal(status, 429)
+  assert.match(text, /too many wrong tokens from 127\.0\.0\.1/)
+  assert.ok(Number(again) >= 1)
+  assert.equal((await owner.status({})).name, 'r0')
+  assert.equal((await postStatus(port, TOKEN)).status, 200)
+  assert.equal(server.counts.wrongTokens, INVALID_TOKEN_BURST + 1)
+  assert.equal(server.counts.wrongTokensLimited, 1)
+  assert.match(server.warnings().join(), /^127\.0\.0\.1 asked the control API with wrong tokens 21 times/)
+})
+
+test('a large request with an invalid token gets a response, not a connection reset', async (t) => {
+  const { port } = await world(t)
+  const { status, text } = await postStatus(port, 'wrong', `{"x":"${'y'.repeat(4 * 1024 * 1024)}"}`)
+  assert.equal(status, 401)
+  assert.match(text, /wrong token/)
+})
+
+test('an HTTP/2 session with an invalid token gets 401 and is closed', async (t) => {
+  const { port } = await world(t)
+  const session = connectHttp2(`http://127.0.0.1:${port}`)
+  const stream = session.request({ ':method': 'POST', ':path': '/x', authorization: 'Bearer wrong' })
+  stream.end('{}')
+  const [headers] = await once(stream, 'response')
+  assert.equal(headers[':status'], 401)
+  stream.resume()
+  await once(session, 'close')
+})
+
+test('open streams end when the key of their token is removed', async (t) => {
+  const { owner, tokens } = await world(t)
+  const watched = (async () => {
+    for await (const { status } of owner.watch({ periodMs: 100 }))
+      if (status?.name === 'r0') tokens.setRoot(['the-next-token-of-the-owner'])
+  })()
+  await assert.rejects(watched)
+})

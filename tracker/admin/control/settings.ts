@@ -1,0 +1,62 @@
+// Converts the replicated settings to and from control API messages, which use enums where the table uses
+// strings.
+
+import type { MessageInitShape } from '@bufbuild/protobuf'
+import { Code, ConnectError } from '@connectrpc/connect'
+import {
+  AllowPrivateIps,
+  type ChangeSettingsRequest,
+  PasskeyMode,
+  Publishers,
+  type SettingsSchema,
+} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type { Settings } from '../../swarm/table/settings.ts'
+
+/** API enum values for the settings that are strings internally. */
+const ENUM_VALUES = {
+  allowPrivate: { auto: AllowPrivateIps.AUTO, on: AllowPrivateIps.ON, off: AllowPrivateIps.OFF },
+  publish: { anyone: Publishers.ANYONE, token: Publishers.TOKEN, nobody: Publishers.NOBODY },
+  passkeys: { off: PasskeyMode.OFF, optional: PasskeyMode.OPTIONAL, required: PasskeyMode.REQUIRED },
+} as const
+
+/** Returns a setting's value in its API representation. */
+export const settingApiValue = (key: keyof Settings, value: unknown): unknown =>
+  key === 'allowPrivate' || key === 'publish' || key === 'passkeys'
+    ? (ENUM_VALUES[key] as Record<string, number>)[value as string]
+    : value
+
+export const settingsMessage = ({ allowPrivate, ...settings }: Settings) =>
+  ({
+    ...settings,
+    allowPrivateIps: ENUM_VALUES.allowPrivate[allowPrivate],
+    publish: ENUM_VALUES.publish[settings.publish],
+    passkeys: ENUM_VALUES.passkeys[settings.passkeys],
+  }) satisfies MessageInitShape<typeof SettingsSchema>
+
+/** Returns the settings that a request changes. Throws `ConnectError` for an unknown enum value. */
+export function settingsChange({
+  allowPrivateIps: allowPrivate,
+  publish,
+  passkeys,
+  ...request
+}: ChangeSettingsRequest): Partial<Settings> {
+  const { intervalSeconds, intervalMaxSeconds, numwantDefault, numwantMax, lsd } = request
+  return {
+    ...(intervalSeconds !== undefined && { intervalSeconds }),
+    ...(intervalMaxSeconds !== undefined && { intervalMaxSeconds }),
+    ...(numwantDefault !== undefined && { numwantDefault }),
+    ...(numwantMax !== undefined && { numwantMax }),
+    ...(lsd !== undefined && { lsd }),
+    ...(allowPrivate !== undefined && { allowPrivate: enumName('allowPrivate', allowPrivate) }),
+    ...(publish !== undefined && { publish: enumName('publish', publish) }),
+    ...(passkeys !== undefined && { passkeys: enumName('passkeys', passkeys) }),
+  }
+}
+
+/** Returns the string for an enum value. Throws `ConnectError` if it is unknown. */
+function enumName<K extends keyof typeof ENUM_VALUES>(key: K, value: number): Settings[K] {
+  const named = Object.entries(ENUM_VALUES[key]).find(([, each]) => each === value)?.[0]
+  if (named !== undefined) return named as Settings[K]
+  const allowed = Object.keys(ENUM_VALUES[key]).join(', ')
+  throw new ConnectError(`${key} must be one of ${allowed}`, Code.InvalidArgument)
+}

@@ -1,0 +1,32 @@
+// Converts the sampled top clients and torrents (budget/talkers.ts) to a control API response.
+
+import type { MessageInitShape } from '@bufbuild/protobuf'
+import { Action, type TopResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { DENIED, networkOf, RATE_LIMITED, type Talker, talkersOf } from '../../ratelimit/top-talkers.ts'
+import type { NamedPeer, NamedPeers } from '../../frontend/http/named.ts'
+
+export type Top = ReturnType<typeof talkersOf> & { readonly named: NamedPeer[] }
+
+export const topOf = (talkers: readonly SharedArrayBuffer[], named: NamedPeers, nowMs: number): Top => ({
+  ...talkersOf(talkers, nowMs),
+  named: named.list(nowMs),
+})
+
+const ACTIONS: Readonly<Record<number, Action>> = {
+  [RATE_LIMITED]: Action.RATE_LIMITED,
+  [DENIED]: Action.DENIED,
+}
+
+export function topMessage({ networks, torrents, named }: Top): MessageInitShape<typeof TopResponseSchema> {
+  const entryOf = (talker: Talker, name: string) => ({
+    name,
+    perSecond: talker.perSecond,
+    share: talker.share,
+    action: ACTIONS[talker.fate] ?? Action.SERVED,
+  })
+  return {
+    named,
+    networks: networks.map((talker) => entryOf(talker, networkOf(talker))),
+    torrents: torrents.map((talker) => entryOf(talker, Buffer.from(talker.bytes).toString('hex'))),
+  }
+}

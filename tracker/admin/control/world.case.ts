@@ -1,0 +1,83 @@
+// Test fixture: a control API over a real swarm table, with proposals applied directly instead of through
+// Raft.
+
+import type { TestContext } from 'node:test'
+import { RATE_LIMITED } from '../../ratelimit/top-talkers.ts'
+import { clusterClient } from '../../commands/ctl/common/client.ts'
+import { Apply } from '../../swarm/apply.ts'
+import { bootstrapEntry } from '../../swarm/entry.ts'
+import { allocate, limitsFor } from '../../swarm/table/layout.ts'
+import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
+import { Store } from '../../swarm/table/store.ts'
+import type { AuditRecord } from './audit.ts'
+import { changesOf, type Propose } from './changes.ts'
+import { clusterRoutes, type StatusMessage } from './cluster.ts'
+import { passkeyMetrics } from './passkey-metrics.ts'
+import { startControlServer } from './server.ts'
+import { Tokens } from '../auth/tokens.ts'
+
+/** Lifecycle stubs for a replica that is always running. */
+export const RUNNING_STUBS = {
+  stopped: () => false,
+  start: () => {},
+  setup: { shown: () => [], change: () => '' },
+}
+
+export const ROOT = 'made-from-the-network-key'
+
+type World = {
+  readonly level?: number
+  readonly status?: StatusMessage
+  /** Whether the replica is the leader and accepts changes. Default true. */
+  readonly leads?: boolean
+}
+
+export async function world(t: TestContext, { level = 4, status = {}, leads = true }: World = {}) {
+  const limits = limitsFor(16 * 1024 * 1024, false)
+  const store = new Store(allocate(limits, true))
+  const log = new Apply(store, { part() {}, batch() {} })
+  const bootstrap = { clusterId: 'c'.repeat(32), hashSeed: 5, hashKey: [1, 2, 3, 4], idKey: [1, 2] } as const
+  log.apply(bootstrapEntry({ ...bootstrap, limits, settings: DEFAULT_SETTINGS, level }))
+  const propose: Propose = async (entry) => {
+    if (leads) log.apply(entry)
+    return leads ? 'committed' : 'refused'
+  }
+  const changes = changesOf(store, propose, async () => (leads ? '' : 'ask r1'))
+  const audits: AuditRecord[] = []
+  const tokens = new Tokens()
+  tokens.setRoot([ROOT])
+  tokens.setKept(changes.credentials.token)
+  const talker = {
+    kind: 4,
+    bytes: Uint8Array.of(192, 0, 2, 0),
+    perSecond: 80,
+    share: 0.5,
+    fate: RATE_LIMITED,
+  }
+  const top = () => ({ networks: [talker], torrents: [], named: [] })
+  const member = {
+    top,
+    notices: null as never,
+    changes,
+    members: null as never,
+    snapshot: async () => 1,
+    save: null as never,
+  }
+  const replica = {
+    status: async () => status,
+    born: () => member,
+    awaits: () => '',
+    drain: async () => '',
+    stop() {},
+    ...RUNNING_STUBS,
+  }
+  const server = await startControlServer({
+    ...{ controlHost: '127.0.0.1', controlPort: 0, tokens, routes: clusterRoutes(replica) },
+    audit: (audited) => audits.push(audited),
+    passkeyMetrics: () => passkeyMetrics((slot) => changes.credentials.page('passkey', slot)),
+    live: () => ({ ok: true, reason: '' }),
+  })
+  t.after(() => server.stop())
+  const client = (token: string) => clusterClient(`http://127.0.0.1:${server.port}`, [token])
+  return { audits, client, root: client(ROOT), port: server.port, store, tokens }
+}

@@ -1,0 +1,156 @@
+// Tests the network key file on a real file system: creation, atomic reads, live reloading, and the tokens
+// and names derived from a key.
+
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { hkdfSync } from 'node:crypto'
+import {
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  truncateSync,
+  utimesSync,
+  writeFileSync,
+} from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import * as wire from '@skep/wire/crypto/network-key.ts'
+import {
+  controlToken,
+  NetworkKeyError,
+  networkKeyName,
+  openNetworkKey,
+  readNetworkKeys,
+  WatchedKeys,
+} from './network-key.ts'
+
+const POSIX = process.platform === 'win32' ? { skip: 'posix: Windows has no named pipes' } : {}
+
+function folderOf(t: TestContext): string {
+  const folder = mkdtempSync(join(tmpdir(), 'skep-keys-'))
+  t.after(() => rmSync(folder, { recursive: true }))
+  return folder
+}
+
+async function watched(t: TestContext, path: string): Promise<WatchedKeys> {
+  const keys = new WatchedKeys(await readNetworkKeys(path))
+  t.after(() => keys.stop())
+  return keys
+}
+
+test('derives the same tokens and key names as the operator', () => {
+  for (const key of ['o'.repeat(40), 'n'.repeat(40), '0123456789abcdef0123456789abcdef']) {
+    assert.equal(controlToken(key), wire.controlToken(key, hkdfSync))
+    assert.equal(networkKeyName(key), wire.networkKeyName(key, hkdfSync))
+  }
+})
+
+test('reloads a file with several keys without a restart and keeps the keys if it becomes invalid', async (t) => {
+  const folder = folderOf(t)
+  const [old, fresh] = ['o'.repeat(32), 'f'.repeat(40)]
+  // Mimic a mounted Kubernetes Secret: a symlink to a directory that is swapped.
+  const write = (version: string, text: string): void => {
+    mkdirSync(join(folder, version))
+    writeFileSync(join(folder, version, 'key'), text)
+    symlinkSync(version, join(folder, 'next'))
+    renameSync(join(folder, 'next'), join(folder, 'data'))
+  }
+  write('1', `${old}\n`)
+  symlinkSync('data/key', join(folder, 'key'))
+  const path = join(folder, 'key')
+  assert.deepEqual((await readNetworkKeys(path)).keys, [old])
+  const keys = await watched(t, path)
+  const updates: string[][] = []
+  keys.follow((now) => updates.push([...now]))
+  write('2', ` ${old}\r\n\n${fresh}\n${old}\n`)
+  await keys.look()
+  write('3', `${fresh}\nhunter2\n`)
+  await keys.look()
+  assert.match(keys.fault, /7 characters in line 2/)
+  assert.deepEqual(keys.keys, [old, fresh])
+  write('4', `${fresh}\n`)
+  await keys.look()
+  assert.deepEqual([keys.keys, keys.fault], [[fresh], ''])
+  await keys.look()
+  assert.deepEqual(updates, [[old, fresh], [fresh]])
+  assert.match(networkKeyName(old), /^[0-9a-f]{24}$/)
+  writeFileSync(path, Array.from({ length: 9 }, (_, i) => `${i}`.repeat(32)).join('\n'))
+  await assert.rejects(readNetworkKeys(path), /9 lines; 8 keys are the most/)
+})
+
+test('keeps all keys while the key file is being rewritten', async (t) => {
+  const path = join(folderOf(t), 'key')
+  const [first, second] = ['a'.repeat(40), 'b'.repeat(40)]
+  writeFileSync(path, `${first}\n${second}\n`)
+  const keys = await watched(t, path)
+  // Rewrite the file in place, line by line. Every intermediate state is a valid key file.
+  const rotated = ['c'.repeat(40), second, first]
+  for (let lines = 1; lines <= rotated.length; lines++) {
+    const until = performance.now() + 300
+    writeFileSync(path, `${rotated.slice(0, lines).join('\n')}\n`)
+    while (performance.now() < until) {
+      utimesSync(path, new Date(), new Date()) // Simulates an active writer.
+      assert.deepEqual(keys.keys, [first, second])
+      await new Promise(setImmediate)
+    }
+  }
+  await keys.look()
+  assert.deepEqual(keys.keys, rotated)
+})
+
+test(
+  'keeps the keys without blocking when the key file is replaced by a pipe, device, directory or huge file',
+  POSIX,
+  async (t) => {
+    const folder = folderOf(t)
+    const path = join(folder, 'key')
+    writeFileSync(path, `${'a'.repeat(40)}\n`)
+    const keys = await watched(t, path)
+    for (const [make, expectedError] of [
+      [() => execFileSync('mkfifo', [path]), /key: it is a named pipe, and only files are read/],
+      [() => symlinkSync('/dev/zero', path), /key: it is a device/],
+      [() => mkdirSync(path), /key: it is a folder/],
+      [() => truncateSync(createEmptyFile(path), 2 ** 40), /has 1099511627776 bytes, at most 65536 are read/],
+      [() => undefined, /key: the file is not there/],
+    ] as const) {
+      rmSync(path, { recursive: true })
+      make()
+      await keys.look()
+      assert.match(keys.fault, expectedError)
+      assert.deepEqual(keys.keys, ['a'.repeat(40)])
+      await assert.rejects(openNetworkKey(folder, path), expectedError)
+      if (String(expectedError).includes('not there')) writeFileSync(path, '')
+    }
+    rmSync(path)
+    writeFileSync(path, `${'a'.repeat(40)}\n`)
+    await keys.look()
+    assert.equal(keys.fault, '')
+  },
+)
+
+/** Creates an empty file and returns its path, so that the caller can extend it to a huge sparse file. */
+const createEmptyFile = (path: string): string => {
+  writeFileSync(path, '')
+  return path
+}
+
+test('creates a key once with mode 0600, reads it back, and rejects short or missing key files', async (t) => {
+  const folder = folderOf(t)
+  const first = await openNetworkKey(folder, null)
+  assert.ok(first.made)
+  assert.equal(statSync(first.path).mode & 0o777, 0o600)
+  const second = await openNetworkKey(folder, null)
+  assert.deepEqual([second.made, second.keys], [false, first.keys])
+  const key = first.keys[0]!
+  assert.ok(!readFileSync(first.path, 'utf8').includes(controlToken(key)))
+  assert.notEqual(controlToken(key), controlToken(`${key}x`))
+  const short = join(folder, 'short')
+  writeFileSync(short, 'hunter2\n', { mode: 0o644 })
+  await assert.rejects(openNetworkKey(folder, short), NetworkKeyError)
+  await assert.rejects(openNetworkKey(folder, join(folder, 'none')), /the file is not there/)
+})

@@ -1,0 +1,130 @@
+// Reads and watches the network key file, which holds the cluster's shared secrets, and derives the control
+// API tokens from them. The file has one key per line. The first is the active key and the others are also
+// accepted, which allows rotation without downtime. Short keys are rejected, and a hanging read can be
+// aborted. Messages contain only the file path and key names (hashes), never keys or tokens.
+
+import { hkdfSync, randomBytes } from 'node:crypto'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { TEMPORARY, USAGE } from '@skep/cli/exit-codes.ts'
+import { SettledFile } from '@skep/cli/files/settled-file.ts'
+import { WatchedFile } from '@skep/cli/files/watched-file.ts'
+import {
+  listingToken as listingTokenOf,
+  MAX_NETWORK_KEY_LENGTH,
+  MIN_NETWORK_KEY_LENGTH,
+  controlToken as tokenOf,
+} from '@skep/wire/crypto/network-key.ts'
+import { MAX_KEYS, pskOf } from '../../replica/transport/auth/psk.ts'
+import { folderError } from './data-dir.ts'
+
+/** The network key cannot be used. The message says what to do. */
+export class NetworkKeyError extends Error {
+  readonly exitCode: number
+  /** `temporary` is true if the problem may resolve by itself. */
+  constructor(message: string, temporary = false) {
+    super(message)
+    this.exitCode = temporary ? TEMPORARY : USAGE
+  }
+}
+
+/** Returns the path of the key file: the configured one, or the default in the data directory. */
+export const networkKeyPath = (dataDir: string, file: string | null): string =>
+  file ?? join(dataDir, 'network.key')
+
+/** The content and metadata of a key file. */
+export type KeyFile = {
+  readonly path: string
+  /** The keys, with the active one first. Empty if the read was aborted. */
+  readonly keys: readonly string[]
+  /** The file's permissions and owner. */
+  readonly found: { readonly mode: number; readonly uid: number }
+  /** A fingerprint that changes whenever the file is modified. */
+  readonly stamp: string
+}
+
+export type NetworkKey = KeyFile & { readonly made: boolean }
+
+/**
+ * Reads the network key. If no file is configured and the default file is missing, generates a key (mode
+ * 0600) in the data directory, which must exist. A configured file is never created, so that a typo in its
+ * path cannot split the cluster. Rejects with a NetworkKeyError or FolderError.
+ */
+export async function openNetworkKey(
+  dataDir: string,
+  file: string | null,
+  signal: AbortSignal = NEVER,
+): Promise<NetworkKey> {
+  const path = networkKeyPath(dataDir, file)
+  let made = false
+  if (file === null) {
+    try {
+      writeFileSync(path, `${randomBytes(32).toString('base64url')}\n`, {
+        mode: 0o600,
+        flag: 'wx',
+        flush: true,
+      })
+      made = true
+    } catch (cause) {
+      if ((cause as NodeJS.ErrnoException).code !== 'EEXIST') throw folderError(dataDir, path, cause)
+    }
+  }
+  return { ...(await readNetworkKeys(path, signal)), made }
+}
+
+const NEVER = new AbortController().signal
+
+/** Reads the keys in `path`, one per line and trimmed. Rejects with a NetworkKeyError. */
+export async function readNetworkKeys(path: string, signal: AbortSignal = NEVER): Promise<KeyFile> {
+  const read = await new SettledFile(path, MAX_KEY_FILE_BYTES).now(signal)
+  if (read.kind === 'fault') throw new NetworkKeyError(`network key ${path}: ${read.fault}`, read.passes)
+  if (read.kind !== 'text') return { path, keys: [], found: { mode: 0, uid: 0 }, stamp: '' }
+  return { path, keys: keysOfText(read.text, path), found: read.found, stamp: read.stamp }
+}
+
+function keysOfText(text: string, path: string): readonly string[] {
+  const lines = text.split(/\r?\n/).map((line) => line.trim())
+  const keys = [...new Set(lines.filter((line) => line !== ''))]
+  for (const key of keys.length === 0 ? [''] : keys)
+    if (key.length < MIN_NETWORK_KEY_LENGTH || key.length > MAX_NETWORK_KEY_LENGTH) {
+      const which = keys.length < 2 ? '' : ` in line ${lines.indexOf(key) + 1}`
+      throw new NetworkKeyError(
+        `network key ${path} has ${key.length} characters${which}: ${MIN_NETWORK_KEY_LENGTH} to ${MAX_NETWORK_KEY_LENGTH} are needed. Make one with: openssl rand -hex 32`,
+      )
+    }
+  if (keys.length > MAX_KEYS)
+    throw new NetworkKeyError(
+      `network key ${path} has ${keys.length} lines; ${MAX_KEYS} keys are the most, and two are enough to change one`,
+    )
+  return keys
+}
+
+/** Maximum size of a key file. It is larger than the maximum number of keys needs. */
+const MAX_KEY_FILE_BYTES = 64 * 1024
+
+/**
+ * The network keys, reloaded in the background when their file changes. A file that is still being written is
+ * not read, because a partial file would revoke keys in use and end the sessions that they authenticated.
+ */
+export class WatchedKeys extends WatchedFile<readonly string[]> {
+  /** Starts from the keys read at startup. `everyMs` overrides the polling interval. */
+  constructor({ path, keys, stamp }: Pick<KeyFile, 'path' | 'keys' | 'stamp'>, everyMs?: number) {
+    const read = (text: string): readonly string[] => keysOfText(text, path)
+    const [paths, stamps] = [[path], [stamp]]
+    super({ what: 'network key', paths, mostBytes: MAX_KEY_FILE_BYTES, read, value: keys, stamps, everyMs })
+  }
+
+  /** The current keys. */
+  get keys(): readonly string[] {
+    return this.value
+  }
+}
+
+/** Returns a non-secret name for a key: 12 bytes of a hash, in hex. */
+export const networkKeyName = (networkKey: string): string => pskOf(networkKey).identity.replace(/^skep-/, '')
+
+/** Derives the bearer token of the control API. */
+export const controlToken = (networkKey: string): string => tokenOf(networkKey, hkdfSync)
+
+/** Derives the read-only bearer token, which can list swarms and their peers. */
+export const listingToken = (networkKey: string): string => listingTokenOf(networkKey, hkdfSync)

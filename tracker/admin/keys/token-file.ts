@@ -1,0 +1,42 @@
+// Reads a bearer token from a file or an environment variable. Errors name the source and never include the
+// token.
+
+import { UsageError } from '@skep/cli/command.ts'
+import { SettledFile } from '@skep/cli/files/settled-file.ts'
+
+/** Environment variable with a token to use instead of the one derived from the network key. */
+const TOKEN_VARIABLE = 'SKEP_TOKEN'
+const TOKEN = /^[\w.~+/=-]{16,4096}$/
+const MAX_TOKEN_FILE_BYTES = 4200
+const NEVER = new AbortController().signal
+
+/** The option definition for commander. */
+export const TOKEN_FILE = [
+  '--token-file <file>',
+  `Read the token from this file instead of deriving it from the network key. [${TOKEN_VARIABLE}]`,
+] as const
+
+/**
+ * A token's source and a function that reads it. `givenToken` returns null if neither a file nor the variable
+ * is set.
+ */
+export type GivenToken = {
+  readonly source: string
+  /** Rejects with a UsageError if the token is unreadable or malformed. */
+  readonly read: () => Promise<string>
+}
+
+export function givenToken(path: string | undefined, environment: NodeJS.ProcessEnv): GivenToken | null {
+  const variable = environment[TOKEN_VARIABLE] ?? ''
+  if (path === undefined && variable === '') return null
+  const source = path ?? `the variable ${TOKEN_VARIABLE}`
+  return { source, read: () => readToken(path ?? null, variable, source) }
+}
+
+async function readToken(path: string | null, variable: string, source: string): Promise<string> {
+  const read = path === null ? null : await new SettledFile(path, MAX_TOKEN_FILE_BYTES).now(NEVER)
+  if (read?.kind === 'fault') throw new UsageError(`--token-file ${path}: ${read.fault}`)
+  const token = (read?.kind === 'text' ? read.text : variable).trim()
+  if (!TOKEN.test(token)) throw new UsageError(`${source} holds no token: skep ctl token prints one`)
+  return token
+}

@@ -1,0 +1,187 @@
+// Implements `skep ctl announce-list`, which prints announce URLs for a torrent or client, one tier per
+// replica and protocol (BEP 12). Clients keep the address they first resolved, and most UDP clients never try
+// a host name's second address, so failover needs a separate URL for each replica. Without host arguments,
+// the replicas' internal addresses are used.
+
+import { UsageError } from '@skep/cli/command.ts'
+import { FAILURE } from '@skep/cli/exit-codes.ts'
+import type { StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { type TrackerPort, trackerRecord } from '@skep/wire/tracker/tracker-records.ts'
+import { type CtlContext, type CtlSubcommand, KEYS } from './common/subcommand.ts'
+
+export const ANNOUNCE_LIST_CALLS: readonly CtlSubcommand[] = [
+  {
+    name: 'announce-list',
+    summary: 'Print announce URLs for a client or .torrent file, one tier per replica.',
+    words: [
+      [
+        '[host...]',
+        'public addresses of the replicas, as host or host:UDP-port:HTTP-port; default: their advertised addresses',
+      ],
+    ],
+    options: [
+      [
+        '--only <udp|http|ws>',
+        'Print one protocol only. The default is UDP, then HTTP, then WebSocket (WebTorrent).',
+      ],
+      ['--dns', 'Print DNS records that tell clients the tracker ports of these hosts (BEP 34).'],
+    ],
+    keys: [...KEYS, 'udpPort', 'httpPort'],
+    offline: (words) => words.length > 0,
+    run: announceList,
+  },
+]
+
+/** TTL of the printed DNS records. */
+const RECORD_TTL_SECONDS = 3600
+
+/** A replica's client ports. `secure` means that HTTP and WebSocket require TLS. */
+export type Ports = { readonly udp: number; readonly http: number; readonly secure?: boolean }
+export type AnnounceEndpoint = Ports & { readonly host: string }
+type Member = { readonly id: bigint; readonly name: string; readonly address: string }
+/** The cluster membership as reported by one replica. */
+type Membership = { readonly members: readonly Member[]; readonly memberId: bigint }
+
+async function announceList(
+  { client, configured, json, options, print, note }: CtlContext,
+  ...hosts: string[]
+): Promise<number | undefined> {
+  const { udpPort: udp, httpPort: http } = configured.config
+  const ports: Ports = { udp, http }
+  const only = options.only as Protocol | undefined
+  if (only !== undefined && !PROTOCOLS.includes(only))
+    throw new UsageError(`--only is udp, http or ws, not "${only}"`)
+  let endpoints = hosts.map((host) => parseAnnounceEndpoint(host, ports))
+  if (hosts.length === 0) {
+    const status = await client.status({})
+    // Use the ports that the replica reports. Older versions do not report them.
+    endpoints = memberEndpoints(status.raft, status.udpPort === 0 ? ports : portsOf(status))
+    if (endpoints.length === 0) {
+      note(
+        'this replica knows no address that others reach it by: name the hosts, skep ctl announce-list HOST...',
+      )
+      return FAILURE
+    }
+  }
+  if (options.dns === true) {
+    const records = recordsOf(endpoints, only)
+    if (records.size === 0)
+      throw new UsageError('--dns is for names of hosts: addresses have no such records')
+    const lines = [...records].map(([host, record]) => `${host}. ${RECORD_TTL_SECONDS} IN TXT "${record}"`)
+    print(json ? JSON.stringify(Object.fromEntries(records), null, 2) : lines.join('\n'))
+    note(
+      'Clients that heed it announce nowhere else at these hosts: name every port on which a tracker runs.',
+    )
+    return undefined
+  }
+  const tiers = tiersOf(endpoints, only)
+  // Clients treat a blank line between URLs as a tier separator.
+  print(
+    json ? JSON.stringify({ announce: tiers[0]![0], 'announce-list': tiers }, null, 2) : tiers.join('\n\n'),
+  )
+  for (const line of notes(endpoints)) note(line)
+  return undefined
+}
+
+/** Parses `host`, `host:udp:http`, `[v6]` or `[v6]:udp:http`. Throws `UsageError`. */
+export function parseAnnounceEndpoint(text: string, ports: Ports): AnnounceEndpoint {
+  const m = /^(\[[0-9a-fA-F:.]+\]|[^[\]:]+)(?::(\d{1,5}):(\d{1,5}))?$/.exec(text)
+  const bare = m === null && /^[0-9a-fA-F:.]*:[0-9a-fA-F:.]*$/.test(text) ? `[${text}]` : undefined
+  const [udp, http] = [m?.[2] ?? ports.udp, m?.[3] ?? ports.http].map(Number) as [number, number]
+  const host = hostOf(bare ?? m?.[1] ?? '')
+  if (host === undefined || udp < 1 || udp > 65_535 || http < 1 || http > 65_535)
+    throw new UsageError(`"${text}" is neither a host nor host:UDP-port:HTTP-port`)
+  return { ...ports, host, udp, http }
+}
+
+/**
+ * Returns the normalized host, with international names in Punycode, or undefined if it is invalid.
+ * Validation is strict because the output is pasted unchecked.
+ */
+function hostOf(text: string): string | undefined {
+  if (!/^(\[.*\]|[\p{L}\p{M}\p{N}._-]+)$/u.test(text)) return undefined
+  const url = URL.parse(`http://${text}`)
+  // Reject abbreviated IPv4 addresses such as 10.1, which only some clients accept.
+  return url === null || (/^[\d.]+$/.test(text) && url.hostname !== text) ? undefined : url.hostname
+}
+
+/** Returns the client ports from a replica's status. */
+export const portsOf = (status: Pick<StatusResponse, 'udpPort' | 'httpPort' | 'httpsOnly'>): Ports => ({
+  ...{ udp: status.udpPort, http: status.httpPort, secure: status.httpsOnly },
+})
+
+/**
+ * Returns the client endpoints of all members. `ports` are those of the queried replica. Members on the same
+ * host are assumed to have all ports shifted by the same offset, as with `skep start --replicas`.
+ */
+export function memberEndpoints(raft: Membership | undefined, ports: Ports): AnnounceEndpoint[] {
+  const { members, memberId } = raft ?? { members: [], memberId: 0n }
+  const own = split(members.find((m) => m.id === memberId)?.address ?? '')
+  const named = [...members].sort((a, b) => (a.name < b.name ? -1 : 1))
+  return named.flatMap(({ address }) => {
+    const at = split(address)
+    if (at === null) return []
+    const offset = own !== null && own.host === at.host ? at.port - own.port : 0
+    return [{ ...ports, host: at.host, udp: ports.udp + offset, http: ports.http + offset }]
+  })
+}
+
+const split = (address: string): { host: string; port: number } | null => {
+  const m = /^(.+):(\d+)$/.exec(address)
+  return m === null ? null : { host: m[1]!, port: Number(m[2]) }
+}
+
+const PROTOCOLS = ['udp', 'http', 'ws'] as const
+type Protocol = (typeof PROTOCOLS)[number]
+
+export const tiersOf = (endpoints: readonly AnnounceEndpoint[], only?: Protocol): string[][] =>
+  PROTOCOLS.filter((protocol) => (only ?? protocol) === protocol).flatMap((protocol) =>
+    endpoints.map(({ host, udp, http, secure }) => [
+      protocol === 'udp'
+        ? `udp://${host}:${udp}/announce`
+        : `${protocol}${secure ? 's' : ''}://${host}:${http}/announce`,
+    ]),
+  )
+
+/** Returns the BEP 34 TXT record for each host name. IP addresses are skipped. */
+export function recordsOf(endpoints: readonly AnnounceEndpoint[], only?: Protocol): Map<string, string> {
+  const named = endpoints.filter(({ host }) => !/^\[|^[\d.]+$/.test(host))
+  const ports = (protocol: TrackerPort['protocol'], of: readonly number[]): TrackerPort[] =>
+    [...new Set(of)].map((port) => ({ protocol, port }))
+  return new Map(
+    [...Map.groupBy(named, ({ host }) => host)].map(([host, own]) => [
+      host,
+      trackerRecord([
+        ...(only === undefined || only === 'udp'
+          ? ports(
+              'UDP',
+              own.map(({ udp }) => udp),
+            )
+          : []),
+        ...(only === 'udp'
+          ? []
+          : ports(
+              'TCP',
+              own.map(({ http }) => http),
+            )),
+      ]),
+    ]),
+  )
+}
+
+const LOCAL_HOST =
+  /^(localhost|127\.|10\.|192\.168\.|172\.(1[6-9]|2\d|3[01])\.|169\.254\.|.*\.(svc|local|internal)$|\[::1\]|\[f[cde])/
+
+function notes(endpoints: readonly AnnounceEndpoint[]): string[] {
+  const near = endpoints.find(({ host }) => LOCAL_HOST.test(host) || !/[.:]/.test(host))
+  return [
+    ...(near === undefined
+      ? []
+      : [
+          `${near.host} is an address of this machine or network: name what clients know the replicas by, as in skep ctl announce-list tracker0.example.org tracker1.example.org`,
+        ]),
+    'Each URL is a tier of its own: a client that gets no answer goes on to the next. A name with several addresses does not do that by UDP, and an AAAA record only helps where IPv6 is as good as IPv4.',
+    'transmission, rtorrent and qBittorrent announce to every tier; --only udp leaves them half of it.',
+    'ws:// is for browsers (WebTorrent); other clients pass over it.',
+  ]
+}

@@ -1,0 +1,92 @@
+// Tests `skep ctl certs`, and `skep ctl` over HTTPS with the generated certificates.
+
+import assert from 'node:assert/strict'
+import { X509Certificate } from 'node:crypto'
+import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { openCertificate } from '@skep/cli/tls/certificates.ts'
+import { startControlServer } from '../../admin/control/server.ts'
+import { ctlCommand } from './main.ts'
+
+function folderOf(t: TestContext): string {
+  const folder = mkdtempSync(join(tmpdir(), 'skep-certs-'))
+  t.after(() => rmSync(folder, { recursive: true }))
+  return folder
+}
+
+async function ctl(...args: string[]): Promise<{ code: number; out: string; err: string }> {
+  let [out, err] = ['', '']
+  const code = await ctlCommand(args, {
+    environment: {},
+    out: (text) => (out += text),
+    err: (text) => (err += text),
+  })
+  return { code, out, err }
+}
+
+test('the CA is created once and reused, and private keys have mode 0600', async (t) => {
+  const folder = folderOf(t)
+  const { out } = await ctl('certs', '--out', folder, 'r0', 'localhost', '--json')
+  const { ca, certificates } = JSON.parse(out)
+  assert.deepEqual(certificates[1].names, ['localhost', '127.0.0.1', '::1'])
+  const authority = readFileSync(ca, 'utf8')
+  const before = readFileSync(certificates[0].cert, 'utf8')
+  const again = await ctl('certs', '--out', folder, 'r0', 'r1,10.0.0.2')
+  assert.match(again.out, /Used the authority .*r0\.crt --tls-key .*r0\.key.*r1\.crt .*iPhone/s)
+  assert.equal(readFileSync(ca, 'utf8'), authority)
+  assert.notEqual(readFileSync(certificates[0].cert, 'utf8'), before)
+  const issued = new X509Certificate(readFileSync(join(folder, 'r1.crt')))
+  assert(issued.verify(new X509Certificate(authority).publicKey))
+  assert.equal(issued.subjectAltName, 'DNS:r1, IP Address:10.0.0.2')
+  for (const name of ['ca', 'r0', 'r1'])
+    assert.equal(statSync(join(folder, `${name}.key`)).mode & 0o777, 0o600)
+  // If only one of the CA's files exists, it must not be replaced by a new CA.
+  rmSync(join(folder, 'ca.key'))
+  await assert.rejects(ctl('certs', '--out', folder, 'r0'), /ca\.crt is there without its other half/)
+  await assert.rejects(ctl('certs', '--out', folder, 'r0', 'a b'), /"a b" is no host name/)
+  assert.equal(readFileSync(ca, 'utf8'), authority)
+})
+
+test('HTTPS works with the right CA or a pinned certificate, and explains each TLS failure', async (t) => {
+  const folder = folderOf(t)
+  await ctl('certs', '--out', folder, 'localhost', 'r0')
+  await ctl('certs', '--out', join(folder, 'other'), 'localhost')
+  const at = (name: string): string => join(folder, name)
+  writeFileSync(at('network.key'), 'k'.repeat(32))
+  const serve = async (name: string | null): Promise<string> => {
+    const certificate = name && (await openCertificate({ cert: at(`${name}.crt`), key: at(`${name}.key`) }))
+    const server = await startControlServer({
+      ...{ controlHost: '127.0.0.1', controlPort: 0, live: () => ({ ok: true, reason: '' }) },
+      tokens: { shown: () => null, counts: () => false },
+      audit: () => {},
+      routes: () => {},
+      tls: certificate ? { mode: 'required', certificate } : null,
+    })
+    t.after(async () => {
+      if (certificate) certificate.stop()
+      await server.stop()
+    })
+    return String(server.port)
+  }
+  const [local, r0, plain] = [await serve('localhost'), await serve('r0'), await serve(null)]
+  // A token error proves that the TLS handshake succeeded.
+  const through = /does not take the token/
+  const cases: [port: string, ca: string, says: RegExp][] = [
+    [local, at('ca.crt'), through],
+    [r0, at('r0.crt'), through],
+    [r0, at('ca.crt'), /https:.* certificate for other names\. Ask by one of them/],
+    [local, at('other/ca.crt'), /not of this authority\. Name the right one by --ca/],
+    [local, 'system', /not of this authority/],
+    [plain, at('ca.crt'), /speaks no TLS: it has no --tls-cert/],
+  ]
+  for (const [port, ca, says] of cases) {
+    const { code, err } = await ctl('status', '--data-dir', folder, '--control-port', port, '--ca', ca)
+    assert.equal(code, 1)
+    assert.match(err, says)
+  }
+  const own = ['--data-dir', folder, '--control-port', local]
+  assert.match((await ctl('status', ...own)).err, through, 'this machine may ask without TLS')
+  await assert.rejects(ctl('status', ...own, '--ca', at('network.key')), /there is no certificate in it/)
+})

@@ -1,0 +1,109 @@
+// Implements `skep ctl certs`, which creates a private CA and issues certificates from it without external
+// tools. They are meant for trying out TLS and for replica-to-replica connections; public hosts should use a
+// public CA. An existing CA is never replaced, because devices may already trust it.
+
+import { chmodSync, existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { isIP } from 'node:net'
+import { join } from 'node:path'
+import { CertificateAuthority, createCertificateAuthority, type KeyPair } from '@skep/cli/tls/certificate-authority.ts'
+import { UsageError } from '@skep/cli/command.ts'
+import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+
+const CA_DAYS = 3650
+/** Certificate lifetime. Apple devices accept at most 825 days. */
+const DAYS = 397
+const NAME = /^(\*\.)?[a-z0-9_]([a-z0-9_-]{0,62})(\.[a-z0-9_-]{1,63})*$/i
+
+export const CERTS_CALLS: readonly CtlSubcommand[] = [
+  {
+    name: 'certs',
+    summary: 'Create certificates signed by a private CA, for testing TLS or for replicas.',
+    words: [
+      ['<names...>', 'host names or IP addresses; join several with commas to put them in one certificate'],
+    ],
+    options: [['--out <folder>', 'Output directory. An existing CA in it is reused.']],
+    keys: [],
+    offline: () => true,
+    run: certs,
+  },
+]
+
+async function certs({ options, json, print }: CtlContext, ...words: string[]): Promise<undefined> {
+  if (typeof options.out !== 'string') throw new UsageError('certs: --out FOLDER is missing')
+  const requested = words.map(namesOf)
+  const folder = options.out
+  mkdirSync(folder, { recursive: true, mode: 0o700 })
+  const ca = join(folder, 'ca.crt')
+  const { authority, made } = loadOrCreateCa(folder)
+  const written = requested.map((names) => {
+    const path = join(folder, names[0]!.replace('*', '_').replaceAll(':', '-'))
+    const files = { cert: `${path}.crt`, key: `${path}.key` }
+    write(files, authority.issue({ names, days: DAYS }))
+    return { names, ...files }
+  })
+  if (json) {
+    print(JSON.stringify({ ca, certificates: written }))
+    return
+  }
+  const done = made ? 'Made an authority' : 'Used the authority'
+  print(`${done} in ${folder}, and certificates for ${DAYS} days:`)
+  for (const { cert, key } of written) print(`  --tls-cert ${cert} --tls-key ${key}`)
+  print(trust(ca))
+}
+
+const trust = (ca: string): string => `
+Who trusts ${ca} believes them:
+  skep ctl     --ca ${ca}
+  curl         --cacert ${ca}
+  Debian       copy it to /usr/local/share/ca-certificates/, then update-ca-certificates
+  macOS        open it in Keychain Access, and set it to "Always Trust"
+  iPhone       send it there and open it; install the profile under Settings > General > VPN & Device
+               Management; then switch it on under General > About > Certificate Trust Settings
+  Android      Settings > Security > Encryption & credentials > Install a certificate > CA certificate;
+               browsers believe it then, other apps only where their makers allowed that
+Keep ca.key to yourself: with it anybody can pretend to be any site to these devices.`
+
+/** Parses the comma-separated names of one certificate. */
+function namesOf(word: string): readonly string[] {
+  const names = word.split(',').filter((name) => name !== '')
+  for (const name of names.length === 0 ? [''] : names)
+    if (isIP(name) === 0 && !NAME.test(name))
+      throw new UsageError(
+        `certs ${JSON.stringify(word)}: ${JSON.stringify(name)} is no host name or address`,
+      )
+  if (names[0] === 'ca') throw new UsageError("certs ca: that name is the authority's")
+  return names.includes('localhost') ? [...new Set([...names, '127.0.0.1', '::1'])] : names
+}
+
+function loadOrCreateCa(folder: string): { authority: CertificateAuthority; made: boolean } {
+  const files = { cert: join(folder, 'ca.crt'), key: join(folder, 'ca.key') }
+  const existing = [files.cert, files.key].filter((path) => existsSync(path))
+  if (existing.length === 1)
+    throw new UsageError(
+      `certs: ${existing[0]} is there without its other half; put that back, or take this one away`,
+    )
+  if (existing.length === 0) {
+    const authority = createCertificateAuthority(
+      `Skep development ${new Date().toISOString().slice(0, 10)}`,
+      CA_DAYS,
+    )
+    write(files, authority.pair)
+    return { authority, made: true }
+  }
+  try {
+    const [cert, key] = [files.cert, files.key].map((path) => readFileSync(path, 'utf8')) as [string, string]
+    return { authority: new CertificateAuthority({ cert, key }), made: false }
+  } catch (error) {
+    throw new UsageError(`certs: ${files.cert} cannot be used: ${(error as Error).message}`)
+  }
+}
+
+/** Writes the key and then the certificate, each atomically, because a replica may be watching the files. */
+function write(files: KeyPair, pair: KeyPair): void {
+  for (const part of ['key', 'cert'] as const) {
+    const path = `${files[part]}.new`
+    writeFileSync(path, pair[part], { mode: part === 'key' ? 0o600 : 0o644 })
+    chmodSync(path, part === 'key' ? 0o600 : 0o644)
+    renameSync(path, files[part])
+  }
+}

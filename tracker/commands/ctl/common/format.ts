@@ -1,0 +1,233 @@
+// Output formatting for `skep ctl`: text tables and JSON.
+
+import { type JsonValue, toJson as messageToJson } from '@bufbuild/protobuf'
+import { showMilliseconds } from '@skep/cli/options/values.ts'
+import {
+  AllowPrivateIps,
+  ChangeAccessResponseSchema,
+  EventsResponseSchema,
+  type Member,
+  PasskeyMode,
+  Publishers,
+  RaftSchema,
+  Role,
+  type Settings,
+  SettingsSchema,
+  SnapshotResponseSchema,
+  State,
+  type StatusResponse,
+  StatusResponseSchema,
+  TopResponseSchema,
+} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { counted, rounded, size } from '@skep/wire/format.ts'
+import { memberEndpoints, type Ports, portsOf, tiersOf } from '../announce-list.ts'
+import type { Finding } from '../doctor/check-result.ts'
+
+const SCHEMAS = {
+  status: StatusResponseSchema,
+  raft: RaftSchema,
+  event: EventsResponseSchema,
+  settings: SettingsSchema,
+  access: ChangeAccessResponseSchema,
+  snapshot: SnapshotResponseSchema,
+  top: TopResponseSchema,
+} as const
+
+/** Formats a message as protobuf JSON, in which 64-bit numbers are strings and enums are names. */
+export function toJson(kind: keyof typeof SCHEMAS, message: object, indented = true): string {
+  const value: JsonValue = messageToJson(SCHEMAS[kind], message as never, { alwaysEmitImplicit: true })
+  return JSON.stringify(value, null, indented ? 2 : 0)
+}
+
+/** Formats name-value rows with the values aligned. */
+function table(rows: readonly (readonly [string, string])[]): string {
+  const width = Math.max(...rows.map(([name]) => name.length)) + 2
+  return rows.map(([name, value]) => `${name.padEnd(width)}${value}`).join('\n')
+}
+
+const number = (n: bigint | number): string => n.toLocaleString('en')
+
+export function statusTable({
+  name,
+  version,
+  uptimeSeconds,
+  state,
+  raft,
+  table: swarm,
+  disk,
+  load,
+  warnings,
+  notReady,
+  draining,
+  bootstrapPendingReason,
+  udpPort,
+  httpPort,
+  httpsOnly,
+  passkeys,
+}: StatusResponse): string {
+  const share = (used = 0n, capacity = 0n): string => `${number(used)} of ${number(capacity)}`
+  const rows: [string, string][] = [
+    [
+      'replica',
+      `${name}${shortId(raft?.members.find((m) => m.self))}, version ${version}, up ${showMilliseconds(Math.floor(uptimeSeconds) * 1000)}`,
+    ],
+    ['state', `${State[state].toLowerCase()}${draining ? ', being drained' : ''}`],
+    ...(notReady === '' || draining ? [] : [['not ready', notReady] as [string, string]]),
+    ...warnings.map((warning): [string, string] => ['warning', warning]),
+  ]
+  // Before bootstrap there is no Raft or table state to show.
+  if (bootstrapPendingReason !== '') return table(rows)
+  rows.push(
+    [
+      'raft',
+      `${Role[raft?.role ?? 0].toLowerCase().replace('_', '-')} in term ${raft?.term}, cluster ${raft?.clusterId}`,
+    ],
+    [
+      'log',
+      `applied ${raft?.appliedIndex}, committed ${raft?.commitIndex}, last ${raft?.lastIndex}; ${size(disk?.logBytes ?? 0n)}, snapshot at ${disk?.snapshotIndex}`,
+    ],
+    [
+      'level',
+      `${raft?.clusterVersion}${raft?.clusterVersionPendingReason ? `; it will be raised: ${raft.clusterVersionPendingReason}` : ''}`,
+    ],
+    ...(passkeys === PasskeyMode.UNSPECIFIED
+      ? []
+      : [['passkeys', PASSKEY_MODES[passkeys] ?? '?'] as [string, string]]),
+    ['disk', `${size(disk?.freeBytes ?? 0n)} free${disk?.full ? ', FULL: changes are refused' : ''}`],
+    ['torrents', share(swarm?.torrents, swarm?.torrentsCapacity)],
+    [
+      'peers',
+      `${number(swarm?.peers ?? 0n)} (room for ${number(swarm?.peersIpv4Capacity ?? 0n)} IPv4, ${number(swarm?.peersIpv6Capacity ?? 0n)} IPv6), ${size(swarm?.bytesInUse ?? 0n)}`,
+    ],
+    [
+      'answers',
+      `${number(load?.responses ?? 0n)}, now ${rounded(load?.responsesPerSecond ?? 0)} a second; interval ${showMilliseconds((load?.intervalSeconds ?? 0) * 1000)}`,
+    ],
+    ...(raft?.members ?? []).map((member): [string, string] => [
+      'member',
+      [`${member.name || '?'}${shortId(member)}`, ...describeMember(member, raft?.leaderId ?? 0n)].join(', '),
+    ]),
+    ...tiers(raft, portsOf({ udpPort, httpPort, httpsOnly })),
+  )
+  return table(rows)
+}
+
+const PASSKEY_MODES: Readonly<Record<number, string>> = {
+  [PasskeyMode.OFF]: 'off: whoever asks is served',
+  [PasskeyMode.OPTIONAL]: 'optional: whoever asks is served, and who has a passkey is counted',
+  [PasskeyMode.REQUIRED]: 'required: only who has a passkey, or signs with a key, is served',
+}
+
+/** Formats a member's short ID (`--id`), or returns '' if it has none. */
+const shortId = (member: Member | undefined): string =>
+  member === undefined || member.number === 0 ? '' : ` (ID ${member.number})`
+
+/**
+ * Returns a row for each announce URL tier, using the replicas' internal addresses. If there are none, points
+ * to `announce-list`.
+ */
+function tiers(raft: StatusResponse['raft'], ports: Ports): [string, string][] {
+  // Older versions do not report their announce ports.
+  if (raft === undefined || ports.udp === 0) return []
+  const endpoints = memberEndpoints(raft, ports)
+  if (endpoints.length === 0)
+    return [
+      [
+        'announce',
+        `UDP port ${ports.udp}, HTTP port ${ports.http}; skep ctl announce-list HOST: URLs to paste`,
+      ],
+    ]
+  return tiersOf(endpoints).map(([url], i) => [i === 0 ? 'announce' : '', `tier ${i + 1}: ${url}`])
+}
+
+/** Returns phrases that describe a member's role and health. */
+const describeMember = (m: Member, leader: bigint): string[] => [
+  m.voter ? 'voter' : 'learner',
+  ...(m.id === leader ? ['leader'] : []),
+  ...(m.self ? ['this replica'] : m.connection === '' ? [] : [m.connection]),
+  ...(m.lag === undefined || m.self ? [] : [`${counted(m.lag, 'entry', 'entries')} behind`]),
+  ...(m.diskFails ? ['its disk takes no writes'] : []),
+]
+
+const HEAD = [
+  ...(['ID', 'name', 'role', 'address', 'behind', 'heard', 'connection', 'disk', 'version'] as const),
+  'member ID',
+] as const
+
+/** Formats the members as seen by one replica. `-` marks values that only the leader knows. */
+export function membersTable({ raft, warnings }: StatusResponse): string {
+  const { members = [], leaderId = 0n, transfers = [], pendingReason = '' } = raft ?? {}
+  const leads = members.some((m) => m.self && m.id === leaderId)
+  // Followers have no direct contact with each other.
+  const heard = (m: Member): string =>
+    m.heardMsAgo === undefined ? (leads ? 'never' : '-') : `${(m.heardMsAgo / 1000).toFixed(1)} s ago`
+  const rows = [...members]
+    .sort((a, b) => a.number - b.number || a.name.localeCompare(b.name, 'en', { numeric: true }))
+    .map((m) => [
+      m.number === 0 ? '-' : String(m.number),
+      `${m.name || '?'}${m.self ? ' *' : ''}`,
+      m.id === leaderId ? 'leader' : m.voter ? 'voter' : 'learner',
+      m.address || '-',
+      m.lag === undefined || !leads ? '-' : number(m.lag),
+      m.self ? '-' : heard(m),
+      `${m.self ? '-' : m.connection}${m.diskFails ? ', disk fails' : ''}${m.draining ? ', being drained' : ''}`,
+      m.diskBytes === undefined ? '-' : size(m.diskBytes),
+      m.version || '-',
+      String(m.id),
+    ])
+  const name = (id: bigint): string => members.find((m) => m.id === id)?.name ?? String(id)
+  const lines = [
+    columns(HEAD, rows),
+    ...members
+      .filter((m) => m.replaces !== 0n)
+      .map((m) => `${m.name} (member ${m.id}) replaces member ${m.replaces} once it has caught up.`),
+    ...(leaderId === 0n ? ['Nobody leads at the moment.'] : []),
+    ...(raft?.joint ? ['Members are being changed: a joint change is not through yet.'] : []),
+    ...(pendingReason === '' ? [] : [`Next: ${pendingReason}`]),
+    ...transfers.map(
+      (t) =>
+        `The state goes ${t.outgoing ? 'to' : 'here from'} ${name(t.memberId)}: ${share(t.bytes, t.totalBytes)}, ` +
+        `${size(BigInt(Math.round(t.bytesPerSecond)))}/s` +
+        (t.secondsLeft === undefined ? '' : `, ${Math.ceil(t.secondsLeft)} s left`),
+    ),
+    ...warnings.map((warning) => `Warning: ${warning}`),
+  ]
+  return lines.join('\n')
+}
+
+/** Formats rows under a header, with each column as wide as its widest cell. */
+export function columns(head: readonly string[], rows: readonly (readonly string[])[]): string {
+  const lines = [head, ...rows]
+  const widths = head.map((_, i) => Math.max(...lines.map((row) => row[i]!.length)) + 2)
+  return lines
+    .map((row) =>
+      row
+        .map((cell, i) => cell.padEnd(widths[i]!))
+        .join('')
+        .trimEnd(),
+    )
+    .join('\n')
+}
+
+const share = (bytes: bigint, total: bigint): string =>
+  total === 0n ? size(bytes) : `${Math.floor(Number((bytes * 100n) / total))} % of ${size(total)}`
+
+export function settingsTable(settings: Settings): string {
+  return table([
+    ['interval', showMilliseconds(settings.intervalSeconds * 1000)],
+    ['interval-max', showMilliseconds(settings.intervalMaxSeconds * 1000)],
+    ['numwant-default', String(settings.numwantDefault)],
+    ['numwant-max', String(settings.numwantMax)],
+    ['allow-private-ips', AllowPrivateIps[settings.allowPrivateIps].toLowerCase()],
+    ['publish', Publishers[settings.publish].toLowerCase()],
+    ['lsd', settings.lsd ? 'on' : 'off'],
+    ['passkeys', PasskeyMode[settings.passkeys]?.toLowerCase() ?? '-'],
+  ])
+}
+
+const MARKS = { good: 'ok  ', fair: 'note', bad: 'BAD ' } as const
+
+export const findingsTable = (findings: readonly Finding[]): string =>
+  findings
+    .map(({ verdict, what, mend }) => `${MARKS[verdict]}  ${what}${mend === '' ? '' : `\n      ${mend}`}`)
+    .join('\n')

@@ -1,0 +1,42 @@
+// Parses and formats the lifetimes of passkeys, client keys and tokens.
+
+import { UsageError } from '@skep/cli/command.ts'
+import { parseMilliseconds, showMilliseconds } from '@skep/cli/options/values.ts'
+
+export const EXPIRES = ['--expires <duration>', 'For add: lifetime, such as 30d or 12h.'] as const
+
+const DAY_MS = 86_400_000
+/** Maximum lifetime. The cluster's 32-bit timestamps end in 2106. */
+const MAX_LIFETIME_DAYS = 10_000
+
+/** Returns `--expires` in seconds, or 0 (no expiry) if it is absent. Throws `UsageError`. */
+export function lifetimeOf(given: unknown): bigint {
+  if (given === undefined) return 0n
+  const ms = parseMilliseconds(String(given))
+  if (ms === null || ms < 1000 || ms > MAX_LIFETIME_DAYS * DAY_MS)
+    throw new UsageError(
+      `--expires ${given}: a duration such as 12h or 30d, from 1s to ${MAX_LIFETIME_DAYS}d`,
+    )
+  return BigInt(Math.floor(ms / 1000))
+}
+
+/** Formats an expiry, given in Unix seconds, as `never`, `in 3d4h` or `expired`. */
+export function expiryText(at: bigint, nowMs: number = Date.now()): string {
+  if (at === 0n) return 'never'
+  const leftMs = Number(at) * 1000 - nowMs
+  return leftMs <= 0 ? 'expired' : `in ${roughly(leftMs)}`
+}
+
+/** Formats a duration with only its two largest units. */
+const roughly = (ms: number): string =>
+  (showMilliseconds(Math.max(1000, Math.floor(ms / 1000) * 1000)).match(/\d+[a-z]+/g) ?? [])
+    .slice(0, 2)
+    .join('')
+
+/** Formats Unix seconds as RFC 3339. Returns null for 0, which means never. */
+export const isoTime = (at: bigint): string | null =>
+  at === 0n ? null : new Date(Number(at) * 1000).toISOString()
+
+/** Formats the time of last use as `never` or, for example, `5m ago`. */
+export const seenText = ({ seenSecondsAgo }: { readonly seenSecondsAgo?: bigint | undefined }): string =>
+  seenSecondsAgo === undefined ? 'never' : `${roughly(Number(seenSecondsAgo) * 1000)} ago`

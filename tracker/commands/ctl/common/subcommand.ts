@@ -1,0 +1,127 @@
+// Shared infrastructure for `skep ctl` subcommands: how they are declared, the context they run with, and how
+// errors become messages with a cause and a fix. The other files in this folder define the subcommands.
+
+import { Code, ConnectError } from '@connectrpc/connect'
+import type { Command } from '@skep/cli/command.ts'
+import { complain } from '@skep/cli/errors.ts'
+import { FAILURE, TEMPORARY, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
+import type { ConfigKey } from '../../../config/types.ts'
+import { type Configured, configOf } from '../../../config/table.ts'
+import { controlToken, NetworkKeyError, networkKeyPath, readNetworkKeys } from '../../../admin/keys/network-key.ts'
+import { givenToken } from '../../../admin/keys/token-file.ts'
+import { type ClusterClient, clusterClient } from './client.ts'
+import { explainTlsError, secureOptions } from './tls-options.ts'
+
+/** Options shared by all subcommands that contact a running replica. */
+export const KEYS = ['controlHost', 'controlPort', 'dataDir', 'networkKeyFile'] as const
+
+/** The context in which a subcommand runs. */
+export type CtlContext = {
+  readonly client: ClusterClient
+  readonly configured: Configured
+  readonly json: boolean
+  readonly options: Readonly<Record<string, unknown>>
+  readonly print: (text: string) => void
+  /** Prints to standard error, so that standard output stays suitable for pasting. */
+  readonly note: (text: string) => void
+}
+
+/** Declaration of a `skep ctl` subcommand. `words` are its positional arguments in commander syntax. */
+export type CtlSubcommand = {
+  readonly name: string
+  readonly summary: string
+  readonly words?: readonly (readonly [syntax: string, text: string, unsaid?: string])[]
+  readonly options?: readonly (readonly [flags: string, text: string])[]
+  /** Examples for the help: a command line and what it does. */
+  readonly examples?: readonly (readonly [line: string, text: string])[]
+  /** Tracker options that the subcommand reads. Defaults to `KEYS`. */
+  readonly keys?: readonly ConfigKey[]
+  /** Returns true if the subcommand can run without a network key. */
+  readonly offline?: (words: readonly string[]) => boolean
+  /** Runs the subcommand and returns its exit code. Undefined means success. */
+  run(context: CtlContext, ...words: string[]): Promise<number | undefined>
+}
+
+/** A subcommand's environment and output streams. Tests replace them. */
+export type CtlIo = {
+  readonly environment: NodeJS.ProcessEnv
+  readonly out: (text: string) => void
+  readonly err: (text: string) => void
+}
+
+/** Runs a subcommand. Prints connection and API errors with a suggested fix, and returns the exit code. */
+export async function runSubcommand(
+  call: CtlSubcommand,
+  command: Command,
+  words: string[],
+  io: CtlIo,
+): Promise<number | undefined> {
+  const configured = configOf(command, io.environment)
+  const { config } = configured
+  const options = command.opts()
+  const secure = secureOptions(options.ca as string | undefined)
+  const url = `http${secure === null ? '' : 's'}://${config.controlHost.includes(':') ? `[${config.controlHost}]` : config.controlHost}:${config.controlPort}`
+  const keyPath = networkKeyPath(config.dataDir, config.networkKeyFile)
+  const given = givenToken(options.tokenFile as string | undefined, io.environment)
+  const print = (text: string): void => io.out(text.endsWith('\n') ? text : `${text}\n`)
+  const note = (text: string): void => complain(text, io.err)
+  try {
+    const tokens =
+      given === null ? await tokensOf(keyPath, call.offline?.(words) === true) : [await given.read()]
+    const client = clusterClient(url, tokens, secure)
+    return await call.run({ client, configured, json: options.json === true, options, print, note }, ...words)
+  } catch (error) {
+    return explain(error, url, given === null ? keyPath : null, io)
+  }
+}
+
+async function tokensOf(path: string, orNone: boolean): Promise<readonly string[]> {
+  try {
+    return (await readNetworkKeys(path)).keys.map(controlToken)
+  } catch (error) {
+    if (orNone) return []
+    throw error
+  }
+}
+
+/**
+ * Prints an error and returns the exit code. `keyPath` is the key that the token was derived from, or null if
+ * the token was given directly.
+ */
+function explain(error: unknown, url: string, keyPath: string | null, io: CtlIo): number {
+  const printError = (text: string): void => complain(text, io.err)
+  if (error instanceof NetworkKeyError) {
+    printError(`${error.message}. Name the replica's folder by --data-dir, or its key by --network-key-file.`)
+    return FAILURE
+  }
+  if (!(error instanceof ConnectError)) throw error
+  const refused = /ECONNREFUSED|ENOTFOUND|ECONNRESET|EHOSTUNREACH|ETIMEDOUT|socket hang up/.exec(
+    String(error.cause ?? error.message),
+  )
+  if (refused !== null) {
+    printError(
+      `nothing answers at ${url} (${refused[0]}). Is the replica running? --control-host and --control-port say where.`,
+    )
+    return UNAVAILABLE
+  }
+  const tlsProblem = explainTlsError(error.cause)
+  if (tlsProblem !== null) {
+    printError(`${url} ${tlsProblem}.`)
+    return FAILURE
+  }
+  if (error.code === Code.Unauthenticated) {
+    printError(
+      keyPath === null
+        ? `${url} does not take this token: it was revoked, has expired, or is of another cluster. An admin makes another one: skep ctl token add NAME`
+        : `${url} does not take the token made from ${keyPath}: it belongs to another cluster. Name the right key by --data-dir or --network-key-file.`,
+    )
+    return FAILURE
+  }
+  if (error.rawMessage === 'aborted') {
+    printError(`${url} ended the connection: the replica stopped, or the token is good no more`)
+    return UNAVAILABLE
+  }
+  const where = error.rawMessage.endsWith('its own control API') ? ' (--control-host, --control-port)' : ''
+  printError(`${error.rawMessage}${where}`)
+  return error.code === Code.DeadlineExceeded || error.code === Code.Unavailable ? TEMPORARY : FAILURE
+}

@@ -1,0 +1,66 @@
+// TLS trust options for `skep ctl`, and explanations of TLS errors.
+
+import type { X509Certificate } from 'node:crypto'
+import { readFileSync } from 'node:fs'
+import type { AgentOptions } from 'node:https'
+import { checkServerIdentity } from 'node:tls'
+import { certificatesOf } from '@skep/cli/tls/certificates.ts'
+import { UsageError } from '@skep/cli/command.ts'
+
+/** Value of `--ca` that selects the system's trusted CAs. */
+const SYSTEM = 'system'
+
+export const CA_OPTION = [
+  '--ca <file>',
+  'Connect with HTTPS and trust this CA or server certificate (PEM). Use "system" for the system CAs.',
+] as const
+
+/**
+ * Returns the HTTPS options for `--ca`, or null for plain HTTP. If the server presents a certificate that is
+ * itself in the file, host name verification is skipped, because a replica's certificate may list only its
+ * public names. Throws `UsageError`.
+ */
+export function secureOptions(ca: string | undefined): AgentOptions | null {
+  if (ca === undefined) return null
+  if (ca === SYSTEM) return {}
+  const known = certificatesAt(ca)
+  return {
+    ca: known.map((certificate) => certificate.toString()),
+    allowPartialTrustChain: true,
+    checkServerIdentity: (host, presented) =>
+      known.some(({ raw }) => raw.equals(presented.raw)) ? undefined : checkServerIdentity(host, presented),
+  }
+}
+
+function certificatesAt(path: string): X509Certificate[] {
+  try {
+    return certificatesOf(path, readFileSync(path, 'utf8'))
+  } catch (error) {
+    throw new UsageError(`--ca: ${(error as Error).message}`)
+  }
+}
+
+/** OpenSSL and Node error codes, each with a cause and a fix. */
+const TLS_ERRORS: readonly (readonly [RegExp, string])[] = [
+  [
+    /SELF_SIGNED|UNABLE_TO_(VERIFY|GET)|CERT_UNTRUSTED|UNSUITABLE/,
+    'shows a certificate that is not of this authority. Name the right one by --ca FILE',
+  ],
+  [
+    /ALTNAME_INVALID/,
+    'shows a certificate for other names. Ask by one of them (--control-host), or name the certificate itself by --ca FILE',
+  ],
+  [/CERT_HAS_EXPIRED/, 'shows a certificate that has expired: it needs a new one'],
+  [/CERT_NOT_YET_VALID/, 'shows a certificate that is not valid yet: is the clock of this machine right?'],
+  [/WRONG_VERSION|PACKET_LENGTH/, 'speaks no TLS: it has no --tls-cert, or --tls off. Ask without --ca'],
+]
+
+/** Explains a TLS error as text to append to the URL. Returns null if it is not a known TLS error. */
+export const explainTlsError = (cause: unknown): string | null => {
+  const { code = '', message = '' } = (cause ?? {}) as { code?: string; message?: string }
+  return (
+    TLS_ERRORS.find(([pattern]) =>
+      pattern.test(`${code} ${message.toUpperCase().replaceAll(' ', '_')}`),
+    )?.[1] ?? null
+  )
+}

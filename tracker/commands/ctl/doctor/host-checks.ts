@@ -1,0 +1,157 @@
+// The host checks of `skep ctl doctor`: memory, network, clock and disk. The `...Finding` functions take
+// their readings as arguments so that they can be tested. The only side effect is a small temporary file in
+// the data directory, which is used to time disk syncs.
+
+import { open, rm } from 'node:fs/promises'
+import { totalmem } from 'node:os'
+import { join } from 'node:path'
+import { showBytes } from '@skep/cli/options/values.ts'
+import { bad, type Finding, fair, good, readNumber, readText } from './check-result.ts'
+
+/** Memory that a replica needs in addition to the swarm table. */
+const PROCESS_OVERHEAD_BYTES = 256 * 1024 ** 2
+/**
+ * Minimum conntrack table size. It covers a busy tracker's clients during the lifetime of a UDP entry (30 s,
+ * or 120 s after a reply).
+ */
+const MIN_CONNTRACK_ENTRIES = 1_000_000
+/** The minimum IPv6 MTU. Responses of the default size fit without fragmentation. */
+const MIN_MTU = 1280
+/** A slower synced write produces a warning, since every join waits for one. */
+const MAX_SYNC_MS = 20
+const SYNC_TIMES = 5
+const SYNC_BYTES = 4096
+
+/**
+ * Checks that a full table fits in memory. `capacityBytes` is the table's size, or null if unknown.
+ * `limitBytes` is the cgroup limit, or null if there is none.
+ */
+export function memoryFinding(
+  capacityBytes: number | null,
+  limitBytes: number | null,
+  totalBytes: number,
+): Finding {
+  const available = Math.min(limitBytes ?? Number.POSITIVE_INFINITY, totalBytes)
+  const of = limitBytes !== null && limitBytes < totalBytes ? 'its control group allows' : 'the machine has'
+  const has = `${of} ${mebibytes(available)}`
+  if (capacityBytes === null) return good(`${has} of memory`)
+  const need = capacityBytes + PROCESS_OVERHEAD_BYTES
+  const what = `a full table and the process need ${mebibytes(need)}; ${has}`
+  if (available >= need) return good(what)
+  return fair(
+    `${what}: the system would end it before the table is full`,
+    'raise the limit (resources.limits.memory of a pod), or begin a cluster with less --memory',
+  )
+}
+
+const mebibytes = (bytes: number): string => `${Math.floor(bytes / 1024 ** 2)} MiB`
+
+/** Returns this process's cgroup (v2 or v1) memory limit in bytes, or null if there is none. */
+export function memoryLimit(read: (path: string) => string | null = readText): number | null {
+  const own = /^0::(\/.*)$/m.exec(read('/proc/self/cgroup') ?? '')?.[1] ?? '/'
+  const paths = [
+    join('/sys/fs/cgroup', own, 'memory.max'),
+    '/sys/fs/cgroup/memory.max',
+    '/sys/fs/cgroup/memory/memory.limit_in_bytes',
+  ]
+  for (const path of paths) {
+    const bytes = Number(read(path) ?? Number.NaN)
+    // cgroup v1 reports no limit as a number near 2^63.
+    if (bytes > 0 && bytes < 2 ** 60) return bytes
+  }
+  return null
+}
+
+export const memory = (capacityBytes: number | null): Finding =>
+  memoryFinding(capacityBytes, memoryLimit(), totalmem())
+
+/** Checks the conntrack entry count against its limit. Both are null if connection tracking is not loaded. */
+export function conntrackFinding(count: number | null, limit: number | null): Finding {
+  if (limit === null || count === null) return good('no connection tracking in the way of UDP')
+  const what = `connection tracking: ${count} of ${limit} entries`
+  const fix =
+    'leave the tracker out of it (an nft rule "udp dport 6969 notrack"), or raise net.netfilter.nf_conntrack_max'
+  if (count > limit * 0.8) return bad(`${what}: new clients are about to be dropped by the kernel`, fix)
+  if (count > 0 && limit < MIN_CONNTRACK_ENTRIES)
+    return fair(`${what}: every client is one of them for up to two minutes`, fix)
+  return good(what)
+}
+
+export const conntrack = (): Finding =>
+  conntrackFinding(
+    readNumber('/proc/sys/net/netfilter/nf_conntrack_count'),
+    readNumber('/proc/sys/net/netfilter/nf_conntrack_max'),
+  )
+
+/** Checks the MTUs of the given non-loopback interfaces. */
+export function mtuFinding(interfaces: readonly (readonly [string, number])[]): Finding {
+  const small = interfaces.filter(([, mtu]) => mtu < MIN_MTU)
+  if (interfaces.length === 0) return fair('the MTU of the interfaces is not known on this system', '')
+  const all = (some: typeof interfaces): string => some.map(([name, mtu]) => `${name} ${mtu}`).join(', ')
+  if (small.length === 0) return good(`MTU of the interfaces: ${all(interfaces)}`)
+  return fair(
+    `small MTU: ${all(small)}: answers of --udp-max-response-size (1200 by default) are cut into pieces`,
+    `--udp-max-response-size ${Math.max(512, Math.min(...small.map(([, mtu]) => mtu)) - 48)}, or a larger MTU`,
+  )
+}
+
+/** Checks that the date is plausible and that the kernel's clock source is fast. */
+export function clockFinding(source: string | null, year: number): Finding {
+  if (year < 2025) return fair(`the clock says ${year}`, 'set it: logs and certificates need it')
+  const name = source?.trim() ?? ''
+  if (!['hpet', 'acpi_pm', 'jiffies', 'refined-jiffies'].includes(name))
+    return good(`clock says ${new Date().toISOString()}${name === '' ? '' : `, read from ${name}`}`)
+  return fair(
+    `the kernel reads time from ${name}, which is slow: each answer pays for it`,
+    'find out why tsc was given up (dmesg | grep -i clocksource)',
+  )
+}
+
+export const clock = (): Finding =>
+  clockFinding(
+    readText('/sys/devices/system/clocksource/clocksource0/current_clocksource'),
+    new Date().getFullYear(),
+  )
+
+/** Checks the median duration of a synced write, in milliseconds. */
+export function syncFinding(directory: string, ms: number): Finding {
+  const what = `a synced write in ${directory} takes ${ms.toFixed(1)} ms`
+  return ms <= MAX_SYNC_MS
+    ? good(what)
+    : fair(`${what}: every join waits for one`, 'a faster disk, or one that other programs leave alone')
+}
+
+export async function sync(dataDir: string): Promise<Finding> {
+  const path = join(dataDir, `doctor-${process.pid}.tmp`)
+  try {
+    const file = await open(path, 'wx', 0o600)
+    try {
+      const took: number[] = []
+      for (let i = 0; i < SYNC_TIMES; i++) {
+        const sinceMs = performance.now()
+        await file.write(Buffer.alloc(SYNC_BYTES, i))
+        await file.datasync()
+        took.push(performance.now() - sinceMs)
+      }
+      return syncFinding(dataDir, took.sort((a, b) => a - b)[SYNC_TIMES >> 1]!)
+    } finally {
+      await file.close()
+      await rm(path, { force: true })
+    }
+  } catch (error) {
+    return fair(
+      `how fast ${dataDir} syncs could not be measured: ${(error as NodeJS.ErrnoException).code}`,
+      '',
+    )
+  }
+}
+
+/** Checks the maximum UDP receive buffer size (net.core.rmem_max), in bytes. */
+export function receiveFinding(limit: number | null): Finding {
+  if (limit === null) return fair('the largest UDP receive buffer is not known on this system', '')
+  if (limit >= 4 * 1024 ** 2) return good(`UDP receive buffers up to ${showBytes(limit)}`)
+  return fair(
+    `UDP receive buffers are at most ${showBytes(limit)}: a busy tracker loses datagrams in bursts`,
+    'sysctl -w net.core.rmem_max=16777216 (a replica with CAP_NET_ADMIN does not need it)',
+  )
+}

@@ -1,0 +1,68 @@
+// Implements `skep ctl keys`, which manages the client keys that agents use to sign requests to a private
+// tracker. A key is shown only once; a lost key must be replaced.
+
+import { UsageError } from '@skep/cli/command.ts'
+import { suggestion } from '@skep/cli/suggest.ts'
+import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import type { Key } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+import { EXPIRES, expiryText, isoTime, lifetimeOf, seenText } from './common/lifetime.ts'
+import { withNameSuggestion } from './common/suggestions.ts'
+import { allKeys } from './common/pagination.ts'
+import { columns } from './common/format.ts'
+
+const ACTIONS = ['list', 'add', 'revoke'] as const
+
+export const KEYS_CALLS: readonly CtlSubcommand[] = [
+  {
+    name: 'keys',
+    summary: 'Manage the client keys with which agents sign requests to a private tracker.',
+    words: [
+      ['[action]', 'list, add NAME or revoke NAME', 'list'],
+      ['[name]', 'name of the agent, at most 32 bytes'],
+    ],
+    options: [EXPIRES],
+    examples: [
+      ['skep ctl keys add seedbox > seedbox.key', 'create a key for skep agent --client-key-file'],
+      ['skep ctl keys revoke seedbox', 'reject the key from now on'],
+    ],
+    run: keys,
+  },
+]
+
+async function keys(context: CtlContext, action = 'list', name?: string): Promise<undefined> {
+  const { client, json, options, print, note } = context
+  if (!(ACTIONS as readonly string[]).includes(action))
+    throw new UsageError(`keys ${action}: list, add or revoke${suggestion(action, ACTIONS)}`)
+  if ((action === 'list') !== (name === undefined))
+    throw new UsageError(action === 'list' ? 'keys list takes no name' : `keys ${action} needs a name`)
+  if (action === 'list') {
+    const all = await allKeys(client)
+    if (json) print(JSON.stringify(all.map(jsonOf), null, 2))
+    else if (all.length === 0) note('there is no key yet: skep ctl keys add NAME makes one')
+    else print(columns(['name', 'expires', 'last seen'], all.map(rowOf)))
+  } else if (action === 'add') {
+    const { key, text } = await client.addKey({ name: name!, lifetimeSeconds: lifetimeOf(options.expires) })
+    print(json ? JSON.stringify({ ...jsonOf(key!), key: text }, null, 2) : text)
+    note('a file with this line, for its owner alone, is what skep agent --client-key-file takes')
+  } else {
+    await client.revokeKey({ name: name! }).catch(async (error: unknown) => {
+      throw await withNameSuggestion(error, name!, () => allKeys(client))
+    })
+    print(json ? '{}' : `the key ${sanitizeForTerminal(name!)} signs nothing any more`)
+  }
+  return
+}
+
+const rowOf = (key: Key): string[] => [
+  sanitizeForTerminal(key.name),
+  expiryText(key.expiresAt),
+  seenText(key),
+]
+
+const jsonOf = ({ name, expiresAt, createdAt, seenSecondsAgo }: Key): object => ({
+  name,
+  expiresAt: isoTime(expiresAt),
+  createdAt: isoTime(createdAt),
+  seenSecondsAgo: seenSecondsAgo === undefined ? null : Number(seenSecondsAgo),
+})

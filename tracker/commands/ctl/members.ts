@@ -1,0 +1,216 @@
+// The `skep ctl` subcommands for membership, leadership transfer, the event log and fault injection. The
+// leader validates the changes (see common/leader.ts for forwarding).
+
+import { UsageError } from '@skep/cli/command.ts'
+import { FAILURE } from '@skep/cli/exit-codes.ts'
+import { suggestion } from '@skep/cli/suggest.ts'
+import { shellWords } from '@skep/cli/terminal/shell-quote.ts'
+import { parseMilliseconds } from '@skep/cli/options/values.ts'
+import { Cut, type EventsResponse, OwnFault } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { networkKeyPath } from '../../admin/keys/network-key.ts'
+import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+import { membersTable, toJson } from './common/format.ts'
+
+export const MEMBERS_CALLS: readonly CtlSubcommand[] = [
+  { name: 'members', summary: 'List the members with their roles and replication lag.', run: members },
+  {
+    name: 'add',
+    summary: 'Print the command that joins a new replica to the cluster.',
+    words: [['[name]', 'name of the new replica', '']],
+    run: add,
+  },
+  {
+    name: 'promote',
+    summary: 'Promote learners to voters.',
+    words: [['<member...>', 'names or IDs; give two to keep the number of voters odd']],
+    run: promote,
+  },
+  {
+    name: 'demote',
+    summary: 'Demote voters to learners.',
+    words: [['<member...>', 'names or IDs']],
+    run: demote,
+  },
+  {
+    name: 'remove',
+    summary: 'Permanently remove a member from the cluster.',
+    words: [['<member>', 'name or ID']],
+    run: remove,
+  },
+  {
+    name: 'transfer',
+    summary: 'Transfer leadership to another voter.',
+    words: [['[member]', 'name or ID; default: the best candidate']],
+    run: transfer,
+  },
+  {
+    name: 'events',
+    summary: 'List elections, transfers, joins and removals, oldest first.',
+    options: [['--watch', 'Keep printing new events until Ctrl-C.']],
+    run: events,
+  },
+  {
+    name: 'fault',
+    summary: 'Inject a network fault, pause or slow disk, for testing. Requires --allow-faults.',
+    words: [['[member]', 'name or ID of the member whose link is affected']],
+    options: [
+      ['--cut <out|in|both>', 'Block outgoing connections, incoming connections or both.'],
+      ['--delay <duration>', 'Delay all messages to the member.'],
+      ['--loss <share>', 'Drop this fraction of Raft messages and heartbeats, from 0 to 1.'],
+      ['--pause', 'Pause this replica. Takes no member.'],
+      ['--slow-disk <duration>', 'Delay each log write on this replica. Takes no member.'],
+      ['--for <duration>', 'Duration of the fault. Default: 10s, maximum: 10m.'],
+      ['--heal', 'End the fault now.'],
+    ],
+    run: fault,
+  },
+]
+
+async function members({ client, json, print }: CtlContext): Promise<undefined> {
+  const response = await client.status({})
+  if (json) print(response.raft === undefined ? '{}' : toJson('raft', response.raft))
+  else
+    print(
+      response.bootstrapPendingReason === ''
+        ? membersTable(response)
+        : `No member of a cluster yet: ${response.bootstrapPendingReason}`,
+    )
+}
+
+const KEY_FILE = 'network.key'
+
+/**
+ * Prints the command for starting a new replica. It changes nothing: the new replica requests membership
+ * itself, with its own ID.
+ */
+async function add({ client, configured, json, print }: CtlContext, name = ''): Promise<number | undefined> {
+  const { raft, bootstrapPendingReason } = await client.status({})
+  const members = raft?.members ?? []
+  const join = members.map((m) => m.address).filter((address) => address !== '')
+  if (join.length === 0) {
+    print(
+      bootstrapPendingReason === ''
+        ? 'this replica has no address for others: start it with --initial-members or --join, then others can join it'
+        : `no member of a cluster yet: ${bootstrapPendingReason}`,
+    )
+    return FAILURE
+  }
+  const taken = members.find((m) => m.name === name)
+  const called = name === '' ? freeName(members.map((m) => m.name)) : name
+  const port = /:(\d+)$/.exec(join[0]!)![1]!
+  const words = ['skep', 'tracker', '--name', called, '--join', join.join(',')]
+  words.push('--replica-address', `HOST:${port}`, '--network-key-file', KEY_FILE)
+  if (json) print(JSON.stringify({ name: called, join, command: shellWords(words) }, null, 2))
+  else {
+    const key = networkKeyPath(configured.config.dataDir, configured.config.networkKeyFile)
+    print(`Copy ${key} of this machine to ${KEY_FILE} of the new one (mode 0600), then type there:`)
+    print(`  ${shellWords(words)}`)
+    print(
+      'HOST is a name or an address under which the other replicas reach the new one. It asks to be added itself,',
+    )
+    print(
+      'learns, and votes once it has caught up and an odd number of voters comes of it (skep ctl members).',
+    )
+    if (taken !== undefined)
+      print(
+        `A member is called ${name} already: the new one takes its place if that one is lost, else it is refused.`,
+      )
+  }
+  return
+}
+
+/** Returns an unused name, such as r3 after r0, r1 and r2. */
+const freeName = (names: readonly string[]): string => {
+  let i = names.length
+  while (names.includes(`r${i}`)) i++
+  return `r${i}`
+}
+
+const printMessage = ({ json, print }: CtlContext, { message }: { message: string }): void =>
+  print(json ? JSON.stringify({ message }) : message)
+
+async function promote(context: CtlContext, ...names: string[]): Promise<undefined> {
+  printMessage(context, await context.client.promoteMembers({ members: names }))
+}
+
+async function demote(context: CtlContext, ...names: string[]): Promise<undefined> {
+  printMessage(context, await context.client.demoteMembers({ members: names }))
+}
+
+async function remove(context: CtlContext, name: string): Promise<undefined> {
+  printMessage(context, await context.client.removeMember({ member: name }))
+}
+
+async function transfer(context: CtlContext, name = ''): Promise<undefined> {
+  printMessage(context, await context.client.transferLeadership({ member: name }))
+}
+
+async function events({ client, json, options, print }: CtlContext): Promise<undefined> {
+  for await (const event of client.events({ follow: options.watch === true }))
+    print(json ? toJson('event', event, false) : eventLine(event))
+}
+
+/** Formats an event as `2026-01-31 12:00:00.123  term 4  leader: r1, ID 2`. */
+const eventLine = ({
+  at,
+  kind,
+  term,
+  memberId,
+  memberName,
+  memberNumber,
+  detail,
+}: EventsResponse): string => {
+  const called = memberNumber === 0 ? '' : `, ID ${memberNumber}`
+  const who = memberId === 0n ? '' : `: ${memberName}${called}`
+  const time = at.replace('T', ' ').replace('Z', '')
+  return `${time}  term ${String(term).padEnd(4)}  ${kind}${who}${detail === '' ? '' : ` (${detail})`}`
+}
+
+const CUTS: Readonly<Record<string, Cut>> = { out: Cut.OUT, in: Cut.IN, both: Cut.BOTH }
+
+/**
+ * Injects a fault. Examples: `fault r1 --cut both --for 10s`, `fault r1 --heal`, `fault --pause --for 10s`.
+ */
+async function fault(context: CtlContext, member?: string): Promise<undefined> {
+  const { client, json, options, print } = context
+  const own = options.pause === true || options.slowDisk !== undefined
+  if (own === (member !== undefined))
+    throw new UsageError('either a member, or --pause or --slow-disk for the replica that is asked')
+  if (member === undefined) return await ownFault(context)
+  const cut = options.cut === undefined ? Cut.UNSPECIFIED : CUTS[String(options.cut)]
+  if (cut === undefined)
+    throw new UsageError(
+      `--cut ${options.cut}: out, in or both${suggestion(String(options.cut), Object.keys(CUTS))}`,
+    )
+  const durationMs = options.heal === true ? 0 : time('--for', options.for ?? '10s')
+  const delayMs = options.delay === undefined ? 0 : time('--delay', options.delay)
+  const loss = Number(options.loss ?? 0)
+  if (!(loss >= 0 && loss <= 1)) throw new UsageError(`--loss ${options.loss}: a share from 0 to 1`)
+  await client.injectFault({ member, cut, delayMs, loss, durationMs })
+  if (json) print('{}')
+  else
+    print(
+      durationMs === 0
+        ? `all is as usual towards ${member}`
+        : `it heals by itself after ${durationMs / 1000} s`,
+    )
+}
+
+async function ownFault({ client, json, options, print }: CtlContext): Promise<undefined> {
+  const durationMs = options.heal === true ? 0 : time('--for', options.for ?? '10s')
+  const slow = options.slowDisk !== undefined
+  if (slow && options.pause === true)
+    throw new UsageError('--pause and --slow-disk are two faults: one each time')
+  const delayMs = slow ? time('--slow-disk', options.slowDisk) : 0
+  await client.injectFault({ own: slow ? OwnFault.SLOW_DISK : OwnFault.PAUSE, delayMs, durationMs })
+  print(
+    json ? '{}' : durationMs === 0 ? 'all is as usual' : `it heals by itself after ${durationMs / 1000} s`,
+  )
+}
+
+function time(what: string, given: unknown): number {
+  const ms = parseMilliseconds(String(given))
+  if (ms === null || !Number.isInteger(ms))
+    throw new UsageError(`${what} ${given}: a duration such as 200ms or 10s`)
+  return ms
+}

@@ -1,0 +1,188 @@
+// Implements `skep ctl passkeys`, which manages passkeys: personal announce URLs that work with unmodified
+// clients. It lists them with their usage, and adds, shows, revokes and rotates them. The cluster generates
+// the passkeys.
+
+import { UsageError } from '@skep/cli/command.ts'
+import { suggestion } from '@skep/cli/suggest.ts'
+import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import { type Passkey, PasskeyMode } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { rounded, size } from '@skep/wire/format.ts'
+import { readInfoHash } from '../../admin/access/info-hash-list.ts'
+import { memberEndpoints, portsOf, tiersOf } from './announce-list.ts'
+import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+import { EXPIRES, expiryText, isoTime, lifetimeOf, seenText } from './common/lifetime.ts'
+import { withNameSuggestion } from './common/suggestions.ts'
+import { allPasskeys } from './common/pagination.ts'
+import { columns } from './common/format.ts'
+
+const ACTIONS = ['list', 'add', 'show', 'revoke', 'rotate'] as const
+const SORTS = ['name', 'peers', 'down', 'up', 'ratio', 'seen'] as const
+
+export const PASSKEY_CALLS: readonly CtlSubcommand[] = [
+  {
+    name: 'passkeys',
+    summary: 'Manage passkeys, the personal announce URLs of a private tracker.',
+    words: [
+      ['[action]', 'list, add NAME, show NAME, revoke NAME or rotate (replace the signing key)', 'list'],
+      ['[name]', 'name of the user, at most 32 bytes'],
+    ],
+    options: [
+      ['--info-hash <hash>', 'For add: limit the passkey to one torrent (hex, base32 or magnet link).'],
+      EXPIRES,
+      ['--peers <number>', 'For add: maximum number of simultaneous peers per torrent.'],
+      ['--sort <column>', `For list: sort by ${SORTS.join(', ')}. Default: name.`],
+    ],
+    examples: [
+      ['skep ctl passkeys add ada --expires 30d', 'print new announce URLs for ada'],
+      ['skep ctl settings set passkeys=required', 'reject clients without a passkey'],
+      ['skep ctl passkeys --sort ratio', 'list the lowest share ratios first'],
+      ['skep ctl passkeys revoke ada', 'reject the passkey on all replicas'],
+    ],
+    run: passkeys,
+  },
+]
+
+async function passkeys(context: CtlContext, action = 'list', name?: string): Promise<undefined> {
+  if (!(ACTIONS as readonly string[]).includes(action))
+    throw new UsageError(
+      `passkeys ${action}: list, add, show, revoke or rotate${suggestion(action, ACTIONS)}`,
+    )
+  const alone = action === 'list' || action === 'rotate'
+  if (alone && name !== undefined) throw new UsageError(`passkeys ${action} takes no name`)
+  if (!alone && name === undefined) throw new UsageError(`passkeys ${action} needs a name: whom is it for?`)
+  if (action === 'list') await list(context)
+  else if (action === 'rotate') await rotate(context)
+  else if (action === 'revoke') await revoke(context, name!)
+  else await printUrls(context, name!, action === 'add')
+}
+
+async function list({ client, json, options, print, note }: CtlContext): Promise<void> {
+  const sort = String(options.sort ?? 'name')
+  if (!(SORTS as readonly string[]).includes(sort))
+    throw new UsageError(`--sort ${sort}: ${SORTS.join(', ')}${suggestion(sort, SORTS)}`)
+  const all = await allPasskeys(client)
+  const sorted = all.toSorted(ORDERS[sort as keyof typeof ORDERS])
+  if (json) print(JSON.stringify(sorted.map(jsonOf), null, 2))
+  else if (all.length === 0) note('there is no passkey yet: skep ctl passkeys add NAME makes one')
+  else print(columns(HEAD, sorted.map(rowOf)))
+}
+
+/** Returns the share ratio (uploaded over downloaded), or Infinity if nothing was downloaded. */
+const ratioOf = ({ uploadedBytes, downloadedBytes }: Passkey): number =>
+  downloadedBytes === 0n ? Number.POSITIVE_INFINITY : Number(uploadedBytes) / Number(downloadedBytes)
+
+const seenAgo = ({ seenSecondsAgo }: Passkey): number => Number(seenSecondsAgo ?? Number.MAX_SAFE_INTEGER)
+const byName = (a: Passkey, b: Passkey): number => a.name.localeCompare(b.name, 'en', { numeric: true })
+
+/** Sort orders. Names, ratios and time since last seen ascend, while peer counts and byte totals descend. */
+const ORDERS: Readonly<Record<(typeof SORTS)[number], (a: Passkey, b: Passkey) => number>> = {
+  name: byName,
+  peers: (a, b) => b.peers - a.peers || byName(a, b),
+  down: (a, b) => Number(b.downloadedBytes - a.downloadedBytes) || byName(a, b),
+  up: (a, b) => Number(b.uploadedBytes - a.uploadedBytes) || byName(a, b),
+  ratio: (a, b) => (ratioOf(a) === ratioOf(b) ? byName(a, b) : ratioOf(a) - ratioOf(b)),
+  seen: (a, b) => seenAgo(a) - seenAgo(b) || byName(a, b),
+}
+
+const HEAD = ['name', 'torrent', 'expires', 'peers', 'down', 'up', 'ratio', 'last seen']
+
+const rowOf = (passkey: Passkey): string[] => [
+  sanitizeForTerminal(passkey.name),
+  passkey.infoHash.length === 0 ? 'all' : hex(passkey.infoHash),
+  expiryText(passkey.expiresAt),
+  passkey.maxPeers === 0 ? String(passkey.peers) : `${passkey.peers} of ${passkey.maxPeers}`,
+  size(passkey.downloadedBytes),
+  size(passkey.uploadedBytes),
+  passkey.downloadedBytes === 0n ? '-' : rounded(ratioOf(passkey)),
+  seenText(passkey),
+]
+
+const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
+
+const jsonOf = (passkey: Passkey): object => ({
+  name: passkey.name,
+  infoHash: passkey.infoHash.length === 0 ? null : hex(passkey.infoHash),
+  expiresAt: isoTime(passkey.expiresAt),
+  createdAt: isoTime(passkey.createdAt),
+  peers: passkey.peers,
+  maxPeers: passkey.maxPeers === 0 ? null : passkey.maxPeers,
+  downloadedBytes: Number(passkey.downloadedBytes),
+  uploadedBytes: Number(passkey.uploadedBytes),
+  announces: Number(passkey.announces),
+  seenSecondsAgo: passkey.seenSecondsAgo === undefined ? null : Number(passkey.seenSecondsAgo),
+})
+
+/** Prints the announce URLs of a new or existing passkey. */
+async function printUrls(context: CtlContext, name: string, isNew: boolean): Promise<void> {
+  const { client, json, options, print, note } = context
+  const { passkey, text } = isNew
+    ? await client.addPasskey(addRequestOf(name, options))
+    : await fetchPasskey(context, name)
+  const status = await client.status({})
+  const endpoints = memberEndpoints(status.raft, portsOf(status))
+  // A standalone replica has no advertised address, so fall back to loopback.
+  const known = endpoints.length > 0 ? endpoints : [{ ...portsOf(status), host: '127.0.0.1' }]
+  const tiers = ['http', 'udp'].flatMap((protocol) =>
+    tiersOf(known, protocol as 'http' | 'udp').map(([url]) => [withPasskey(url!, text)]),
+  )
+  if (json)
+    print(
+      JSON.stringify(
+        { ...jsonOf(passkey!), passkey: text, announce: tiers[0]![0], 'announce-list': tiers },
+        null,
+        2,
+      ),
+    )
+  else print(tiers.join('\n\n'))
+  note(`whoever has one of these URLs is taken for ${sanitizeForTerminal(name)}: give them to nobody else`)
+  if (endpoints.length === 0) note('put the name that clients know this replica by in place of 127.0.0.1')
+  note('udp:// carries a passkey in clients made with libtorrent, such as qBittorrent; others need http://')
+  if (status.passkeys === PasskeyMode.OFF)
+    note('passkeys are not looked at yet: skep ctl settings set passkeys=required (or optional)')
+}
+
+/**
+ * Adds a passkey to an announce URL: `/t/PASSKEY/announce` for HTTP, and `?t=PASSKEY` as URL data for UDP
+ * (BEP 41).
+ */
+const withPasskey = (url: string, passkey: string): string =>
+  url.startsWith('udp') ? `${url}?t=${passkey}` : url.replace(/\/announce$/, `/t/${passkey}/announce`)
+
+async function fetchPasskey({ client }: CtlContext, name: string) {
+  return await client.getPasskey({ name }).catch(async (error: unknown) => {
+    throw await withNameSuggestion(error, name, () => allPasskeys(client))
+  })
+}
+
+function addRequestOf(name: string, options: CtlContext['options']) {
+  const { infoHash, peers } = options as { readonly infoHash?: string; readonly peers?: string }
+  const hash = infoHash === undefined ? '' : readInfoHash(infoHash)
+  if (hash === null)
+    throw new UsageError(
+      `--info-hash ${infoHash}: 40 hexadecimal digits, 32 of base32, or a magnet link are needed`,
+    )
+  const maxPeers = peers === undefined ? 0 : Number(peers)
+  if (!Number.isInteger(maxPeers) || maxPeers < 0 || maxPeers > 0x7fffffff || peers === '')
+    throw new UsageError(`--peers ${peers}: a whole number of clients`)
+  return { name, infoHash: Buffer.from(hash, 'hex'), lifetimeSeconds: lifetimeOf(options.expires), maxPeers }
+}
+
+async function revoke({ client, json, print }: CtlContext, name: string): Promise<void> {
+  await client.revokePasskey({ name }).catch(async (error: unknown) => {
+    throw await withNameSuggestion(error, name, () => allPasskeys(client))
+  })
+  print(
+    json
+      ? '{}'
+      : `the passkey of ${sanitizeForTerminal(name)} is refused from now on, and its peers leave the swarms`,
+  )
+}
+
+async function rotate({ client, json, print, note }: CtlContext): Promise<void> {
+  const { generation } = await client.rotatePasskeyKey({})
+  print(json ? JSON.stringify({ generation }) : `passkeys are made with key ${generation} from now on`)
+  note(
+    'URLs that were handed out since the last rotation stay good until the next one, older ones have ended: ' +
+      'skep ctl passkeys show NAME prints the new ones',
+  )
+}

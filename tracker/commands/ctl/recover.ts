@@ -1,0 +1,67 @@
+// Implements `skep ctl recover`, which turns one survivor's data directory into a single-member cluster after
+// a permanent loss of quorum. The replica must be stopped, because the log is locked by one process. Nothing
+// is changed without `--force`.
+
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { FAILURE, IO, OK } from '@skep/cli/exit-codes.ts'
+import { loadCore } from '@skep/raft'
+import type { TrackerConfig } from '../../config/types.ts'
+import type { LogDisk } from '../../replica/log/disk.ts'
+import { openLog } from '../../replica/log/store.ts'
+import { recover } from '../../replica/membership/recover.ts'
+import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
+import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+
+export const RECOVER_CALLS: readonly CtlSubcommand[] = [
+  {
+    name: 'recover',
+    summary: 'Rebuild the cluster from one stopped replica after a permanent loss of quorum.',
+    options: [['--force', 'Perform the recovery. Without this flag, only report what would be lost.']],
+    keys: ['dataDir', 'logStore'],
+    offline: () => true,
+    run: (context) => recoverHere(context),
+  },
+]
+
+/** Memory limit of the Raft core while it replays the log. */
+const CORE_BYTES = 64 * 1024 * 1024
+
+/** Prints what a recovery would lose and, with `--force`, performs it. */
+async function recoverHere({ configured, options, json, print, note }: CtlContext): Promise<number> {
+  const { dataDir, logStore } = configured.config
+  const force = options.force === true
+  const folder = join(dataDir, 'replica')
+  if (!existsSync(folder)) {
+    note(`there is no data of a replica in ${dataDir}; --data-dir names it, such as skep-data/r0`)
+    return FAILURE
+  }
+  try {
+    const log = await openLog(await diskOf(folder, logStore), { group: 0, loose: false })
+    try {
+      const report = await recover(
+        log,
+        await loadCore({ memoryLimitBytes: CORE_BYTES }),
+        force,
+        MAX_CLUSTER_VERSION,
+      )
+      if (json) print(JSON.stringify(report, null, 2))
+      else for (const line of report.sentences) print(line)
+      if (report.refused !== null) return FAILURE
+      if (!json && report.done) print('Done. Start it as before.')
+      else if (!json && report.removed.length > 0)
+        print('Nothing was changed: skep ctl recover --force does it.')
+      return OK
+    } finally {
+      await log.close()
+    }
+  } catch (error) {
+    note(`${dataDir}: ${error instanceof Error ? error.message : String(error)}`)
+    return IO
+  }
+}
+
+export const diskOf = async (folder: string, store: TrackerConfig['logStore']): Promise<LogDisk> =>
+  store === 'lmdb'
+    ? (await import('../../replica/log/lmdb.ts')).lmdbDisk(folder)
+    : (await import('../../replica/log/leveldb.ts')).levelDisk(folder)

@@ -1,0 +1,190 @@
+// Implements `skep ctl snapshot restore`, which replaces a running cluster's swarms with those in a backup
+// file, or bootstraps a new cluster from it in an empty data directory. It first prints what would be lost.
+// The file must be intact, and a non-empty cluster is replaced only if its ID is confirmed.
+
+import { randomBytes } from 'node:crypto'
+import { existsSync, mkdirSync, readdirSync, statSync } from 'node:fs'
+import { join } from 'node:path'
+import { describeFileError } from '@skep/cli/errors.ts'
+import { FAILURE, IO, TEMPORARY, USAGE } from '@skep/cli/exit-codes.ts'
+import {
+  Role,
+  type SaveSnapshotResponse,
+  type StatusResponse,
+} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { counted, size } from '@skep/wire/format.ts'
+import { replicaAddressOf } from '../../config/validation.ts'
+import type { TrackerConfig } from '../../config/types.ts'
+import { openLog } from '../../replica/log/store.ts'
+import { memberIdOf } from '../../replica/membership/bootstrap/decide.ts'
+import { notLeaderMessage } from '../../replica/membership/requests.ts'
+import {
+  checkExport,
+  chunksIn,
+  ExportDamaged,
+  type ExportHeader,
+  readFilePieces,
+  restoreExport,
+} from '../../replica/snapshot/export.ts'
+import { type Difference, differenceOf } from '../../swarm/snapshot/difference.ts'
+import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
+import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
+import { newRestoredIdentity, rehashTable, tableOf } from '../../swarm/snapshot/snapshot-keys.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import type { CtlContext } from './common/subcommand.ts'
+import { diskOf } from './recover.ts'
+
+/** Required free disk space as a multiple of the file size: one copy in the log and two snapshots. */
+const FREE_SPACE_FACTOR = 3
+/** Number of torrents whose lost peers are listed. */
+const MAX_LISTED_TORRENTS = 10
+
+/** Verifies a backup file and returns its header. On failure, prints the reason and returns an exit code. */
+export async function verifyBackup(
+  file: string,
+  note: (text: string) => void,
+): Promise<ExportHeader | number> {
+  try {
+    return await checkExport(readFilePieces(file))
+  } catch (error) {
+    note(`${file}: ${describeFileError(error)}`)
+    return error instanceof ExportDamaged ? FAILURE : IO
+  }
+}
+
+export async function* piecesOf(messages: AsyncIterable<SaveSnapshotResponse>): AsyncGenerator<Uint8Array> {
+  for await (const { chunk } of messages) yield chunk
+}
+
+export async function restore(context: CtlContext, file: string): Promise<number | undefined> {
+  const { options, configured, note, client } = context
+  const header = await verifyBackup(file, note)
+  if (typeof header === 'number') return header
+  const running = options.dryRun === true || options.yesReplace !== undefined
+  if (running) return await replace(context, file, await client.status({}))
+  if (isEmpty(configured.config.dataDir)) return await restoreAsNewCluster(context, file)
+  // A non-empty directory may hold just the key of a running cluster, as with `skep start --replicas`. If no
+  // replica responds, restore into the directory, which fails with an explanation if it has data.
+  const status = await client.status({}).catch(() => null)
+  return status === null ? await restoreAsNewCluster(context, file) : await replace(context, file, status)
+}
+
+const isEmpty = (folder: string): boolean => !existsSync(folder) || readdirSync(folder).length === 0
+
+async function replace(
+  context: CtlContext,
+  file: string,
+  status: StatusResponse,
+): Promise<number | undefined> {
+  const { client, options, json, print, note } = context
+  const { raft, table } = status
+  const id = options.yesReplace
+  if (id !== undefined && id !== raft?.clusterId) {
+    note(`${id} is not the ID of the cluster that answers here: skep ctl status shows it, in the line "raft"`)
+    return USAGE
+  }
+  // The file lacks the hash key that its table was laid out with, so rehash it to make lookups possible.
+  const next = rehashTable(await tableOf(chunksIn(readFilePieces(file))), {
+    level: 1,
+    seed: 1,
+    key: [0, 0, 0, 0],
+  })
+  const difference = differenceOf(
+    await tableOf(chunksIn(piecesOf(client.saveSnapshot({})))),
+    next,
+    MAX_LISTED_TORRENTS,
+  )
+  const dry = options.dryRun === true || (id === undefined && (table?.torrents ?? 0n) > 0n)
+  if (dry && json) print(JSON.stringify({ file, clusterId: raft?.clusterId, replaced: false, ...difference }))
+  else if (!json) print(describe(difference))
+  if (options.dryRun === true) return
+  if (dry) {
+    note(
+      'nothing was changed: what is there gives way only to --yes-replace ID, with the ID that skep ctl status shows',
+    )
+    return FAILURE
+  }
+  if (raft?.role !== Role.LEADER) {
+    note(`nothing was changed: ${notLeaderMessage(raft?.leaderName ?? '', raft?.leaderControlAddress ?? '')}`)
+    return TEMPORARY
+  }
+  const need = BigInt(FREE_SPACE_FACTOR * statSync(file).size)
+  const free = status.disk?.freeBytes ?? need
+  if (free < need) {
+    note(
+      `nothing was changed: the leader's disk has ${size(free)} free, and the log needs ${size(need)} for a while`,
+    )
+    return TEMPORARY
+  }
+  const { torrents, peers } = await client.restoreSwarms(requestsOf(next, id === undefined ? '' : String(id)))
+  const now = { torrents: Number(torrents), peers: Number(peers) }
+  if (json) print(JSON.stringify({ file, clusterId: raft.clusterId, replaced: true, ...difference, ...now }))
+  else print(`done: the cluster has ${counted(torrents, 'torrent')} and ${counted(peers, 'peer')} now`)
+  return
+}
+
+async function* requestsOf(store: Store, replaceClusterId: string) {
+  let chunkCount = 0
+  for (const chunk of restoreChunksOf(store)) {
+    yield { replaceClusterId, chunk: new Uint8Array(chunk.buffer) }
+    chunkCount++
+  }
+  yield { replaceClusterId, chunkCount }
+}
+
+function describe({ forgotten, fresh, kept, torrents, first }: Difference): string {
+  const lines = [
+    `with this file the cluster forgets ${counted(forgotten, 'peer')} until the next announce, keeps ${kept} and gets ${fresh} more`,
+    ...first.map(({ infoHash, peers, named }) => {
+      const more = peers > named.length ? ` and ${counted(peers - named.length, 'more peer')}` : ''
+      return `  ${infoHash}  loses ${counted(peers, 'peer')}: ${named.join(', ')}${more}`
+    }),
+  ]
+  if (torrents > first.length) lines.push(`  and ${counted(torrents - first.length, 'more torrent')}`)
+  return lines.join('\n')
+}
+
+/** Bootstraps a single-member cluster in `--data-dir`, with new IDs and keys. */
+async function restoreAsNewCluster(
+  { configured, json, print, note }: CtlContext,
+  file: string,
+): Promise<number | undefined> {
+  const { config } = configured
+  try {
+    const done = await writeNewCluster(config, file)
+    if (json) print(JSON.stringify(done, null, 2))
+    else {
+      print(`${config.dataDir} holds a new cluster ${done.clusterId} with the table of ${file}.`)
+      print(
+        `Start its first replica with --name ${done.name} and the same --data-dir; others join it, empty.`,
+      )
+    }
+    return
+  } catch (error) {
+    note(`${config.dataDir}: ${error instanceof Error ? error.message : String(error)}`)
+    return (error as NodeJS.ErrnoException).code === undefined ? FAILURE : IO
+  }
+}
+
+/**
+ * Writes the restored state to the data directory. Rejects if the directory already holds a replica's data.
+ */
+async function writeNewCluster(
+  config: TrackerConfig,
+  file: string,
+): Promise<{ clusterId: string; memberId: number; name: string }> {
+  const { dataDir, logStore, name } = config
+  mkdirSync(dataDir, { recursive: true })
+  const log = await openLog(await diskOf(join(dataDir, 'replica'), logStore), { group: 0, loose: false })
+  try {
+    const words = new Int32Array(new Uint8Array(randomBytes(52)).buffer)
+    const identity = newRestoredIdentity(words, MAX_CLUSTER_VERSION)
+    const memberId = memberIdOf(words[11]!, words[12]!)
+    const address = replicaAddressOf(config) ?? ''
+    const pieces = () => readFilePieces(file)
+    await restoreExport({ ...identity, log, name, address, memberId, pieces, level: MAX_CLUSTER_VERSION })
+    return { clusterId: identity.clusterId, memberId, name }
+  } finally {
+    await log.close()
+  }
+}

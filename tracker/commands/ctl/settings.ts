@@ -1,0 +1,93 @@
+// Implements `skep ctl settings`, which shows and changes the replicated cluster settings. `name=value`
+// arguments use the names and limits of the options that set the initial values.
+
+import type { MessageInitShape } from '@bufbuild/protobuf'
+import { ALIASES, currentName, deprecation } from '@skep/cli/options/aliases.ts'
+import { UsageError } from '@skep/cli/command.ts'
+import { optionValue } from '@skep/cli/options/layers.ts'
+import { suggestion } from '@skep/cli/suggest.ts'
+import {
+  type ChangeSettingsRequestSchema,
+  PasskeyMode,
+} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { counted } from '@skep/wire/format.ts'
+import { OPTIONS } from '../../config/options.ts'
+import { TABLE } from '../../config/table.ts'
+import { settingApiValue } from '../../admin/control/settings.ts'
+import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+import { allKeys, allPasskeys } from './common/pagination.ts'
+import { settingsTable, toJson } from './common/format.ts'
+
+export const SETTINGS_CALLS: readonly CtlSubcommand[] = [
+  {
+    name: 'settings',
+    summary: 'Show or change the cluster settings.',
+    words: [
+      ['[action]', 'get or set', 'get'],
+      ['[name=value...]', 'such as interval=20m numwant-max=100 passkeys=required'],
+    ],
+    run: settings,
+  },
+]
+
+/** Settings by the name of their flag. */
+const SETTINGS = {
+  interval: 'intervalSeconds',
+  'interval-max': 'intervalMaxSeconds',
+  'numwant-default': 'numwantDefault',
+  'numwant-max': 'numwantMax',
+  'allow-private-ips': 'allowPrivate',
+  publish: 'publish',
+  lsd: 'lsd',
+  passkeys: 'passkeys',
+} as const
+
+const SETTING_NAMES = Object.keys(SETTINGS) as readonly (keyof typeof SETTINGS)[]
+
+async function settings(
+  { client, json, print, note }: CtlContext,
+  action = 'get',
+  ...words: string[]
+): Promise<undefined> {
+  if (action !== 'get' && action !== 'set')
+    throw new UsageError(`settings ${action}: get or set${suggestion(action, ['get', 'set'])}`)
+  if (action === 'set' && words.length === 0)
+    throw new UsageError('settings set needs name=value, such as interval=20m')
+  if (action === 'get' && words.length > 0) throw new UsageError('settings get takes nothing more')
+  const { settings: current } =
+    action === 'get' ? await client.getSettings({}) : await client.changeSettings(parseSettings(words, note))
+  print(json ? toJson('settings', current!) : settingsTable(current!))
+  if (action === 'get' || current?.passkeys !== PasskeyMode.REQUIRED) return
+  const passkeys = await allPasskeys(client)
+  const keys = await allKeys(client)
+  note(
+    passkeys.length === 0
+      ? `nobody is served now but ${counted(keys.length, 'agent')} with a key, since there is no passkey yet: ` +
+          'skep ctl passkeys add NAME makes one'
+      : `whoever has none of ${counted(passkeys.length, 'passkey')} and ${counted(keys.length, 'key')} is refused from now on`,
+  )
+}
+
+/** Parses `name=value` arguments. Throws `UsageError` for an unknown name or an out-of-range value. */
+function parseSettings(
+  words: readonly string[],
+  warn: CtlContext['note'],
+): MessageInitShape<typeof ChangeSettingsRequestSchema> {
+  const change: Record<string, unknown> = {}
+  for (const word of words) {
+    const equals = word.indexOf('=')
+    const given = equals < 0 ? word : word.slice(0, equals)
+    const name = currentName(ALIASES.tracker.options, given)
+    const key = SETTINGS[name as keyof typeof SETTINGS]
+    if (key === undefined)
+      throw new UsageError(
+        `${name} is no setting of the cluster${suggestion(name, SETTING_NAMES)}: ${SETTING_NAMES.join(', ')}`,
+      )
+    if (name !== given) warn(deprecation(`the setting ${given}`, name))
+    if (equals < 0) throw new UsageError(`${name} needs a value: ${name}=..., ${OPTIONS[key].type.limits}`)
+    const value = optionValue(TABLE, key, word.slice(equals + 1))
+    if (value === undefined) throw new UsageError(`${word}: ${name} must be ${OPTIONS[key].type.limits}`)
+    change[key === 'allowPrivate' ? 'allowPrivateIps' : key] = settingApiValue(key, value)
+  }
+  return change
+}

@@ -1,0 +1,117 @@
+// Implements `skep ctl snapshot`: take a Raft snapshot, save a backup file, or verify one. Restoring is in
+// restore.ts.
+
+import { randomBytes } from 'node:crypto'
+import { statSync } from 'node:fs'
+import { UsageError } from '@skep/cli/command.ts'
+import { IO } from '@skep/cli/exit-codes.ts'
+import { suggestion } from '@skep/cli/suggest.ts'
+import { counted, size } from '@skep/wire/format.ts'
+import {
+  checkExport,
+  type ExportHeader,
+  readFilePieces,
+  rewritten,
+  saveExport,
+} from '../../replica/snapshot/export.ts'
+import type { BootstrapRecord } from '../../swarm/entry.ts'
+import { PAGE } from '../../swarm/table/layout.ts'
+import { anonymizeSnapshot } from '../../swarm/snapshot/snapshot-keys.ts'
+import { type CtlContext, type CtlSubcommand, KEYS } from './common/subcommand.ts'
+import { piecesOf, restore, verifyBackup } from './restore.ts'
+import { toJson } from './common/format.ts'
+
+export const SNAPSHOT_CALLS: readonly CtlSubcommand[] = [
+  {
+    name: 'snapshot',
+    summary: 'Take a snapshot, or save, check or restore a backup.',
+    words: [
+      ['[action]', 'take (snapshot now and compact the log), save FILE, check FILE or restore FILE', 'take'],
+      [
+        '[file]',
+        'backup file; restore loads it into the running cluster, or creates a new cluster if --data-dir is empty',
+      ],
+    ],
+    options: [
+      ['--dry-run', 'For restore: only report what would be replaced.'],
+      [
+        '--yes-replace <id>',
+        'For restore: confirm replacing all swarms of the running cluster with this ID.',
+      ],
+    ],
+    keys: [...KEYS, 'logStore', 'name', 'replicaAddress'],
+    offline: ([action]) => action === 'check' || action === 'restore',
+    run: snapshot,
+  },
+]
+
+const ACTIONS = ['take', 'save', 'check', 'restore']
+
+/** Dispatches on the action. All actions except `take` need a file. */
+async function snapshot(context: CtlContext, action = 'take', file?: string): Promise<number | undefined> {
+  if (!ACTIONS.includes(action))
+    throw new UsageError(`snapshot ${action}: take, save, check or restore${suggestion(action, ACTIONS)}`)
+  if (action === 'take' && file !== undefined)
+    throw new UsageError('snapshot take writes to the data folder and takes no file: snapshot save FILE')
+  if (action === 'take') return await take(context)
+  if (file === undefined) throw new UsageError(`snapshot ${action} needs a file`)
+  if (action === 'save') return await save(context, file)
+  return action === 'check' ? await check(context, file) : await restore(context, file)
+}
+
+async function take({ client, json, print }: CtlContext): Promise<undefined> {
+  const response = await client.snapshot({})
+  print(
+    json
+      ? toJson('snapshot', response)
+      : `snapshot at index ${response.snapshotIndex} is on disk, and the log is cut`,
+  )
+}
+
+async function save({ client, json, print, note }: CtlContext, file: string): Promise<number | undefined> {
+  const bytes = await saveExport(file, anonymousFile(piecesOf(client.saveSnapshot({})))).catch(
+    (error: unknown) => {
+      if ((error as NodeJS.ErrnoException).syscall === undefined) throw error
+      note(`${file}: ${describeSaveError(error as NodeJS.ErrnoException)}`)
+      return null
+    },
+  )
+  if (bytes === null) return IO
+  const header = await checkExport(readFilePieces(file))
+  print(json ? JSON.stringify({ file, ...header, bytes }, null, 2) : `${file}: ${describe(header, bytes)}`)
+  return
+}
+
+function describeSaveError({ code, message }: NodeJS.ErrnoException): string {
+  if (code === 'ENOENT') return 'its folder is not there: make it first, or name another one'
+  return code === 'EACCES' ? 'this user may not write there: name another folder' : message
+}
+
+/**
+ * Rehashes the table with a random seed, because its original order would leak information about the
+ * cluster's hash key.
+ */
+function anonymousFile(pieces: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
+  const hashSeed = randomBytes(4).readInt32LE()
+  return rewritten(
+    pieces,
+    (birth) => ({ ...(birth as BootstrapRecord), hashSeed, level: 1 }),
+    (chunks) => anonymizeSnapshot(chunks, hashSeed),
+  )
+}
+
+/** Describes a backup file: its size, cluster ID, log index and table capacity. */
+function describe({ clusterId, index, birth }: ExportHeader, fileBytes: number): string {
+  const { limits } = birth as BootstrapRecord
+  const capacity = `${counted(limits.torrents, 'torrent')} and ${counted(limits.pages4 * PAGE, 'IPv4 peer')}`
+  return `${size(BigInt(fileBytes))}, whole: the table of cluster ${clusterId} as of entry ${index}, with room for ${capacity}`
+}
+
+async function check({ json, print, note }: CtlContext, file: string): Promise<number | undefined> {
+  const header = await verifyBackup(file, note)
+  if (typeof header === 'number') return header
+  print(
+    json ? JSON.stringify({ file, ...header }, null, 2) : `${file}: ${describe(header, statSync(file).size)}`,
+  )
+  return
+}

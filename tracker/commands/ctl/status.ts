@@ -1,0 +1,26 @@
+// Implements `skep ctl status`, which prints the replica's status once or every second.
+
+import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+import { statusTable, toJson } from './common/format.ts'
+
+export const STATUS_CALLS: readonly CtlSubcommand[] = [
+  {
+    name: 'status',
+    summary: 'Show the status of the replica.',
+    options: [['--watch', 'Refresh every second until Ctrl-C.']],
+    run: status,
+  },
+]
+
+async function status({ client, json, options, print }: CtlContext): Promise<number | undefined> {
+  if (options.watch !== true) {
+    const response = await client.status({})
+    print(json ? toJson('status', response) : statusTable(response))
+    return
+  }
+  for await (const { status: response } of client.watch({})) {
+    if (response === undefined) continue
+    if (json) print(toJson('status', response, false))
+    else print(`${process.stdout.isTTY ? '\u001b[H\u001b[2J' : ''}${statusTable(response)}`)
+  }
+}

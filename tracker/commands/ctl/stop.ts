@@ -1,0 +1,94 @@
+// Implements `skep ctl drain`, `stop` and `start`. `stop` does not wait for the process to exit.
+
+import { setTimeout as wait } from 'node:timers/promises'
+import { UsageError } from '@skep/cli/command.ts'
+import { FAILURE, TEMPORARY } from '@skep/cli/exit-codes.ts'
+import { parseMilliseconds } from '@skep/cli/options/values.ts'
+import { State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+
+export const STOP_CALLS: readonly CtlSubcommand[] = [
+  {
+    name: 'drain',
+    summary: 'Prepare for shutdown: transfer leadership, fail readiness, keep serving.',
+    options: [
+      ['--for <duration>', 'How long to wait before the command returns. Default: 5s.'],
+      ['--undo', 'Cancel the drain.'],
+    ],
+    run: drain,
+  },
+  {
+    name: 'stop',
+    summary: 'Shut down the replica cleanly.',
+    options: [
+      ['--drain', 'Drain the replica first.'],
+      ['--for <duration>', 'With --drain: how long to drain. Default: 5s.'],
+      ['--purge', 'Delete the log and snapshots after stopping.'],
+      [
+        '--standby',
+        'Keep the control API, probes and web UI running, so that skep ctl start can restart the replica.',
+      ],
+    ],
+    run: stop,
+  },
+  {
+    name: 'start',
+    summary: 'Restart a replica that was stopped with --standby.',
+    run: start,
+  },
+]
+
+/** How long `start` waits for the replica, and its polling interval. */
+const START_TIMEOUT_MS = 60_000
+const POLL_MS = 200
+/** Default drain duration. */
+const DEFAULT_DRAIN = '5s'
+
+/**
+ * Transfers leadership and fails readiness, then keeps serving for `--for`. The replica can then be stopped.
+ */
+async function drain(context: CtlContext): Promise<undefined> {
+  const { client, json, options, print } = context
+  const undo = options.undo === true
+  const { message } = await client.drain({ forMs: undo ? 0 : durationOf(options.for ?? DEFAULT_DRAIN), undo })
+  print(json ? JSON.stringify({ message }) : message)
+}
+
+/** Stops the replica, optionally after a drain. */
+async function stop(context: CtlContext): Promise<undefined> {
+  const { client, json, options, print } = context
+  if (options.drain !== true && options.for !== undefined) throw new UsageError('--for goes with --drain')
+  if (options.drain === true) {
+    const { message } = await client.drain({ forMs: durationOf(options.for ?? DEFAULT_DRAIN) })
+    if (!json) print(message)
+  }
+  const keepControl = options.standby === true
+  if (keepControl && options.purge === true) throw new UsageError('--standby and --purge do not go together')
+  await client.stop({ purge: options.purge === true, keepControl })
+  print(json ? '{}' : keepControl ? 'the replica stops; skep ctl start starts it again' : 'the replica stops')
+}
+
+/** Starts a stopped replica and waits until it serves, or prints why it does not. */
+async function start({ client, json, print }: CtlContext): Promise<number | undefined> {
+  await client.start({})
+  const deadline = performance.now() + START_TIMEOUT_MS
+  for (;;) {
+    const { name, state, notReady } = await client.status({})
+    if (state === State.SERVING) {
+      print(json ? JSON.stringify({ name }) : `${name} runs and answers`)
+      return undefined
+    }
+    if (state === State.STOPPED || performance.now() > deadline) {
+      print(json ? JSON.stringify({ name, notReady }) : `${name} does not answer: ${notReady}`)
+      return state === State.STOPPED ? FAILURE : TEMPORARY
+    }
+    await wait(POLL_MS)
+  }
+}
+
+function durationOf(given: unknown): number {
+  const ms = parseMilliseconds(String(given))
+  if (ms === null || !Number.isInteger(ms) || ms > 600_000)
+    throw new UsageError(`--for ${given}: a duration such as 500ms or 10s, at most 10m`)
+  return ms
+}

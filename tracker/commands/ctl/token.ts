@@ -1,0 +1,110 @@
+// Implements `skep ctl token`. The `read` and `control` tokens are derived from the network key without
+// contacting a replica. Named tokens have a role, are issued and revoked by the cluster, and are shown only
+// once.
+
+import { UsageError } from '@skep/cli/command.ts'
+import { suggestion } from '@skep/cli/suggest.ts'
+import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import type { Token, TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { TOKEN_ROLES } from '../../admin/control/credential-handlers.ts'
+import { ROLES, type Role } from '../../admin/auth/roles.ts'
+import { controlToken, listingToken, networkKeyPath, readNetworkKeys } from '../../admin/keys/network-key.ts'
+import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+import { EXPIRES, expiryText, isoTime, lifetimeOf } from './common/lifetime.ts'
+import { withNameSuggestion } from './common/suggestions.ts'
+import { columns } from './common/format.ts'
+
+/** Tokens that are derived from the network key. */
+const DERIVED_TOKENS: { readonly [what: string]: (networkKey: string) => string } = {
+  read: listingToken,
+  control: controlToken,
+}
+const ACTIONS = [...Object.keys(DERIVED_TOKENS), 'list', 'add', 'revoke']
+
+export const TOKEN_CALLS: readonly CtlSubcommand[] = [
+  {
+    name: 'token',
+    summary: 'Print or manage control API tokens.',
+    words: [
+      [
+        '[action]',
+        'read (print a token for swarm lists only), control (print an admin token), list, add NAME or revoke NAME',
+        'read',
+      ],
+      ['[name]', 'name of the token, at most 32 bytes'],
+    ],
+    options: [
+      ['--role <reader|operator|admin>', 'For add: the role of the token. Default: reader.'],
+      EXPIRES,
+    ],
+    examples: [
+      ['skep ctl token add grafana > grafana.token', 'create a read-only token'],
+      [
+        'skep ctl token add ada --role operator --expires 30d',
+        'allow settings, passkeys, snapshots and draining',
+      ],
+      ['skep ctl status --token-file ada.token', 'use a token'],
+      ['skep ctl token revoke ada', 'revoke a token and close its connections'],
+    ],
+    offline: ([action = 'read']) => action in DERIVED_TOKENS,
+    run: token,
+  },
+]
+
+async function token(context: CtlContext, action = 'read', name?: string): Promise<undefined> {
+  const { client, json, options, print, note } = context
+  if (!ACTIONS.includes(action))
+    throw new UsageError(`token ${action}: read, control, list, add or revoke${suggestion(action, ACTIONS)}`)
+  const named = action === 'add' || action === 'revoke'
+  if (named !== (name !== undefined))
+    throw new UsageError(named ? `token ${action} needs a name` : `token ${action} takes no name`)
+  if (action in DERIVED_TOKENS) await printDerived(context, DERIVED_TOKENS[action]!)
+  else if (action === 'list') {
+    const { tokens } = await client.listTokens({})
+    if (json) print(JSON.stringify(tokens.map(jsonOf), null, 2))
+    else if (tokens.length === 0) note('there is no token but those that are made from the network key')
+    else print(columns(['name', 'role', 'expires', 'made'], tokens.map(rowOf)))
+  } else if (action === 'add') {
+    const request = { name: name!, role: roleOf(options.role), lifetimeSeconds: lifetimeOf(options.expires) }
+    const { token: added, text } = await client.addToken(request)
+    print(json ? JSON.stringify({ ...jsonOf(added!), token: text }, null, 2) : text)
+    note('this token is shown this once: the cluster keeps no more than a hash of it')
+  } else {
+    await client.revokeToken({ name: name! }).catch(async (error: unknown) => {
+      throw await withNameSuggestion(error, name!, async () => (await client.listTokens({})).tokens)
+    })
+    print(json ? '{}' : `the token ${sanitizeForTerminal(name!)} opens nothing any more`)
+  }
+  return
+}
+
+async function printDerived(
+  { configured, json, print }: CtlContext,
+  make: (networkKey: string) => string,
+): Promise<void> {
+  const { dataDir, networkKeyFile } = configured.config
+  const { keys } = await readNetworkKeys(networkKeyPath(dataDir, networkKeyFile))
+  print(json ? JSON.stringify({ token: make(keys[0]!) }) : make(keys[0]!))
+}
+
+function roleOf(given: unknown = 'reader'): TokenRole {
+  const role = ROLES.find((each) => each === given)
+  if (role !== undefined) return TOKEN_ROLES[role]
+  throw new UsageError(`--role ${given}: reader, operator or admin${suggestion(String(given), ROLES)}`)
+}
+
+const roleName = (role: TokenRole): Role | '?' => ROLES.find((each) => TOKEN_ROLES[each] === role) ?? '?'
+
+const rowOf = ({ name, role, expiresAt, createdAt }: Token): string[] => [
+  sanitizeForTerminal(name),
+  roleName(role),
+  expiryText(expiresAt),
+  isoTime(createdAt)!.slice(0, 10),
+]
+
+const jsonOf = ({ name, role, expiresAt, createdAt }: Token): object => ({
+  name,
+  role: roleName(role),
+  expiresAt: isoTime(expiresAt),
+  createdAt: isoTime(createdAt),
+})

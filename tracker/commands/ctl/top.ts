@@ -1,0 +1,59 @@
+// Implements `skep ctl top`, which shows the networks and torrents with the most requests. The figures cover
+// only the queried replica.
+
+import { setTimeout as wait } from 'node:timers/promises'
+import { Action, type Talker, type TopResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+import { toJson } from './common/format.ts'
+
+export const TOP_CALLS: readonly CtlSubcommand[] = [
+  {
+    name: 'top',
+    summary: 'Show the busiest networks and torrents, refreshed every second until Ctrl-C.',
+    options: [['--once', 'Print once and exit.']],
+    run: top,
+  },
+]
+
+const REFRESH_MS = 1000
+const NAMED_SHOWN = 20
+
+const ACTION_LABELS: Readonly<Record<Action, string>> = {
+  [Action.UNSPECIFIED]: '',
+  [Action.SERVED]: '',
+  [Action.RATE_LIMITED]: 'held to a share',
+  [Action.DENIED]: 'denied',
+}
+
+async function top({ client, json, options, print }: CtlContext): Promise<undefined> {
+  for (;;) {
+    const response = await client.top({})
+    const clear = process.stdout.isTTY && options.once !== true ? '\u001b[H\u001b[2J' : ''
+    print(json ? toJson('top', response, options.once === true) : clear + topTable(response))
+    if (options.once === true) return
+    await wait(REFRESH_MS)
+  }
+}
+
+export function topTable({ networks, torrents, named }: TopResponse): string {
+  const rows = (talkers: readonly Talker[], width: number): string[] =>
+    talkers.map(({ name, perSecond, share, action }) => {
+      const rate = perSecond < 10 ? perSecond.toFixed(1) : Math.round(perSecond).toLocaleString('en')
+      return `${name.padEnd(width)}${rate.padStart(10)}${`${(share * 100).toFixed(1)} %`.padStart(9)}  ${ACTION_LABELS[action]}`.trimEnd()
+    })
+  const none = ['nobody asks']
+  return [
+    `${'network'.padEnd(24)}requests/s    share`,
+    ...(networks.length === 0 ? none : rows(networks, 24)),
+    '',
+    `${'torrent'.padEnd(40)}announces/s   share`,
+    ...(torrents.length === 0 ? none : rows(torrents, 41)),
+    ...(named.length === 0 ? [] : ['', `${'peer'.padEnd(40)}seconds ago  calls itself`]),
+    ...named
+      .slice(0, NAMED_SHOWN)
+      .map(
+        ({ address, ageSeconds, name }) => `${address.padEnd(40)}${String(ageSeconds).padStart(11)}  ${name}`,
+      ),
+    ...(named.length > NAMED_SHOWN ? [`and ${named.length - NAMED_SHOWN} more, which --json shows`] : []),
+  ].join('\n')
+}

@@ -1,0 +1,63 @@
+// Implements `skep discover`, which finds trackers on the local network by multicast. If it finds none, it
+// prints what to check.
+
+import { newCommand, UsageError } from '@skep/cli/command.ts'
+import { complain } from '@skep/cli/errors.ts'
+import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
+import { addFlags, configOf } from '@skep/cli/options/flags.ts'
+import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'
+import { parseMilliseconds } from '@skep/cli/options/values.ts'
+import type { Found } from '../multicast/discovery-client.ts'
+import { linksNow } from '../multicast/common/links.ts'
+import { discoverTrackers } from '../multicast/discover.ts'
+import { DISCOVER_KEYS, TABLE } from '../multicast/options.ts'
+
+/** Default timeout. It outlasts an election, during which no sidecar responds. */
+const DEFAULT_TIMEOUT = '5s'
+const MAX_TIMEOUT_MS = 600_000
+
+export async function discoverCommand(args: string[]): Promise<number> {
+  const command = addFlags(
+    newCommand('skep discover', 'Find trackers on the local network, by multicast.'),
+    TABLE,
+    DISCOVER_KEYS,
+  )
+    .option('--timeout <duration>', 'How long to wait for the first response.', DEFAULT_TIMEOUT)
+    .option('--json', 'Print JSON: an array of clusters.')
+  await command.parseAsync(args, { from: 'user' })
+  const { config } = configOf(command, TABLE, process.env)
+  const { timeout, json } = command.opts<{ timeout: string; json?: true }>()
+  const timeoutMs = parseMilliseconds(timeout)
+  if (timeoutMs === null || timeoutMs <= 0 || timeoutMs > MAX_TIMEOUT_MS)
+    throw new UsageError(`--timeout is "${timeout}": it must be a duration such as 500ms or 5s, at most 10m`)
+  const links = linksNow(config.interfaces)
+  const names = links.map(({ name }) => name).join(', ')
+  if (links.length === 0) {
+    complain(
+      config.interfaces.length === 0
+        ? 'no interface has the default route: --interface names the one to ask on'
+        : `--interface ${config.interfaces.join(',')}: no such interface is up`,
+    )
+    return UNAVAILABLE
+  }
+  let why = `no tracker answers on ${names}`
+  const found = await discoverTrackers(links, config, timeoutMs).catch((error: Error) => {
+    why = `nothing can be sent on ${names}: ${error.message}`
+    return []
+  })
+  if (json === true) process.stdout.write(`${JSON.stringify(found, null, 2)}\n`)
+  else process.stdout.write(found.map(formatCluster).join('\n'))
+  if (found.length > 0) return OK
+  complain(
+    `${why}. Each replica needs a sidecar there (${skepCommand()} multicast); --interface asks elsewhere; a firewall here must let in UDP from port ${(config.group ?? config.group6)?.port}`,
+  )
+  return UNAVAILABLE
+}
+
+function formatCluster({ cluster, leader, leaderId, members, announceList }: Found): string {
+  const urls = announceList.map((tier) => `  ${tier.join('\n  ')}\n`).join('')
+  const names = members.join(', ')
+  if (cluster === '') return `tracker ${names}, found by DNS-SD\n${urls}`
+  const who = leaderId === 0 ? leader : `${leader} (ID ${leaderId})`
+  return `cluster ${cluster}: ${leader === '' ? `${names}, found by DNS-SD` : `${who} leads, of ${names}`}\n${urls}`
+}

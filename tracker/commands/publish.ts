@@ -1,0 +1,201 @@
+// Implements `skep publish FILE.torrent...`, which registers torrents and their seeder with a tracker through
+// the gRPC/Connect API, and prints the result and a magnet link. An existing registration is changed only
+// with `--replace`.
+
+import { createHash } from 'node:crypto'
+import { createReadStream } from 'node:fs'
+import { Code } from '@connectrpc/connect'
+import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/options/aliases.ts'
+import { newCommand, UsageError, wholeNumber } from '@skep/cli/command.ts'
+import { complain, describeFileError } from '@skep/cli/errors.ts'
+import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
+import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
+import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
+import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
+import { type Metainfo, readMetainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
+import type { PublishResponse } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { announceUrls } from './swarms/announce-urls.ts'
+import {
+  addConnectionFlags,
+  authenticatedService,
+  type ConnectionOptions,
+  connectionOptionsOf,
+} from './swarms/connection-options.ts'
+import { matchesPublication, publishedText, publishRequest } from './swarms/publication.ts'
+import { CallError, Service } from './swarms/api-client.ts'
+import { swarmJson } from './swarms/json.ts'
+
+/** Default listen port of BitTorrent clients. */
+const DEFAULT_PEER_PORT = 6881
+const MAX_FILES = 10_000
+
+/** Flags for shell completion. */
+export const PUBLISH_WORDS = [
+  '--http',
+  '--port',
+  '--passkey',
+  '--replace',
+  '--json',
+  '--token-file',
+  '--data-dir',
+]
+
+type Options = {
+  readonly port: number
+  readonly passkey: string
+  readonly replace?: true
+  readonly json?: true
+}
+type Outcome = { readonly exitCode: number; readonly json: readonly object[] }
+
+export async function publishCommand(args: string[]): Promise<number> {
+  const command = addConnectionFlags(
+    newCommand('skep publish', 'Register the names, sizes and seeders of torrents with a tracker.'),
+  )
+    .argument('<file.torrent...>', 'v1, v2 or hybrid torrents')
+    .option(
+      '--port <port>',
+      'Listen port of the client on this machine that seeds the torrents.',
+      wholeNumber(1, 65_535),
+      DEFAULT_PEER_PORT,
+    )
+    .option(
+      '--passkey <passkey>',
+      'Your passkey for a private tracker, or an announce URL that contains it.',
+      (text) => skepPasskeyOf(text) ?? text,
+      '',
+    )
+    .option('--replace', "Replace an existing registration. Requires the cluster's network key.")
+    .option('--json', 'Print JSON instead of text.')
+  addFlagAliases(command, ALIASES.publish).parse(args, { from: 'user' })
+  for (const warning of flagWarnings(command)) complain(warning)
+  const options = command.opts<Options>()
+  if (command.args.length > MAX_FILES) throw new UsageError(`at most ${MAX_FILES} files at once`)
+  const outcomes: Outcome[] = []
+  try {
+    const publisher = await openPublisher(connectionOptionsOf(command, process.env), options)
+    for (const path of command.args) outcomes.push(await publishFile(publisher, path, options))
+    if (outcomes.some(({ exitCode }) => exitCode === OK)) warnIfLoopback(publisher.urls)
+  } catch (error) {
+    if (!(error instanceof CallError)) throw error
+    complain(error.message)
+    return error.exitCode
+  }
+  if (options.json)
+    process.stdout.write(
+      `${JSON.stringify(
+        outcomes.flatMap(({ json }) => json),
+        null,
+        2,
+      )}\n`,
+    )
+  return outcomes.find(({ exitCode }) => exitCode !== OK)?.exitCode ?? OK
+}
+
+/** Warns if the magnet link lists only loopback trackers, which other machines cannot use. */
+function warnIfLoopback(urls: readonly string[]): void {
+  if (urls.every((url) => /^(localhost|127\..*|\[::1\])$/.test(new URL(url).hostname)))
+    complain(
+      'the magnet link leads to this machine: --http HOST:PORT with the name that others know the tracker by makes one for them',
+    )
+}
+
+/** Publishes one swarm. Rejects with `CallError`. */
+type Publish = (
+  request: ReturnType<typeof publishRequest> & { readonly passkey: string },
+) => Promise<PublishResponse>
+type Publisher = { readonly publish: Publish; readonly urls: readonly string[] }
+
+async function openPublisher(given: ConnectionOptions, { replace }: Options): Promise<Publisher> {
+  const urls = await announceUrls(given.urls)
+  if (replace === true) {
+    const service = await authenticatedService(given, 'control')
+    return { urls, publish: (request) => service.ask((client) => client.publish(request)) }
+  }
+  const service = new Service(given)
+  return {
+    urls,
+    publish: (request) =>
+      service
+        .ask((client) => client.publish(request))
+        .catch((error: unknown) => {
+          if (!(error instanceof CallError) || !TOKEN_HELPS.includes(error.code)) throw error
+          return publishUnlessKnown(given, request, error)
+        }),
+  }
+}
+
+/** Errors that a token can overcome: publishing requires one, or this address is rate-limited. */
+const TOKEN_HELPS: readonly Code[] = [Code.Unauthenticated, Code.ResourceExhausted]
+
+/**
+ * Publishes with the token. That would overwrite an existing registration, so check for a conflicting one
+ * first.
+ */
+async function publishUnlessKnown(
+  given: ConnectionOptions,
+  request: Parameters<Publish>[0],
+  refusal: CallError,
+): Promise<PublishResponse> {
+  const service = await authenticatedService(given, 'control').catch((error: unknown) => {
+    if (!(error instanceof CallError)) throw error
+    throw new CallError(`${refusal.message}; ${error.message}`, refusal.exitCode, refusal.code)
+  })
+  const filter = Buffer.from(request.infoHash).toString('hex')
+  const { swarms } = await service.ask((client) => client.listSwarms({ filter }))
+  const existing = swarms.find(({ infoHash }) => Buffer.from(infoHash).equals(request.infoHash))?.publication
+  if (existing !== undefined && !matchesPublication(request, existing))
+    throw new CallError(
+      `somebody else has published it, as ${JSON.stringify(existing.name)}; --replace changes that`,
+      FAILURE,
+      Code.AlreadyExists,
+    )
+  return await service.ask((client) => client.publish(request))
+}
+
+/** Publishes a .torrent file. A hybrid torrent has two swarms, and both are published. */
+async function publishFile(
+  { publish, urls }: Publisher,
+  file: string,
+  { port, passkey, json }: Options,
+): Promise<Outcome> {
+  const results: object[] = []
+  const lines: string[] = []
+  try {
+    const metainfo = await readTorrent(file)
+    const { infoHashV1, infoHashV2, name, sizeBytes } = metainfo
+    const magnet = magnetLink({ infoHashV1, infoHashV2, name, sizeBytes, trackers: urls })
+    for (const infoHash of swarmHashes(metainfo)) {
+      const request = { ...publishRequest(metainfo, infoHash, port), passkey }
+      const response = await publish(request)
+      const asSaid = matchesPublication(request, response.publication!)
+      results.push({ file, ...swarmJson({ ...response, infoHash }), known: response.known, asSaid, magnet })
+      const { what, swarm, seeder } = publishedText(request, response)
+      for (const line of [what, seeder, swarm]) if (!lines.includes(line)) lines.push(line)
+    }
+    if (json !== true) process.stdout.write(`${lines.join('\n')}\n  ${magnet}\n`)
+    if (metainfo.tiers.length === 0)
+      complain(
+        `${file} names no tracker: who has the file alone, without the magnet link, does not ask this one`,
+      )
+    return { exitCode: OK, json: results }
+  } catch (error) {
+    if (!(error instanceof CallError)) throw error
+    complain(`${file}: ${error.message}`)
+    return { exitCode: error.exitCode, json: [...results, { file, error: error.message }] }
+  }
+}
+
+/** Reads and parses a .torrent file. Rejects with `CallError`. */
+async function readTorrent(path: string): Promise<Metainfo> {
+  const refused = (why: string): CallError => new CallError(why, FAILURE, Code.InvalidArgument)
+  // Read as a stream so that pipes work. At most one byte beyond the size limit is read.
+  const bytes = await Array.fromAsync(createReadStream(path, { end: METAINFO_LIMITS.bytes }))
+    .then((chunks) => Buffer.concat(chunks))
+    .catch((error: unknown) => {
+      throw refused(describeFileError(error))
+    })
+  const read = readMetainfo(bytes, (name, content) => createHash(name).update(content).digest())
+  if (!read.ok) throw refused(`invalid .torrent file: ${read.reason}`)
+  return read.metainfo
+}

@@ -1,0 +1,36 @@
+// Prints WatchSwarms updates as JSON lines, one per change, for use in pipes. Respects backpressure from the
+// reader.
+
+import { once } from 'node:events'
+import { complain } from '@skep/cli/errors.ts'
+import { OK } from '@skep/cli/exit-codes.ts'
+import type { WatchSwarmsResponse } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { hex, peerJson, swarmJson } from './json.ts'
+import type { SwarmWatchEvent } from './watch.ts'
+
+/**
+ * Splits a message into change objects. `reset`: discard all earlier state; a full listing follows. `gone`: a
+ * swarm was removed. `swarm`: a swarm was added or changed. `peers`: a swarm's current peers, up to the
+ * tracker's limit.
+ */
+export function changesOf({ reset, swarms, gone, peers }: Omit<WatchSwarmsResponse, '$typeName'>): object[] {
+  return [
+    ...(reset ? [{ change: 'reset' }] : []),
+    ...gone.map((infoHash) => ({ change: 'gone', infoHash: hex(infoHash) })),
+    ...swarms.map((swarm) => ({ change: 'swarm', ...swarmJson(swarm) })),
+    ...peers.map((of) => ({
+      ...{ change: 'peers', infoHash: hex(of.infoHash) },
+      ...{ peers: of.peers.map(peerJson), moreCount: of.moreCount },
+    })),
+  ]
+}
+
+export async function printChanges(seen: AsyncIterable<SwarmWatchEvent>): Promise<number> {
+  for await (const one of seen) {
+    if (one.kind === 'lost') complain(`${one.why}; trying again`)
+    else
+      for (const change of changesOf(one.message))
+        if (!process.stdout.write(`${JSON.stringify(change)}\n`)) await once(process.stdout, 'drain')
+  }
+  return OK
+}

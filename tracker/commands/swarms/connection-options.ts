@@ -1,0 +1,75 @@
+// Connection options shared by the commands that call the tracker's gRPC/Connect API: its address and the
+// bearer token. Errors name the token's source, never the token itself.
+
+import type { AgentOptions } from 'node:https'
+import { Code } from '@connectrpc/connect'
+import type { Command } from '@skep/cli/command.ts'
+import { FAILURE } from '@skep/cli/exit-codes.ts'
+import { addConfigFlags, configOf } from '../../config/table.ts'
+import { CA_OPTION, secureOptions } from '../ctl/common/tls-options.ts'
+import {
+  controlToken,
+  listingToken,
+  NetworkKeyError,
+  networkKeyPath,
+  readNetworkKeys,
+} from '../../admin/keys/network-key.ts'
+import { givenToken, TOKEN_FILE } from '../../admin/keys/token-file.ts'
+import { parseEndpoints } from './base-urls.ts'
+import { CallError, Service } from './api-client.ts'
+
+/** `read` allows listing swarms. `control` allows everything. */
+type Permission = 'read' | 'control'
+
+/** Adds `--http` and the flags that select the token and CA. */
+export const addConnectionFlags = (command: Command): Command =>
+  addConfigFlags(command, ['dataDir', 'networkKeyFile'])
+    .option(
+      '--http <host:port,...>',
+      'HTTP address of the tracker, or of several replicas to try in order. Default: the tracker on this machine.',
+    )
+    .option(...TOKEN_FILE)
+    .option(...CA_OPTION)
+
+export type ConnectionOptions = {
+  readonly urls: readonly string[]
+  /** TLS trust options for HTTPS, or null if none were given. */
+  readonly secure: AgentOptions | null
+  /** Returns the tokens for a permission. Rejects with `CallError` if there is none. */
+  readonly tokens: (permission: Permission) => Promise<readonly string[]>
+  /** Describes where the tokens come from and how to select others, for error messages. */
+  readonly source: string
+}
+
+/** Reads the connection options from the flags and the environment. Throws `UsageError`. */
+export function connectionOptionsOf(command: Command, environment: NodeJS.ProcessEnv): ConnectionOptions {
+  const { config } = configOf(command, environment)
+  const { http, tokenFile, ca } = command.opts<{ http?: string; tokenFile?: string; ca?: string }>()
+  const secure = secureOptions(ca)
+  const baseUrls = parseEndpoints(http ?? '127.0.0.1', config.httpPort)
+  const urls = secure === null ? baseUrls : baseUrls.map((url) => url.replace(/^http:/, 'https:'))
+  const given = givenToken(tokenFile, environment)
+  if (given !== null) return { urls, secure, source: given.source, tokens: async () => [await given.read()] }
+  const path = networkKeyPath(config.dataDir, config.networkKeyFile)
+  const make = { read: listingToken, control: controlToken }
+  const hint =
+    "name the replica's folder by --data-dir, its key by --network-key-file, or a token by --token-file"
+  return {
+    ...{ urls, secure },
+    source: `${path}; ${hint}`,
+    tokens: async (permission) => {
+      try {
+        return (await readNetworkKeys(path)).keys.map(make[permission])
+      } catch (error) {
+        if (!(error instanceof NetworkKeyError)) throw error
+        throw new CallError(`no token: ${error.message}; ${hint}`, FAILURE, Code.Unauthenticated)
+      }
+    },
+  }
+}
+
+/** Returns an authenticated client. Rejects with `CallError`. */
+export const authenticatedService = async (
+  given: ConnectionOptions,
+  permission: Permission,
+): Promise<Service> => new Service(given, await given.tokens(permission))

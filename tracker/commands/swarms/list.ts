@@ -1,0 +1,81 @@
+// Implements `skep swarms list`. Prints swarms page by page, holding only one page in memory. In watch mode
+// it shows a live table on a terminal and prints JSON lines otherwise.
+
+import { once } from 'node:events'
+import { OK } from '@skep/cli/exit-codes.ts'
+import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
+import { ListSwarmsRequest_Order as ByOrder } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { counted } from '@skep/wire/format.ts'
+import { printChanges } from './changes.ts'
+import { tableOf } from './rows.ts'
+import { drawSwarms } from './screen.ts'
+import type { Service } from './api-client.ts'
+import { swarmJson } from './json.ts'
+import { watch } from './watch.ts'
+
+export const ORDERS = ['seeders', 'leechers', 'name', 'age'] as const
+const MAX_PAGE_SIZE = 1000
+
+export type Listing = {
+  readonly filter?: string
+  readonly sort?: (typeof ORDERS)[number]
+  readonly reverse?: true
+  readonly limit?: number
+  readonly json?: true
+}
+
+/** Prints the swarms as a table or a JSON array. Rejects with `CallError`, possibly after partial output. */
+export async function listSwarms(service: Service, options: Listing): Promise<number> {
+  const { filter = '', sort, reverse = false, limit = Number.POSITIVE_INFINITY, json } = options
+  const order = sort === undefined ? ByOrder.ORDER_UNSPECIFIED : ByOrder[sort]
+  const { head, row } = tableOf(process.stdout.isTTY ? process.stdout.columns : Number.POSITIVE_INFINITY)
+  let started = false
+  let shown = 0
+  let total = 0
+  let pageToken = ''
+  do {
+    const pageSize = Math.min(MAX_PAGE_SIZE, limit - shown)
+    const page = await service.ask((client) =>
+      client.listSwarms({ filter, order, reverse, pageToken, pageSize }),
+    )
+    if (!started && !json) await print(`${head}\n`)
+    started = true
+    for (const swarm of page.swarms)
+      await print(
+        json ? `${shown++ === 0 ? '[' : ','}\n${JSON.stringify(swarmJson(swarm))}` : `${row(swarm)}\n`,
+      )
+    if (!json) shown += page.swarms.length
+    total = page.totalCount
+    pageToken = page.nextPageToken
+  } while (pageToken !== '' && shown < limit)
+  await print(json ? `${shown === 0 ? '[' : '\n'}]\n` : `${countsOf(shown, total, filter)}\n`)
+  return OK
+}
+
+const countsOf = (shown: number, total: number, filter: string): string =>
+  `${shown < total ? `${shown.toLocaleString('en')} of ` : ''}${counted(total, 'swarm')}${filter === '' ? '' : ` with "${sanitizeForTerminal(filter)}"`}`
+
+/** Writes to standard output, respecting backpressure. */
+async function print(text: string): Promise<void> {
+  if (!process.stdout.write(text)) await once(process.stdout, 'drain')
+}
+
+/** Watches the swarm list until `signal` aborts. Rejects with `CallError`. */
+export async function watchList(service: Service, options: Listing, signal: AbortSignal): Promise<number> {
+  const { filter = '', sort = 'size', reverse = false, limit = Number.POSITIVE_INFINITY, json } = options
+  const seen = watch(service, { filter }, signal)
+  if (json || !process.stdout.isTTY) return await printChanges(seen)
+  return await drawSwarms(
+    seen,
+    () => service.url,
+    (watched, columns, rows) => {
+      const { head, row } = tableOf(columns)
+      const swarms = watched.top(sort, reverse, Math.min(limit, rows - 2))
+      return [
+        head,
+        ...swarms.map(row),
+        truncateToColumns(countsOf(swarms.length, watched.swarms.size, filter), columns),
+      ]
+    },
+  )
+}

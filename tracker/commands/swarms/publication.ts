@@ -1,0 +1,86 @@
+// Builds a Publish request from a torrent's metainfo, and formats the response for display.
+
+import { randomBytes } from 'node:crypto'
+import { readFileSync } from 'node:fs'
+import type { MessageInitShape } from '@bufbuild/protobuf'
+import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import type { Metainfo } from '@skep/wire/bittorrent/metainfo.ts'
+import { peerIdPrefix } from '@skep/wire/bittorrent/peer-id.ts'
+import type {
+  Publication,
+  PublishRequestSchema,
+  PublishResponse,
+} from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { publishedName } from '@skep/wire/tracker/published-name.ts'
+import { counted, size } from '@skep/wire/format.ts'
+import { hex } from './json.ts'
+
+const VERSION: string = JSON.parse(
+  readFileSync(new URL('../../../package.json', import.meta.url), 'utf8'),
+).version
+
+/**
+ * Returns a Publish request. `port` is the seeding client's port, at the address that the request comes from.
+ */
+export const publishRequest = (
+  metainfo: Pick<Metainfo, 'name' | 'sizeBytes' | 'pieceLengthBytes' | 'filesCount' | 'private'>,
+  infoHash: Uint8Array,
+  port: number,
+) =>
+  ({
+    infoHash: Uint8Array.from(infoHash),
+    name: publishedName(metainfo.name),
+    sizeBytes: BigInt(metainfo.sizeBytes),
+    // A random ID suffices: when the seeding client announces, it is matched by address and port.
+    peerId: Uint8Array.from(Buffer.concat([Buffer.from(peerIdPrefix(VERSION)), randomBytes(12)])),
+    port,
+    pieceLengthBytes: metainfo.pieceLengthBytes,
+    filesCount: metainfo.filesCount,
+    private: metainfo.private,
+  }) satisfies MessageInitShape<typeof PublishRequestSchema>
+
+type PublishInit = ReturnType<typeof publishRequest>
+
+/** True if the registered metadata matches the request. */
+export const matchesPublication = (request: PublishInit, registered: Publication): boolean =>
+  registered.name === request.name &&
+  registered.sizeBytes === request.sizeBytes &&
+  registered.pieceLengthBytes === request.pieceLengthBytes &&
+  registered.filesCount === request.filesCount &&
+  registered.private === request.private
+
+/** Formats metadata, such as `3.7 GiB in 2 files, pieces of 256.0 KiB, private`. */
+export const formatMetadata = (
+  metadata: Pick<Publication, 'sizeBytes' | 'pieceLengthBytes' | 'filesCount' | 'private'>,
+) =>
+  [
+    metadata.filesCount === 0
+      ? size(metadata.sizeBytes)
+      : `${size(metadata.sizeBytes)} in ${counted(metadata.filesCount, 'file')}`,
+    ...(metadata.pieceLengthBytes === 0 ? [] : [`pieces of ${size(BigInt(metadata.pieceLengthBytes))}`]),
+    ...(metadata.private ? ['private'] : []),
+  ].join(', ')
+
+/** Formats a Publish response: the registered metadata, the swarm's counts and the seeder's address. */
+export function publishedText(
+  request: PublishInit,
+  { publication, known, ...counts }: PublishResponse,
+): { readonly what: string; readonly swarm: string; readonly seeder: string } {
+  const registered = publication!
+  const { seeders, leechers, completed, externalAddress } = counts
+  const file = `${sanitizeForTerminal(request.name)}, ${formatMetadata(request)}`
+  const what = matchesPublication(request, registered)
+    ? [
+        `${known ? 'Published already' : 'Published'}: ${sanitizeForTerminal(registered.name)}`,
+        `  ${formatMetadata(registered)}`,
+      ]
+    : [
+        `Not changed: somebody else has published it as ${sanitizeForTerminal(registered.name)}, ${formatMetadata(registered)}`,
+        `  The file says ${file}; --replace changes it, with the network key of the cluster`,
+      ]
+  return {
+    what: what.join('\n'),
+    swarm: `  info-hash ${hex(request.infoHash)}: ${counted(seeders, 'seeder')}, ${counted(leechers, 'leecher')}, completed ${counted(completed, 'time')}`,
+    seeder: `  You seed it at ${externalAddress} port ${request.port}`,
+  }
+}

@@ -1,0 +1,95 @@
+// Formats swarms and peers as aligned text, truncated to the terminal width and with names sanitized.
+
+import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
+import { showMilliseconds } from '@skep/cli/options/values.ts'
+import type { ListedSwarm, SwarmPeers } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { counted, size } from '@skep/wire/format.ts'
+import { formatMetadata } from './publication.ts'
+import { hex } from './json.ts'
+
+/** In narrower terminals an info hash is abbreviated to a prefix, which `skep swarms show` also accepts. */
+const WIDE_COLUMNS = 100
+const SHORT_HASH_DIGITS = 12
+
+type Column = {
+  readonly title: string
+  readonly width: number
+  readonly text: (swarm: ListedSwarm) => string
+}
+
+const number = (title: string, text: Column['text']): Column => ({ title, width: title.length + 1, text })
+
+/** Returns the fixed-width columns. The name follows them, so that it cannot break the alignment. */
+const columnsOf = (digits: number): readonly Column[] => [
+  number('seeders', ({ seeders }) => seeders.toLocaleString('en')),
+  number('leechers', ({ leechers }) => leechers.toLocaleString('en')),
+  number('completed', ({ completed }) => completed.toLocaleString('en')),
+  {
+    title: 'size',
+    width: 11,
+    text: ({ publication }) => (publication === undefined ? '-' : size(publication.sizeBytes)),
+  },
+  { title: 'info-hash', width: digits + 2, text: ({ infoHash }) => hex(infoHash).slice(0, digits) },
+]
+
+/**
+ * Returns the table's header and row formatter. `columns` is the terminal width, or Infinity for no
+ * truncation.
+ */
+export function tableOf(columns: number): {
+  readonly head: string
+  readonly row: (swarm: ListedSwarm) => string
+} {
+  const shown = columnsOf(columns < WIDE_COLUMNS ? SHORT_HASH_DIGITS : 40)
+  const line = (cells: readonly string[], name: string): string =>
+    truncateToColumns(`${cells.map((cell, i) => cell.padStart(shown[i]!.width)).join('')}  ${name}`, columns)
+  return {
+    head: line(
+      shown.map(({ title }) => title),
+      'name',
+    ),
+    row: (swarm) =>
+      line(
+        shown.map(({ text }) => text(swarm)),
+        swarm.publication === undefined ? '-' : sanitizeForTerminal(swarm.publication.name),
+      ),
+  }
+}
+
+/** Formats all details of one swarm. */
+export function swarmText(swarm: ListedSwarm, peers: SwarmPeers | undefined): string {
+  const { publication: facts, infoHash, seeders, leechers, completed } = swarm
+  const published =
+    facts === undefined
+      ? ['Nobody has published it: it has no name here.']
+      : [
+          sanitizeForTerminal(facts.name),
+          `  ${formatMetadata(facts)}, published ${age(facts.ageSeconds)} ago`,
+        ]
+  return [
+    ...published,
+    `  info-hash ${hex(infoHash)}`,
+    `  ${counted(seeders, 'seeder')}, ${counted(leechers, 'leecher')}, completed ${counted(completed, 'time')}`,
+    ...(peers === undefined ? [] : peerLines(peers)),
+  ].join('\n')
+}
+
+function peerLines({ peers, moreCount }: SwarmPeers): string[] {
+  const endpoint = (address: string, port: number): string =>
+    address === '' ? 'a browser' : address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`
+  const rows = peers.map((peer) => {
+    const { peerId, address, port, seeder, downloadedBytes, leftBytes } = peer
+    const details = `downloaded ${size(downloadedBytes)}, ${size(leftBytes)} left, ${clientOf(peerId)}`
+    return `  ${seeder ? 'seeder ' : 'leecher'} ${endpoint(address, port).padEnd(22)} ${peerId.length === 0 ? '' : details}`.trimEnd()
+  })
+  return moreCount === 0 ? rows : [...rows, `  and ${counted(moreCount, 'more peer')}`]
+}
+
+/** Returns the client prefix of a peer ID, such as `-TR4000-` (BEP 20). The remaining bytes are random. */
+const clientOf = (peerId: Uint8Array): string =>
+  String.fromCharCode(...peerId.subarray(0, 8)).replaceAll(/[^\x21-\x7e]/g, '.')
+
+const age = (seconds: bigint): string => {
+  const s = Number(seconds)
+  return showMilliseconds(1000 * (s < 3600 ? s : s < 86_400 ? s - (s % 60) : s - (s % 3600)))
+}

@@ -1,0 +1,76 @@
+// Implements `skep swarms show`, which prints one swarm with its peers, once or live. An ambiguous info hash
+// prefix is an error.
+
+import { Code } from '@connectrpc/connect'
+import { UsageError } from '@skep/cli/command.ts'
+import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
+import { truncateToColumns } from '@skep/cli/terminal/screen.ts'
+import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
+import { printChanges } from './changes.ts'
+import { swarmText } from './rows.ts'
+import { drawSwarms } from './screen.ts'
+import { CallError, type Service } from './api-client.ts'
+import { hex, peerJson, swarmJson } from './json.ts'
+import { watch } from './watch.ts'
+import { Watched } from './swarm-state.ts'
+
+/** Maximum number of matches examined when resolving a prefix. */
+const MAX_PREFIX_MATCHES = 100
+
+/** Prints the swarm and returns the exit code. Rejects with `CallError`. */
+export async function showSwarm(
+  service: Service,
+  entry: string,
+  { json, watch: live }: { readonly json?: true; readonly watch?: true },
+  signal: AbortSignal,
+): Promise<number> {
+  const digits = readInfoHash(entry) ?? (await resolvePrefix(service, entry))
+  const seen = watch(
+    service,
+    { infoHashes: [Uint8Array.from(Buffer.from(digits, 'hex'))], peers: true },
+    signal,
+  )
+  if (live && (json || !process.stdout.isTTY)) return await printChanges(seen)
+  if (live)
+    return await drawSwarms(
+      seen,
+      () => service.url,
+      (watched, columns) => {
+        const swarm = watched.swarms.get(digits)
+        const text = swarm === undefined ? `No swarm ${digits}` : swarmText(swarm, watched.peers.get(digits))
+        return text.split('\n').map((line) => truncateToColumns(line, columns))
+      },
+    )
+  const watched = new Watched()
+  for await (const one of seen) {
+    if (one.kind === 'lost') throw new CallError(one.why, FAILURE, Code.Unavailable)
+    if (watched.take(one.message)) break
+  }
+  const swarm = watched.swarms.get(digits)
+  if (swarm === undefined) throw new CallError(`there is no swarm ${digits}`, FAILURE, Code.NotFound)
+  const of = watched.peers.get(digits)
+  const whole = { ...swarmJson(swarm), peers: of?.peers.map(peerJson) ?? [], moreCount: of?.moreCount ?? 0 }
+  process.stdout.write(`${json ? JSON.stringify(whole, null, 2) : swarmText(swarm, of)}\n`)
+  return OK
+}
+
+/** Resolves a prefix, as shown in narrow tables, to the single info hash that starts with it. */
+async function resolvePrefix(service: Service, prefix: string): Promise<string> {
+  const filter = prefix.toLowerCase()
+  if (!/^[0-9a-f]{4,39}$/.test(filter))
+    throw new UsageError(
+      `"${prefix}" is no info-hash: 40 hexadecimal digits, or the first four and more, or a magnet link`,
+    )
+  const { swarms } = await service.ask((client) =>
+    client.listSwarms({ filter, pageSize: MAX_PREFIX_MATCHES }),
+  )
+  const found = swarms.map(({ infoHash }) => hex(infoHash)).filter((digits) => digits.startsWith(filter))
+  if (found.length === 1) return found[0]!
+  throw new CallError(
+    found.length === 0
+      ? `no info-hash begins with ${filter}`
+      : `${found.length} info-hashes begin with ${filter}: give more digits`,
+    FAILURE,
+    Code.NotFound,
+  )
+}

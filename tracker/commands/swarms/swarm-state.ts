@@ -1,0 +1,52 @@
+// Client-side view of the swarms, accumulated from WatchSwarms messages.
+
+import type {
+  ListedSwarm,
+  SwarmPeers,
+  WatchSwarmsResponse,
+} from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { hex } from './json.ts'
+
+export type Order = 'size' | 'seeders' | 'leechers' | 'name' | 'age'
+
+export class Watched {
+  readonly swarms = new Map<string, ListedSwarm>()
+  readonly peers = new Map<string, SwarmPeers>()
+
+  /** Applies a message. Returns true if the state is now complete, and false if a continuation follows. */
+  take({ reset, more, swarms, gone, peers }: Omit<WatchSwarmsResponse, '$typeName'>): boolean {
+    if (reset) this.clear()
+    // Apply removals first, because the same message may add a removed swarm again.
+    for (const infoHash of gone) {
+      this.swarms.delete(hex(infoHash))
+      this.peers.delete(hex(infoHash))
+    }
+    for (const swarm of swarms) this.swarms.set(hex(swarm.infoHash), swarm)
+    for (const of of peers) this.peers.set(hex(of.infoHash), of)
+    return !more
+  }
+
+  /** Returns the first `limit` swarms, sorted as in the tracker's listings. */
+  top(order: Order, reverse: boolean, limit: number): ListedSwarm[] {
+    const sign = reverse ? -1 : 1
+    const sorted = [...this.swarms.values()].sort((a, b) => sign * ORDERS[order](a, b))
+    return sorted.slice(0, Math.max(0, limit))
+  }
+
+  private clear(): void {
+    this.swarms.clear()
+    this.peers.clear()
+  }
+}
+
+const ORDERS: { readonly [order in Order]: (a: ListedSwarm, b: ListedSwarm) => number } = {
+  size: (a, b) => b.seeders + b.leechers - a.seeders - a.leechers,
+  seeders: (a, b) => b.seeders - a.seeders,
+  leechers: (a, b) => b.leechers - a.leechers,
+  name: (a, b) => (nameOf(a) < nameOf(b) ? -1 : nameOf(a) > nameOf(b) ? 1 : 0),
+  age: (a, b) => ageOf(a) - ageOf(b),
+}
+
+// Unpublished swarms sort last.
+const nameOf = ({ publication }: ListedSwarm): string => publication?.name.toLowerCase() ?? '\u{10ffff}'
+const ageOf = ({ publication }: ListedSwarm): number => Number(publication?.ageSeconds ?? 2n ** 53n)

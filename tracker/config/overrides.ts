@@ -1,0 +1,103 @@
+// Option overrides that can be set through the web UI or the control API while the replica is stopped. They
+// are stored in the data directory in the `--config` file format and take precedence over the command line.
+// They are validated like flags. Options that could make the control API unreachable cannot be overridden.
+
+import { closeSync, existsSync, fsyncSync, openSync, renameSync, writeSync } from 'node:fs'
+import { join } from 'node:path'
+import { readConfigFile } from '@skep/cli/options/flags.ts'
+import type { NamedText } from '@skep/cli/options/layers.ts'
+import { shownValue } from '@skep/cli/options/manual.ts'
+import { OPTIONS } from './options.ts'
+import type { ConfigKey, TrackerConfig } from './types.ts'
+import { type Configured, type Sources, TABLE } from './table.ts'
+
+const FILE = 'changed.json'
+const CHANGEABLE = ['id', 'hosts', 'udpPort', 'httpPort'] as const satisfies readonly ConfigKey[]
+
+/** An option and its value in command-line form. */
+export type ShownOption = {
+  /** Flag name without the leading hyphens. */
+  readonly name: string
+  /** Empty if the option is unset. */
+  readonly value: string
+  readonly origin: string
+  readonly limits: string
+}
+
+/** An override. An undefined `value` removes it. */
+export type Change = { readonly name: string; readonly value?: string | undefined }
+
+/**
+ * Reads the overrides file. Returns null if it does not exist; a missing data directory is reported when that
+ * is opened. Throws `UsageError`.
+ */
+export function readOverrides({ dataDir }: Pick<TrackerConfig, 'dataDir'>): NamedText | null {
+  const path = join(dataDir, FILE)
+  return existsSync(path) ? { path, text: readConfigFile(path) } : null
+}
+
+/** Holds a replica's effective configuration, which applies at its next start. */
+export class Setup {
+  private readonly configured: Configured
+  config: TrackerConfig
+  sources: Sources
+
+  constructor(configured: Configured) {
+    this.configured = configured
+    this.config = configured.config
+    this.sources = configured.sources
+  }
+
+  shown(): ShownOption[] {
+    return CHANGEABLE.map((key) => {
+      const value = shownValue(TABLE, this.config, key)
+      return {
+        name: OPTIONS[key].flag,
+        value: value === null ? '' : Array.isArray(value) ? value.join(',') : String(value),
+        origin: this.sources.get(key) ?? 'default',
+        limits: OPTIONS[key].type.limits,
+      }
+    })
+  }
+
+  /** Records the ports that were allocated for port 0, so that a restart keeps them. */
+  settle({ udp, http }: { readonly udp: number; readonly http: number }): void {
+    const { udpPort, httpPort } = this.config
+    this.config = { ...this.config, udpPort: udpPort || udp, httpPort: httpPort || http }
+  }
+
+  /**
+   * Validates and saves all changes or none. Returns an error message, or '' on success. The changes apply at
+   * the next start.
+   */
+  change(changes: readonly Change[]): string {
+    const { dataDir } = this.config
+    const values = new Map(Object.entries(JSON.parse(readOverrides({ dataDir })?.text ?? '{}') as object))
+    for (const { name, value } of changes) {
+      if (!CHANGEABLE.some((key) => OPTIONS[key].flag === name))
+        return `--${name} cannot be changed here, only ${CHANGEABLE.map((key) => `--${OPTIONS[key].flag}`).join(', ')}`
+      if (value === undefined) values.delete(name)
+      else values.set(name, value)
+    }
+    const text = `${JSON.stringify(Object.fromEntries(values), null, 2)}\n`
+    const layered = this.configured.below({ path: FILE, text })
+    if (!layered.ok) return layered.faults.join('\n').replaceAll(`${FILE}: `, '--')
+    writeAtomically(join(dataDir, FILE), text)
+    this.config = layered.config
+    this.sources = layered.sources
+    return ''
+  }
+}
+
+/** Writes a file atomically and durably. */
+function writeAtomically(path: string, text: string): void {
+  const part = `${path}.part`
+  const file = openSync(part, 'w', 0o600)
+  try {
+    writeSync(file, text)
+    fsyncSync(file)
+  } finally {
+    closeSync(file)
+  }
+  renameSync(part, path)
+}

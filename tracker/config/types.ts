@@ -1,0 +1,89 @@
+// Types of a replica's configuration. The options and their descriptions are in options.ts.
+
+import type { Option } from '@skep/cli/options/options.ts'
+import type { NamedMemberAddress } from '@skep/cli/options/values.ts'
+
+/** A replica's effective configuration, after merging all sources. */
+export type TrackerConfig = {
+  readonly name: string
+  readonly id: number | null
+  readonly hosts: readonly string[]
+  readonly udpPort: number
+  readonly httpPort: number
+  readonly proxiedUdpHost: string
+  readonly proxiedUdpPort: number
+  readonly healthPort: number
+  readonly controlHost: string
+  readonly controlPort: number
+  readonly replicaPort: number
+  readonly replicaHost: string
+  readonly replicaAddress: string | null
+  readonly replicaTlsCert: string | null
+  readonly replicaTlsKey: string | null
+  readonly replicaTlsCa: string | null
+  readonly replicaTls: 'optional' | 'required'
+  readonly replicaTlsPort: number
+  readonly initialMembers: readonly NamedMemberAddress[]
+  readonly join: readonly string[]
+  readonly peersFile: string | null
+  readonly learner: boolean
+  readonly maxVoters: number
+  readonly preferHighest: boolean
+  readonly keepaliveMs: number
+  readonly missed: number
+  readonly consistency: 'committed' | 'relaxed'
+  readonly allowFaults: boolean
+  readonly dataDir: string
+  readonly networkKeyFile: string | null
+  readonly logStore: 'classic-level' | 'lmdb'
+  readonly fsync: 'always' | 'interval'
+  readonly lingerMs: number
+  readonly snapshotLogBytes: number
+  readonly purgeOnStop: boolean
+  readonly load: string | null
+  readonly saveTo: string | null
+  readonly saveEveryMs: number
+  readonly saveKeep: number
+  readonly saveDropAfterMs: number
+  readonly memoryBytes: number
+  readonly peerDetails: boolean
+  readonly intervalSeconds: number
+  readonly intervalMaxSeconds: number
+  readonly targetAnswers: number
+  readonly numwantDefault: number
+  readonly numwantMax: number
+  readonly allowPrivate: 'auto' | 'on' | 'off'
+  readonly publish: 'anyone' | 'token' | 'nobody'
+  readonly lsd: boolean
+  readonly passkeys: 'off' | 'optional' | 'required'
+  readonly allowList: string | null
+  readonly denyList: string | null
+  readonly denyNetworks: string | null
+  readonly floodThreshold: number
+  readonly udpWorkers: number
+  readonly udpEngine: 'auto' | 'mmsg' | 'dgram' | 'xdp'
+  readonly udpInterface: string | null
+  readonly udpAnswerBytes: number
+  readonly udpReceiveBufferBytes: number
+  readonly udpGatherMicroseconds: number
+  readonly idGraceSeconds: number
+  readonly parkForMs: number
+  readonly raiseLevelAfterMs: number
+  readonly intervalMinSeconds: number
+  readonly trustedProxies: readonly string[]
+  readonly fullScrape: boolean
+  readonly maxHttpConnections: number
+  readonly relayAgents: 'nobody' | 'passkey' | 'anyone'
+  readonly pushServices: readonly string[]
+  readonly pushContact: string
+  readonly tls: 'required' | 'optional' | 'off'
+  readonly tlsCert: string | null
+  readonly tlsKey: string | null
+  readonly hsts: boolean
+  readonly logLevel: 'trace' | 'debug' | 'info' | 'warn' | 'error' | 'fatal'
+  readonly logFormat: 'auto' | 'json' | 'pretty'
+}
+
+export type ConfigKey = keyof TrackerConfig
+
+export type Options<K extends ConfigKey> = { readonly [Key in K]: Option<TrackerConfig[Key]> }

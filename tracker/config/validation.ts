@@ -1,0 +1,111 @@
+// Validates combinations of options that are individually valid but contradict each other.
+
+import { OPTIONS } from './options.ts'
+import type { TrackerConfig } from './types.ts'
+
+/** Returns a message for the first conflict between options, or null if there is none. */
+export function configError(config: TrackerConfig): string | null {
+  const checks = [tableError, portError, engineError, tlsError, replicasError, certificatesError]
+  return checks.reduce<string | null>((found, next) => found ?? next(config), null)
+}
+
+function tableError(config: TrackerConfig): string | null {
+  if (config.intervalMaxSeconds < config.intervalSeconds)
+    return `--interval-max (${config.intervalMaxSeconds}s) is below --interval (${config.intervalSeconds}s)`
+  if (config.numwantDefault > config.numwantMax)
+    return `--numwant-default (${config.numwantDefault}) is above --numwant-max (${config.numwantMax})`
+  for (const key of ['saveEveryMs', 'saveKeep', 'saveDropAfterMs'] as const)
+    if (config.saveTo === null && config[key] !== OPTIONS[key].default)
+      return `--${OPTIONS[key].flag} needs --backup-dir FOLDER: nothing is saved without it`
+  return null
+}
+
+function portError(config: TrackerConfig): string | null {
+  const taken = new Map<number, string>()
+  for (const key of ['httpPort', 'controlPort', 'replicaPort', 'replicaTlsPort', 'healthPort'] as const) {
+    if (key === 'replicaTlsPort' && config.replicaTlsCert === null) continue
+    // The default health port yields to another listener that is configured on the same port.
+    if (key === 'healthPort' && config.healthPort === OPTIONS.healthPort.default) continue
+    const { flag } = OPTIONS[key]
+    const other = taken.get(config[key])
+    if (other !== undefined && config[key] !== 0)
+      return `--${other} and --${flag} are both ${config[key]}: each needs a TCP port of its own`
+    taken.set(config[key], flag)
+  }
+  const { proxiedUdpPort, udpPort } = config
+  if (proxiedUdpPort !== 0 && proxiedUdpPort === udpPort)
+    return `--udp-port and --proxied-udp-port are both ${udpPort}: each needs a UDP port of its own`
+  return null
+}
+
+/**
+ * Largest UDP payload that is never fragmented: the minimum IPv6 MTU of 1,280 bytes, less 48 bytes of
+ * headers.
+ */
+const MAX_UNFRAGMENTED_BYTES = 1232
+
+function engineError({ udpEngine, udpInterface, udpPort, udpAnswerBytes }: TrackerConfig): string | null {
+  if (udpEngine !== 'xdp') return udpInterface === null ? null : '--udp-interface is for --udp-engine xdp'
+  if (udpInterface === null) return '--udp-engine xdp needs --udp-interface NAME, such as eth0'
+  if (udpAnswerBytes > MAX_UNFRAGMENTED_BYTES)
+    return `--udp-engine xdp sends whole datagrams only: --udp-max-response-size is at most ${MAX_UNFRAGMENTED_BYTES} with it`
+  return udpPort === 0 ? '--udp-engine xdp needs a --udp-port that is not 0' : null
+}
+
+function tlsError({ tls, tlsCert, tlsKey, hsts }: TrackerConfig): string | null {
+  if ((tlsCert === null) !== (tlsKey === null))
+    return `--tls-cert and --tls-key belong together: --tls-${tlsCert === null ? 'cert' : 'key'} is missing`
+  if (tlsCert !== null) return null
+  if (tls === 'required') return '--tls required needs --tls-cert FILE and --tls-key FILE'
+  return hsts ? '--hsts needs --tls-cert FILE and --tls-key FILE' : null
+}
+
+/** Returns the address at which other replicas reach this one, or null if it cannot be determined. */
+export function replicaAddressOf(config: TrackerConfig): string | null {
+  const { name, replicaAddress, initialMembers, replicaHost, replicaPort } = config
+  if (replicaAddress !== null) return replicaAddress
+  const own = initialMembers.find((member) => member.name === name)
+  if (own !== undefined) return own.address
+  if (replicaHost === '0.0.0.0' || replicaHost === '::' || replicaPort === 0) return null
+  return `${replicaHost.includes(':') ? `[${replicaHost}]` : replicaHost}:${replicaPort}`
+}
+
+/** True if the replica is configured to be part of a multi-replica cluster. */
+export const hasPeers = ({ initialMembers, join, peersFile }: TrackerConfig): boolean =>
+  initialMembers.length > 0 || join.length > 0 || peersFile !== null
+
+function replicasError(config: TrackerConfig): string | null {
+  const { name, initialMembers, join, networkKeyFile } = config
+  if (!hasPeers(config)) return null
+  const joining = join.length > 0 ? '--join' : '--peers-file'
+  const option = initialMembers.length > 0 ? '--initial-members' : joining
+  for (const what of ['name', 'address'] as const) {
+    const all = initialMembers.map((member) => member[what])
+    const twice = all.find((one, i) => all.indexOf(one) !== i)
+    if (twice !== undefined) return `--initial-members has the ${what} ${twice} twice`
+  }
+  if (
+    initialMembers.length > 0 &&
+    join.length === 0 &&
+    !initialMembers.some((member) => member.name === name)
+  )
+    return `--initial-members does not name this replica (--name ${name}): it must be one of those that form the cluster`
+  if (replicaAddressOf(config) === null)
+    return `${option} needs --replica-address HOST:PORT: where the other replicas reach this one`
+  if (networkKeyFile === null)
+    return `${option} needs --network-key-file: all replicas share one key. Make it once with (umask 077; openssl rand -hex 32 > network.key) and give each replica a copy`
+  return null
+}
+
+function certificatesError(config: TrackerConfig): string | null {
+  const keys = ['replicaTlsCert', 'replicaTlsKey', 'replicaTlsCa'] as const
+  const given = keys.filter((key) => config[key] !== null)
+  const missing = keys.find((key) => config[key] === null)
+  if (given.length > 0 && missing !== undefined)
+    return `--${OPTIONS[given[0]!].flag} needs --${OPTIONS[missing].flag}: replicas know each other by certificate, key and authority`
+  if (config.tlsCert !== null && config.tlsCert === config.replicaTlsCert)
+    return `--replica-tls-cert and --tls-cert are both ${config.tlsCert}: the certificate that the public sees opens nothing between replicas`
+  if (given.length === 0 && config.replicaTls === 'required')
+    return '--replica-tls required needs --replica-tls-cert, --replica-tls-key and --replica-tls-ca: nothing else would open a connection'
+  return null
+}

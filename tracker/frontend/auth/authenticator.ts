@@ -1,0 +1,154 @@
+// Authenticates requests when passkeys are enabled (the `passkeys` setting). Each thread has one gate, which
+// all its front ends use. Checking a passkey takes one lookup in the replicated table and one comparison: its
+// MAC is cached per thread until any credential changes. Valid and invalid passkeys take the same time to
+// check.
+
+import { randomFillSync } from 'node:crypto'
+import { HAS_PASSKEY, KIND_MASK, LEAVE, WORD_PASSKEY } from '../../swarm/table/change.ts'
+import {
+  CredentialLookup,
+  credentialKeys,
+  credentialsRevision,
+  KIND_PASSKEY as PASSKEY_RECORD,
+  PASSKEYS_REQUIRED,
+  passkeyMode,
+} from '../../swarm/credentials/credentials.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import { passkeyMac } from './passkey.ts'
+import { ADMITTED, INVALID, MISSING, PASSKEY_PEER_LIMIT, WRONG_TORRENT } from './rejections.ts'
+import { NO_CREDENTIAL, PASSKEY, type PresentedCredential } from './presented-credential.ts'
+import { Signatures } from './signatures.ts'
+
+/** The low 16 bits of a credential number are its slot in the table. */
+const SLOTS = 0x10000
+/**
+ * Words per cache entry: revision, credential number, MAC under the current key (4), MAC under the previous
+ * key (4).
+ */
+const CACHE_ENTRY_WORDS = 10
+
+export class Gate {
+  /**
+   * After a result of ADMITTED, the number of the credential that the request is accounted to, or 0 for none.
+   */
+  number = 0
+  private readonly store: Store
+  private readonly lookup: CredentialLookup
+  private readonly signatures: Signatures
+  /**
+   * MAC cache, indexed by slot and allocated on first use. One extra entry holds random MACs, against which
+   * unknown passkeys are compared.
+   */
+  private known = new Int32Array(0)
+  private readonly now: () => number
+  private nowSeconds = 0
+
+  /** `now` returns the local Unix time in milliseconds. It determines when passkeys expire. */
+  constructor(store: Store, now: () => number = Date.now) {
+    this.store = store
+    this.now = now
+    this.lookup = new CredentialLookup(store)
+    this.signatures = new Signatures(store, this.lookup)
+    this.refresh()
+  }
+
+  /** Updates the cached time. Call at least twice per second. */
+  refresh(): void {
+    this.nowSeconds = Math.floor(this.now() / 1000)
+  }
+
+  /** The passkey mode. If passkeys are off, callers can skip the gate. */
+  get mode(): number {
+    return passkeyMode(this.store)
+  }
+
+  private allocateCache(): void {
+    this.known = new Int32Array((SLOTS + 1) * CACHE_ENTRY_WORDS)
+    randomFillSync(this.known, SLOTS * CACHE_ENTRY_WORDS)
+  }
+
+  /**
+   * Authenticates a request for `count` torrents whose info_hashes are at words[at..]. Returns ADMITTED or a
+   * rejection code (rejections.ts).
+   */
+  judge(credential: PresentedCredential, words: Int32Array, at: number, count = 1): number {
+    this.number = 0
+    if (credential.kind === NO_CREDENTIAL) return this.mode === PASSKEYS_REQUIRED ? MISSING : ADMITTED
+    if (credential.kind === PASSKEY) return this.checkPasskey(credential, words, at, count)
+    const refusal = this.signatures.judge(credential, this.nowSeconds)
+    if (refusal === ADMITTED) this.number = credential.number
+    return refusal
+  }
+
+  private checkPasskey(
+    { number, mac }: PresentedCredential,
+    words: Int32Array,
+    at: number,
+    count: number,
+  ): number {
+    if (this.known.length === 0) this.allocateCache()
+    const { lookup: look, known } = this
+    const found = look.find(number) && look.kind === PASSKEY_RECORD
+    const k = found ? this.cacheOffset(number) : SLOTS * CACHE_ENTRY_WORDS
+    let now = 0
+    let before = 0
+    for (let i = 0; i < 4; i++) {
+      now |= known[k + 2 + i]! ^ mac[i]!
+      before |= known[k + 6 + i]! ^ mac[i]!
+    }
+    if (now !== 0 && before !== 0) return INVALID
+    if (look.expirySeconds !== 0 && look.expirySeconds <= this.nowSeconds) return INVALID
+    if (!look.allTorrents && !this.matchesTorrent(words, at, count)) return WRONG_TORRENT
+    this.number = number
+    return ADMITTED
+  }
+
+  private matchesTorrent(words: Int32Array, at: number, count: number): boolean {
+    const { infoHash } = this.lookup
+    let other = 0
+    for (let i = 0; i < count * 5; i++) other |= words[at + i]! ^ infoHash[i % 5]!
+    return other === 0 && count > 0
+  }
+
+  /**
+   * Returns the cache offset of the passkey that was just looked up, and refreshes the entry if it is stale.
+   */
+  private cacheOffset(number: number): number {
+    const { known, store } = this
+    const k = (number % SLOTS) * CACHE_ENTRY_WORDS
+    const revision = credentialsRevision(store)
+    if (known[k] !== revision || known[k + 1] !== (number | 0)) this.cacheMacs(k, number, revision)
+    return k
+  }
+
+  private cacheMacs(k: number, number: number, revision: number): void {
+    const { known, lookup: look } = this
+    const { generation, passkeyKey, previousPasskeyKey } = credentialKeys(this.store)
+    const { expirySeconds } = look
+    const infoHash = look.allTorrents ? null : new Uint8Array(look.infoHash.slice().buffer)
+    for (const [i, key] of [passkeyKey, previousPasskeyKey].entries()) {
+      const code = k + 2 + i * 4
+      if (key === null) randomFillSync(known, code, 4)
+      else {
+        const mac = passkeyMac({ key, generation: generation - i, number, expirySeconds, infoHash })
+        known.set(new Int32Array(Uint8Array.from(mac).buffer), code)
+      }
+    }
+    known[k] = revision
+    known[k + 1] = number
+  }
+
+  /**
+   * Checks the outcome after the change at words[at..] (change.ts) has been applied. `known` is true if its
+   * peer is in the table. Returns a rejection code if the state machine did not store the peer because of a
+   * passkey rule, and ADMITTED otherwise.
+   */
+  afterwards(words: Int32Array, at: number, known: boolean): number {
+    const word0 = words[at]!
+    if (known || (word0 & KIND_MASK) === LEAVE) return ADMITTED
+    if ((word0 & HAS_PASSKEY) === 0) return this.mode === PASSKEYS_REQUIRED ? MISSING : ADMITTED
+    const { lookup: look } = this
+    if (!look.find(words[at + WORD_PASSKEY]!)) return INVALID
+    return look.maxPeers !== 0 && look.peers >= look.maxPeers ? PASSKEY_PEER_LIMIT : ADMITTED
+  }
+}

@@ -1,0 +1,97 @@
+// Tests the parsing of credentials from every supported position in a request, and of malformed ones.
+
+import assert from 'node:assert/strict'
+import { createHmac } from 'node:crypto'
+import { test } from 'node:test'
+import { type ClientKey, type Hmac, signedTarget, signedUrlData } from '@skep/wire/crypto/signing.ts'
+import { encodePasskey, keySecret, passkeyMac } from './passkey.ts'
+import { MALFORMED_CREDENTIAL, NO_CREDENTIAL, PASSKEY, PresentedCredential, SIGNATURE } from './presented-credential.ts'
+
+const FIELDS = {
+  key: new Uint8Array(32).fill(1),
+  generation: 3,
+  number: 0xfffe_0007,
+  expirySeconds: 0xffff_ffff,
+  infoHash: new Uint8Array(20).fill(9),
+}
+const TEXT = encodePasskey(FIELDS)
+const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()
+const KEY: ClientKey = { name: 'a', number: 65_541, secret: keySecret(FIELDS.key, 65_541) }
+
+function readUrl(url: string, announce = new Uint8Array(98)): PresentedCredential {
+  const credential = new PresentedCredential()
+  const bytes = Buffer.from(`${url}behind it`, 'latin1')
+  credential.urlData(bytes, url.length, announce, 0, announce.length)
+  return credential
+}
+
+test('a passkey has a stable encoding that depends on generation, number, expiry and info_hash', () => {
+  assert.equal(TEXT, '__4AB12HehRdzKVdNRDM5YZwr7Q')
+  const all = new Set([TEXT])
+  for (const other of [{ generation: 4 }, { number: 7 }, { expirySeconds: 0 }, { infoHash: null }])
+    all.add(encodePasskey({ ...FIELDS, ...other }))
+  assert.equal(all.size, 5)
+})
+
+test('parses a passkey from the path or query in UDP URL data', () => {
+  for (const url of [
+    ...[`/announce?t=${TEXT}`, `/t/${TEXT}/announce`, `/t/${TEXT}`, `/announce?x=1&t=${TEXT}&key=5`],
+    ...[`?t=${TEXT}`, `/announce?tt=1&t=${TEXT}`],
+  ]) {
+    const credential = readUrl(url)
+    assert.deepEqual([credential.kind, credential.number], [PASSKEY, FIELDS.number], url)
+    assert.deepEqual(Buffer.from(credential.mac.buffer), Buffer.from(passkeyMac(FIELDS)), url)
+  }
+  for (const url of [
+    '',
+    '/',
+    '/announce',
+    '/announce?x=y',
+    '/announce?',
+    '/announce?key=5',
+    `/${TEXT}`,
+    '/t',
+  ])
+    assert.equal(readUrl(url).kind, NO_CREDENTIAL, url)
+  for (const url of [
+    ...['/announce?t=', `/announce?t=${TEXT}A`, `/announce?t=${TEXT.slice(1)}`, '/t//announce'],
+    ...[`/announce?t=${TEXT.slice(0, 26)}+`, `/t/${TEXT.slice(0, 26)}`, `/announce?t=é${TEXT.slice(1)}`],
+  ])
+    assert.equal(readUrl(url).kind, MALFORMED_CREDENTIAL, url)
+})
+
+test('rejects a passkey whose two padding bits are not zero', () => {
+  const digits = 'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_'
+  const last = digits.indexOf(TEXT.at(-1)!)
+  for (const spare of [1, 2, 3])
+    assert.equal(
+      readUrl(`/announce?t=${TEXT.slice(0, 26)}${digits[last + spare]}`).kind,
+      MALFORMED_CREDENTIAL,
+    )
+})
+
+test('parses signatures and the signed data from UDP URL data and HTTP queries', () => {
+  const announce = new Uint8Array(98).fill(4)
+  const udp = readUrl(signedUrlData(KEY, announce, '/announce', hmac), announce)
+  assert.deepEqual([udp.kind, udp.number, udp.nonce], [SIGNATURE, KEY.number, ''])
+  assert.deepEqual(Buffer.from(udp.mac.buffer), Buffer.from(hmac(KEY.secret, udp.data)).subarray(0, 16))
+  const signing = { hmac, atSeconds: 1_800_000_000, nonce: 'abcdefghij_-mnop' }
+  const query = signedTarget(KEY, '/announce?port=1', signing).slice('/announce?'.length)
+  const http = new PresentedCredential()
+  http.signedQuery('/announce', query, 0, query.length)
+  assert.deepEqual([http.kind, http.number, http.atSeconds], [SIGNATURE, KEY.number, signing.atSeconds])
+  assert.deepEqual(Buffer.from(http.mac.buffer), Buffer.from(hmac(KEY.secret, http.data)).subarray(0, 16))
+  // The last case uses a non-ASCII character with the same low byte as the original.
+  const others = [
+    `${query}&x=1`,
+    query.replace('&at=', '&et='),
+    query.slice(0, -1),
+    'mac=',
+    `\u0170${query.slice(1)}`,
+  ]
+  for (const broken of others)
+    http.signedQuery('/announce', broken, 0, broken.length) ??
+      assert.equal(http.kind, MALFORMED_CREDENTIAL, broken)
+  for (const url of ['?k=', '?k=1', '?k=1.', `?k=99999999999.${'A'.repeat(22)}`, `?k=x.${'A'.repeat(22)}`])
+    assert.equal(readUrl(url).kind, MALFORMED_CREDENTIAL, url)
+})

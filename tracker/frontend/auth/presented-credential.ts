@@ -1,0 +1,184 @@
+// Parses the credential that a request presents: a passkey, a client key signature, or none. Each front end
+// reuses one object, so parsing a passkey allocates nothing. authenticator.ts verifies the result.
+
+import { callData, NONCE_LENGTH, SIGNATURE_BYTES, SIGNATURE_LENGTH } from '@skep/wire/crypto/signing.ts'
+import { MAC_BYTES, PASSKEY_LENGTH } from './passkey.ts'
+
+export const NO_CREDENTIAL = 0
+export const PASSKEY = 1
+export const SIGNATURE = 2
+/** The request contains a malformed passkey or signature. */
+export const MALFORMED_CREDENTIAL = 3
+
+/** Value of each base64url digit by character code, and -1 for other characters. */
+const DIGITS = new Int8Array(256).fill(-1)
+for (const [value, digit] of [
+  ...'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_',
+].entries())
+  DIGITS[digit.charCodeAt(0)] = value
+
+const T = 0x74
+const K = 0x6b
+const EQUALS = 0x3d
+const AMPERSAND = 0x26
+const QUESTION = 0x3f
+const SLASH = 0x2f
+const DOT = 0x2e
+
+/** The credential of the current request. The next request overwrites it. */
+export class PresentedCredential {
+  kind = NO_CREDENTIAL
+  /** Number of the credential's record in the replicated table. */
+  number = 0
+  /** The MAC, as four words in memory order. */
+  readonly mac = new Int32Array(MAC_BYTES / 4)
+  /** The bytes that a signature covers. */
+  data: Uint8Array = new Uint8Array(0)
+  /**
+   * Unix time and nonce of a signature. The nonce is '' for UDP, where the signed data itself limits replay.
+   */
+  atSeconds = 0
+  nonce = ''
+  /** The decoded passkey: a 4-byte number followed by the MAC. */
+  private readonly bytes = new Uint8Array(4 + MAC_BYTES)
+  private readonly codes = new Uint8Array(PASSKEY_LENGTH)
+  private readonly macBytes = new Uint8Array(this.mac.buffer)
+
+  clear(): void {
+    this.kind = NO_CREDENTIAL
+  }
+
+  /** Parses the passkey in text[from..end). Each character stands for one byte. */
+  passkeyIn(text: string, from: number, end: number): void {
+    this.kind = MALFORMED_CREDENTIAL
+    if (end - from !== PASSKEY_LENGTH) return
+    for (let i = 0; i < PASSKEY_LENGTH; i++) this.codes[i] = Math.min(255, text.charCodeAt(from + i))
+    this.parsePasskey(this.codes, 0, PASSKEY_LENGTH)
+  }
+
+  private parsePasskey(codes: Uint8Array, from: number, end: number): void {
+    this.kind = MALFORMED_CREDENTIAL
+    const { bytes } = this
+    if (end - from !== PASSKEY_LENGTH || !decode(codes, from, bytes, bytes.length)) return
+    this.number = ((bytes[0]! << 24) | (bytes[1]! << 16) | (bytes[2]! << 8) | bytes[3]!) >>> 0
+    for (let i = 0; i < MAC_BYTES; i++) this.macBytes[i] = bytes[4 + i]!
+    this.kind = PASSKEY
+  }
+
+  /**
+   * Parses BEP 41 URL data (path and query) in url[0..end). Accepts `/t/PASSKEY/...`, `?t=PASSKEY` and
+   * `?k=NUMBER.SIGNATURE`. A signature covers `length` bytes of `announce`, starting at `from`.
+   */
+  urlData(url: Uint8Array, end: number, announce: Uint8Array, from: number, length: number): void {
+    this.kind = NO_CREDENTIAL
+    if (url[0] === SLASH && url[1] === T && url[2] === SLASH && end > 3) {
+      let slash = 3
+      while (slash < end && url[slash] !== SLASH) slash++
+      this.parsePasskey(url, 3, slash)
+      return
+    }
+    let at = 0
+    while (at < end && url[at] !== QUESTION) at++
+    while (at < end) {
+      const first = at + 1
+      at = first
+      while (at < end && url[at] !== AMPERSAND) at++
+      if (at - first < 2 || url[first + 1] !== EQUALS) continue
+      if (url[first] === T) this.parsePasskey(url, first + 2, at)
+      else if (url[first] === K) {
+        this.parseSignature(url, first + 2, at)
+        if (this.kind === SIGNATURE) this.data = announce.subarray(from, from + length)
+      } else continue
+      return
+    }
+  }
+
+  /** Parses `NUMBER.SIGNATURE`. */
+  private parseSignature(codes: Uint8Array, from: number, end: number): void {
+    this.kind = MALFORMED_CREDENTIAL
+    let number = 0
+    let at = from
+    for (; at < end && codes[at] !== DOT; at++) {
+      const digit = codes[at]! - 0x30
+      if (digit < 0 || digit > 9 || number > 0xffffffff) return
+      number = number * 10 + digit
+    }
+    if (end - at - 1 !== SIGNATURE_LENGTH || number > 0xffffffff) return
+    if (!decode(codes, at + 1, this.macBytes, SIGNATURE_BYTES)) return
+    this.signed(number, 0, '')
+  }
+
+  /**
+   * Parses a signed HTTP request. text[from..end) is the query, which must end in
+   * `&k=NUMBER&at=SECONDS&nonce=NONCE&mac=SIGNATURE`. `path` is the part before the query. The query must be
+   * ASCII, as RFC 9112 requires of a request target, so that two different strings cannot map to the same
+   * signed bytes.
+   */
+  signedQuery(path: string, text: string, from: number, end: number): void {
+    this.kind = MALFORMED_CREDENTIAL
+    const query = text.slice(from, end)
+    const [tail, number, at, nonce, mac] = SIGNED.exec(query) ?? []
+    if (tail === undefined || !VISIBLE_ASCII.test(query) || !this.readMac(mac!)) return
+    this.signed(Number(number), Number(at), nonce!)
+    this.data = Buffer.from(`${path}?${query.slice(0, -SIGNATURE_LENGTH - '&mac='.length)}`, 'latin1')
+  }
+
+  /** Parses a signed RPC from its raw header values and raw body. */
+  signedCall({ number, at, nonce, mac, path, body }: SignedCall): void {
+    this.kind = MALFORMED_CREDENTIAL
+    if (!/^\d{1,10}$/.test(number) || !/^\d{1,11}$/.test(at) || !NONCE.test(nonce) || !this.readMac(mac))
+      return
+    this.signed(Number(number), Number(at), nonce)
+    this.data = callData(path, Number(at), nonce, body)
+  }
+
+  private readMac(text: string): boolean {
+    return (
+      text.length === SIGNATURE_LENGTH &&
+      decode(Buffer.from(text, 'latin1'), 0, this.macBytes, SIGNATURE_BYTES)
+    )
+  }
+
+  private signed(number: number, atSeconds: number, nonce: string): void {
+    this.kind = SIGNATURE
+    this.number = number
+    this.atSeconds = atSeconds
+    this.nonce = nonce
+  }
+}
+
+export type SignedCall = {
+  readonly number: string
+  readonly at: string
+  readonly nonce: string
+  readonly mac: string
+  readonly path: string
+  readonly body: Uint8Array
+}
+
+const NONCE = new RegExp(`^[\\w-]{${NONCE_LENGTH}}$`)
+const VISIBLE_ASCII = /^[\x21-\x7e]+$/
+const SIGNED = new RegExp(
+  `(?:^|&)k=(\\d{1,10})&at=(\\d{1,11})&nonce=([\\w-]{${NONCE_LENGTH}})&mac=([\\w-]{${SIGNATURE_LENGTH}})$`,
+)
+
+/**
+ * Decodes `count` bytes of unpadded base64url. Returns false if a digit is invalid or the trailing bits are
+ * not zero.
+ */
+function decode(codes: Uint8Array, from: number, to: Uint8Array, count: number): boolean {
+  let bits = 0
+  let bitCount = 0
+  let bad = 0
+  for (let i = 0, at = from; i < count; i++) {
+    while (bitCount < 8) {
+      const digit = DIGITS[codes[at++]!]!
+      bad |= digit
+      bits = ((bits << 6) | digit) & 0x3fff
+      bitCount += 6
+    }
+    bitCount -= 8
+    to[i] = bits >> bitCount
+  }
+  return bad >= 0 && (bits & ((1 << bitCount) - 1)) === 0
+}

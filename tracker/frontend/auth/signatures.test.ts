@@ -1,0 +1,149 @@
+// Tests requests signed with a client key on each transport that accepts them, including the cases that are
+// rejected.
+
+import assert from 'node:assert/strict'
+import { createHmac } from 'node:crypto'
+import { test } from 'node:test'
+import { percentEncode, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
+import { type ClientKey, type Hmac, signedHeaders, signedTarget, signedUrlData } from '@skep/wire/crypto/signing.ts'
+import { ANNOUNCE_BYTES, decodeUdpResponse, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
+import { get, setUp } from '../http/client.case.ts'
+import { LocalReplica } from '../http/local.case.ts'
+import { addEntry, revokeEntry } from '../../swarm/credentials/credential-entry.ts'
+import { CredentialLookup, credentialKeys, credentialNamed } from '../../swarm/credentials/credentials.ts'
+import { settingsEntry } from '../../swarm/entry.ts'
+import { packetBench } from '../udp/fuzz.ts'
+import { Gate } from './authenticator.ts'
+import { keySecret } from './passkey.ts'
+import {
+  ADMITTED,
+  AUTH_FAILURE_MESSAGES,
+  BAD_SIGNATURE,
+  CLOCK_SKEW,
+  MISSING,
+  MISSING_OVER_UDP,
+  REPLAYED,
+  TOO_MANY_SIGNED,
+} from './rejections.ts'
+import { PresentedCredential } from './presented-credential.ts'
+import { Signatures } from './signatures.ts'
+
+const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()
+const HASH = new Uint8Array(20).fill(1)
+const PEER = new Uint8Array(20).fill(2)
+const nonce = (n: number): string => String(n).padStart(16, 'n')
+
+function addClientKey(replica: LocalReplica, name: string): ClientKey {
+  const spare = new Uint8Array(64).map((_, i) => i + 1)
+  replica.propose(settingsEntry({ passkeys: 'required' }))
+  replica.propose(addEntry({ kind: 'key', name, madeSeconds: 1, mark: 1, spare }))
+  const { number } = credentialNamed(replica.store, 'key', name)!
+  return { name, number, secret: keySecret(credentialKeys(replica.store).clientSecret!, number) }
+}
+
+test('HTTP and RPC: serves a signed request once and rejects replays, tampering and revoked keys', async (t) => {
+  const { replica, port } = await setUp(t, { trustedProxies: ['127.0.0.1'] })
+  const key = addClientKey(replica, 'agent')
+  const headers = { 'x-forwarded-for': '8.8.8.8' }
+  const atSeconds = Math.floor(Date.now() / 1000)
+  const ids = `info_hash=${percentEncode(HASH)}&peer_id=${percentEncode(PEER)}`
+  const byQuery = async (target: string, more = {}): Promise<string> => {
+    const reply = strictAnnounceReply((await get(port, target, { headers: { ...headers, ...more } })).body)
+    return reply.kind === 'failure' ? reply.reason : ''
+  }
+  const target = `/announce?${ids}&port=7001&left=1`
+  const signed = signedTarget(key, target, { hmac, atSeconds, nonce: nonce(1) })
+  assert.equal(await byQuery(target), AUTH_FAILURE_MESSAGES[MISSING])
+  const refused = strictAnnounceReply((await get(port, target, { headers })).body)
+  assert(refused.kind === 'failure' && refused.intervalSeconds === 300, 'clients come back soon')
+  assert.equal(await byQuery(signed.replace('port=7001', 'port=7002')), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
+  assert.equal(await byQuery(signed), '')
+  assert.equal(await byQuery(signed), AUTH_FAILURE_MESSAGES[REPLAYED])
+  const again = signedTarget(key, target, { hmac, atSeconds, nonce: nonce(2) })
+  assert.equal(await byQuery(again, { 'odd!name': 'x' }), '')
+
+  const path = '/skep.tracker.v1.Tracker/Announce'
+  const fields = { infoHash: Buffer.from(HASH).toString('hex'), peerId: Buffer.from(PEER).toString('hex') }
+  const body = JSON.stringify({ ...fields, port: 7001 })
+  const call = async (signing: Record<string, string>, text = body): Promise<string> => {
+    const all = { ...headers, ...signing, 'content-type': 'application/json' }
+    const response = await get(port, path, { method: 'POST', headers: all, body: text })
+    return response.status === 200 ? '' : JSON.parse(response.body.toString()).message
+  }
+  const sign = (n: number) =>
+    signedHeaders(key, path, Buffer.from(body), { hmac, atSeconds, nonce: nonce(n) })
+  assert.equal(await call({}), AUTH_FAILURE_MESSAGES[MISSING])
+  assert.equal(await call(sign(3)), '')
+  assert.equal(await call(sign(3)), AUTH_FAILURE_MESSAGES[REPLAYED])
+  assert.equal(await call(sign(4), body.replace('7001', '7002')), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
+  replica.propose(revokeEntry({ kind: 'key', name: 'agent' }))
+  assert.equal(await call(sign(5)), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
+})
+
+test('UDP: a signature is valid only for the announce that it covers', async (t) => {
+  const replica = new LocalReplica()
+  t.after(() => replica.stop())
+  const key = addClientKey(replica, 'agent')
+  const bench = packetBench(replica.buffers, { producer: replica.producer })
+  const address = Uint8Array.of(8, 8, 8, 8)
+  const connect = bench.handle(encodeRequest({ kind: 'connect', transactionId: 1 }), address, 1)!
+  const connectionId = new DataView(connect.slice().buffer).getBigUint64(8)
+  const ids = { kind: 'announce', connectionId, infoHash: HASH, peerId: PEER, port: 0 } as const
+  const rest = { downloaded: 0n, left: 1n, uploaded: 0n, event: 0, ip: 0, key: 0, numWant: -1 }
+  const announce = (transactionId: number, urlData = new Uint8Array(0)) =>
+    encodeRequest({ ...ids, ...rest, transactionId, urlData })
+  const url = (transactionId: number) =>
+    Buffer.from(signedUrlData(key, announce(transactionId).subarray(0, ANNOUNCE_BYTES), '/announce', hmac))
+  const send = (datagram: Uint8Array): string => {
+    const response = decodeUdpResponse(bench.handle(datagram, address, 1)!, 4)
+    return response.kind === 'error' ? response.message : ''
+  }
+  assert.equal(send(announce(1)), AUTH_FAILURE_MESSAGES[MISSING_OVER_UDP], 'it sends no URL')
+  assert.equal(send(announce(1, url(1))), '')
+  assert.equal(send(announce(1, url(1))), '', 'the same datagram again: its answer may have been lost')
+  assert.equal(send(announce(2, url(1))), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
+})
+
+test('accepts two minutes of clock skew and remembers a nonce for as long as it could be replayed', async (t) => {
+  const replica = new LocalReplica()
+  t.after(() => replica.stop())
+  const key = addClientKey(replica, 'agent')
+  const hour = 3600
+  let now = 1_800_000_000
+  const gate = new Gate(replica.store, () => now * 1000)
+  const words = new Int32Array(HASH.buffer)
+  const judge = (n: number, atSeconds: number): number => {
+    const credential = new PresentedCredential()
+    const query = signedTarget(key, '/announce?x=1', { hmac, atSeconds, nonce: nonce(n) }).slice(10)
+    credential.signedQuery('/announce', query, 0, query.length)
+    gate.refresh()
+    return gate.judge(credential, words, 0)
+  }
+  assert.deepEqual([judge(1, now - 120), judge(2, now + 120)], [ADMITTED, ADMITTED])
+  assert.deepEqual([judge(3, now - 121), judge(4, now + hour)], [CLOCK_SKEW, CLOCK_SKEW])
+  now += 239
+  assert.equal(judge(2, now - 119), REPLAYED, 'remembered as long as it could be good')
+  now += 2
+  assert.equal(judge(2, now), ADMITTED)
+})
+
+test('one key cannot fill the nonce cache and lock out other keys', (t) => {
+  const replica = new LocalReplica()
+  t.after(() => replica.stop())
+  const keys = ['greedy', 'modest'].map((name) => addClientKey(replica, name))
+  const signatures = new Signatures(replica.store, new CredentialLookup(replica.store), 8)
+  const now = 1_800_000_000
+  let n = 0
+  const judge = (key: ClientKey, atSeconds: number): number => {
+    const credential = new PresentedCredential()
+    const query = signedTarget(key, '/announce?x=1', { hmac, atSeconds, nonce: nonce(n++) }).slice(10)
+    credential.signedQuery('/announce', query, 0, query.length)
+    return signatures.judge(credential, atSeconds)
+  }
+  const [greedy, modest] = keys as [ClientKey, ClientKey]
+  assert.deepEqual(
+    [greedy, greedy, greedy, modest, modest].map((key) => judge(key, now)),
+    [ADMITTED, ADMITTED, TOO_MANY_SIGNED, ADMITTED, ADMITTED],
+  )
+  assert.equal(judge(greedy, now + 241), ADMITTED, 'and is served again when the others are forgotten')
+})

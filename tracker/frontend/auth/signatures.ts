@@ -1,0 +1,95 @@
+// Verifies requests that agents sign with a client key (wire/crypto/signing.ts). The key must exist and be
+// unexpired, the MAC must match, the timestamp must be within the window, and the nonce must be new. Each
+// replica remembers nonces for as long as they could be replayed. Requests are rejected while the nonce cache
+// is full. Each key may use only a share of the cache, so it cannot lock out the others.
+
+import { createHmac, timingSafeEqual } from 'node:crypto'
+import { SIGNED_WINDOW_SECONDS } from '@skep/wire/crypto/signing.ts'
+import {
+  type CredentialLookup,
+  credentialKeys,
+  credentialsRevision,
+  KEY as KEY_RECORD,
+} from '../../swarm/credentials/credentials.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import { keySecret, MAC_BYTES } from './passkey.ts'
+import { ADMITTED, BAD_SIGNATURE, CLOCK_SKEW, INVALID, REPLAYED, TOO_MANY_SIGNED } from './rejections.ts'
+import { type PresentedCredential, SIGNATURE } from './presented-credential.ts'
+
+/** Maximum number of derived key secrets cached per thread. */
+const MAX_CACHED_SECRETS = 4096
+/**
+ * Maximum number of remembered nonces, at about 100 bytes each. Enough for 1,000 signed requests per second.
+ */
+const MAX_NONCES = 262_144
+/** One key may use at most 1/KEY_SHARE_DIVISOR of the nonce cache. */
+const KEY_SHARE_DIVISOR = 4
+
+export class Signatures {
+  private readonly store: Store
+  private readonly lookup: CredentialLookup
+  private secrets = new Map<number, Buffer>()
+  private revision = -1
+  /** Maps each nonce to the Unix time after which it can be dropped, in order of arrival. */
+  private readonly nonces = new Map<string, number>()
+  /** Number of remembered nonces per key. */
+  private readonly counts = new Map<number, number>()
+  private readonly maxNonces: number
+
+  /** Every verification overwrites `lookup`. */
+  constructor(store: Store, lookup: CredentialLookup, maxNonces = MAX_NONCES) {
+    this.store = store
+    this.lookup = lookup
+    this.maxNonces = maxNonces
+  }
+
+  /** Verifies a signature. Returns ADMITTED or a rejection code (rejections.ts). */
+  judge({ kind, number, mac, data, atSeconds, nonce }: PresentedCredential, nowSeconds: number): number {
+    const { lookup: look } = this
+    if (kind !== SIGNATURE) return INVALID
+    if (nonce !== '' && Math.abs(nowSeconds - atSeconds) > SIGNED_WINDOW_SECONDS) return CLOCK_SKEW
+    if (!look.find(number) || look.kind !== KEY_RECORD) return BAD_SIGNATURE
+    if (look.expirySeconds !== 0 && look.expirySeconds <= nowSeconds) return BAD_SIGNATURE
+    const secret = this.secretOf(number)
+    if (secret === null) return BAD_SIGNATURE
+    const code = createHmac('sha256', secret).update(data).digest().subarray(0, MAC_BYTES)
+    if (!timingSafeEqual(code, new Uint8Array(mac.buffer))) return BAD_SIGNATURE
+    return nonce === '' ? ADMITTED : this.remember(number, nonce, nowSeconds)
+  }
+
+  private secretOf(number: number): Buffer | null {
+    const revision = credentialsRevision(this.store)
+    if (revision !== this.revision || this.secrets.size >= MAX_CACHED_SECRETS) this.secrets = new Map()
+    this.revision = revision
+    const known = this.secrets.get(number)
+    if (known !== undefined) return known
+    const { clientSecret: secret } = credentialKeys(this.store)
+    if (secret === null) return null
+    const derived = keySecret(secret, number)
+    this.secrets.set(number, derived)
+    return derived
+  }
+
+  private remember(number: number, nonce: string, nowSeconds: number): number {
+    const { nonces, maxNonces: noncesMost } = this
+    for (const [old, untilSeconds] of nonces) {
+      if (untilSeconds >= nowSeconds) break
+      nonces.delete(old)
+      this.count(Number.parseInt(old, 10), -1)
+    }
+    const nonceKey = `${number}.${nonce}`
+    if (nonces.has(nonceKey)) return REPLAYED
+    const own = this.counts.get(number) ?? 0
+    if (nonces.size >= noncesMost || own >= noncesMost / KEY_SHARE_DIVISOR) return TOO_MANY_SIGNED
+    // A request with the furthest allowed future timestamp stays valid for twice the window.
+    nonces.set(nonceKey, nowSeconds + 2 * SIGNED_WINDOW_SECONDS)
+    this.count(number, 1)
+    return ADMITTED
+  }
+
+  private count(number: number, by: number): void {
+    const count = (this.counts.get(number) ?? 0) + by
+    if (count === 0) this.counts.delete(number)
+    else this.counts.set(number, count)
+  }
+}

@@ -1,0 +1,246 @@
+// Test clients for every transport, behind one interface. Each announces or scrapes with or without a
+// passkey, and returns '' on success or the failure message. The expected results are in ways.test.ts.
+
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import type { TestContext } from 'node:test'
+import { MessageChannel } from 'node:worker_threads'
+import { ConnectError, createClient } from '@connectrpc/connect'
+import { createGrpcTransport } from '@connectrpc/connect-node'
+import { percentEncode, strictAnnounceReply, strictScrapeReply } from '@skep/wire/tracker/http-tracker.ts'
+import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { decodeUdpResponse, encodeRequest, type Request } from '@skep/wire/tracker/udp-tracker.ts'
+import { WebSocket } from 'ws'
+import { get, setUp } from '../http/client.case.ts'
+import { LocalReplica, MEMBER } from '../http/local.case.ts'
+import { settingsEntry } from '../../swarm/entry.ts'
+import type { Settings } from '../../swarm/table/settings.ts'
+import { APPLIED } from '../../threads/outcome.ts'
+import { producerBuffers } from '../../threads/producer.ts'
+import { packetBench } from '../udp/fuzz.ts'
+import { startWebFrontEnd } from '../ws/front-end.ts'
+
+export type TestClient = {
+  /** Identifies the client. Each number has its own address, port and peer ID. */
+  readonly n: number
+  readonly infoHash: Uint8Array<ArrayBuffer>
+  /** The passkey, or null to send none. */
+  readonly passkey: string | null
+  readonly event?: 'stopped'
+}
+export type TransportFixture = {
+  readonly replica: LocalReplica
+  set(settings: Partial<Settings>): void
+  announce(caller: TestClient): Promise<string>
+  scrape(caller: TestClient): Promise<string>
+}
+export type OpenTransport = (t: TestContext) => Promise<TransportFixture>
+
+const peerId = (n: number): Uint8Array<ArrayBuffer> => new Uint8Array(20).fill(64 + n)
+const from = (n: number) => ({ 'x-forwarded-for': `8.8.8.${n}` })
+const front = (t: TestContext) => setUp(t, { trustedProxies: ['127.0.0.1'] })
+const setting = (replica: LocalReplica) => ({
+  replica,
+  set: (settings: Partial<Settings>) => replica.propose(settingsEntry(settings)),
+})
+
+/** `urlPrefix` returns the path and the leading query parameters of a request. */
+const byHttp =
+  (
+    urlPrefix: (name: string, passkey: string | null) => string,
+    headers: Record<string, string> = {},
+  ): OpenTransport =>
+  async (t) => {
+    const { replica, port } = await front(t)
+    const send = (name: string, { n, passkey }: TestClient, query: string) =>
+      get(port, `${urlPrefix(name, passkey)}${query}`, { headers: { ...from(n), ...headers } })
+    return {
+      ...setting(replica),
+      async announce(caller) {
+        const { n, infoHash, event } = caller
+        const ids = `info_hash=${percentEncode(infoHash)}&peer_id=${percentEncode(peerId(n))}`
+        const query = `${ids}&port=${7000 + n}&left=1${event === undefined ? '' : `&event=${event}`}`
+        const reply = strictAnnounceReply((await send('announce', caller, query)).body)
+        return reply.kind === 'announce' ? '' : reply.kind === 'failure' ? reply.reason : reply.kind
+      },
+      async scrape(caller) {
+        const { body } = await send('scrape', caller, `info_hash=${percentEncode(caller.infoHash)}`)
+        const reply = strictScrapeReply(body)
+        return reply.kind === 'scrape' ? '' : reply.kind === 'failure' ? reply.reason : reply.kind
+      },
+    }
+  }
+
+const inQuery = (name: string, passkey: string | null): string =>
+  passkey === null ? `/${name}?` : `/${name}?t=${passkey}&`
+const inPath = (name: string, passkey: string | null): string =>
+  passkey === null ? `/${name}?` : `/t/${passkey}/${name}?`
+
+/** `serialize` encodes the message as JSON. */
+const byJson =
+  (serialize: (message: object) => string): OpenTransport =>
+  async (t) => {
+    const { replica, port } = await front(t)
+    const call = async (method: string, n: number, message: object): Promise<string> => {
+      const headers = { 'Content-Type': 'application/json', ...from(n) }
+      const path = `/skep.tracker.v1.Tracker/${method}`
+      const { status, body } = await get(port, path, { method: 'POST', headers, body: serialize(message) })
+      const response = JSON.parse(body.toString())
+      if (status === 200) return ''
+      assert.deepEqual([status, response.code], [401, 'unauthenticated'], body.toString())
+      return response.message
+    }
+    const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
+    const passkeyField = (passkey: string | null) => (passkey === null ? {} : { passkey })
+    return {
+      ...setting(replica),
+      announce: ({ n, infoHash, passkey, event = 'none' }) => {
+        const peer = { infoHash: hex(infoHash), peerId: hex(peerId(n)), port: 7000 + n, event }
+        return call('Announce', n, { ...peer, ...passkeyField(passkey) })
+      },
+      scrape: ({ n, infoHash, passkey }) =>
+        call('Scrape', n, { infoHashes: [hex(infoHash)], ...passkeyField(passkey) }),
+    }
+  }
+
+const byGrpc: OpenTransport = async (t) => {
+  const { replica, port } = await front(t)
+  const client = createClient(Tracker, createGrpcTransport({ baseUrl: `http://127.0.0.1:${port}` }))
+  const result = (response: Promise<unknown>): Promise<string> =>
+    response.then(
+      () => '',
+      (error) => ConnectError.from(error).rawMessage,
+    )
+  return {
+    ...setting(replica),
+    announce: ({ n, infoHash, passkey, event }) => {
+      const peer = { infoHash, peerId: peerId(n), port: 7000 + n, event: event === undefined ? 0 : 2 }
+      return result(client.announce({ ...peer, passkey: passkey ?? '' }, { headers: from(n) }))
+    },
+    scrape: ({ n, infoHash, passkey }) =>
+      result(client.scrape({ infoHashes: [infoHash], passkey: passkey ?? '' }, { headers: from(n) })),
+  }
+}
+
+/** Announces through the Publish RPC, which makes the caller a seeder. */
+const byPublish: OpenTransport = async (t) => {
+  const { replica, port } = await front(t)
+  const client = createClient(Tracker, createGrpcTransport({ baseUrl: `http://127.0.0.1:${port}` }))
+  const announce: TransportFixture['announce'] = async ({ n, infoHash, passkey, event }) => {
+    if (event !== undefined) {
+      const peer = { infoHash, peerId: peerId(n), port: 7000 + n, event: 2, leftBytes: 0n }
+      return client.announce({ ...peer, passkey: passkey ?? '' }, { headers: from(n) }).then(() => '')
+    }
+    const torrent = { infoHash, name: 'a film', sizeBytes: 1n, peerId: peerId(n), port: 7000 + n }
+    return client.publish({ ...torrent, passkey: passkey ?? '' }, { headers: from(n) }).then(
+      () => '',
+      (error) => ConnectError.from(error).rawMessage,
+    )
+  }
+  const scrape: TransportFixture['scrape'] = ({ n, infoHash, passkey }) =>
+    client.scrape({ infoHashes: [infoHash], passkey: passkey ?? '' }, { headers: from(n) }).then(
+      () => '',
+      (error) => ConnectError.from(error).rawMessage,
+    )
+  return { ...setting(replica), announce, scrape }
+}
+
+/** `url` returns the part of the tracker URL that the client appends to its announce (BEP 41). */
+const byUdp =
+  (url: (passkey: string) => string): OpenTransport =>
+  async (t) => {
+    const replica = new LocalReplica()
+    t.after(() => replica.stop())
+    const bench = packetBench(replica.buffers, { producer: replica.producer })
+    const send = (request: Request, n: number): string => {
+      bench.packets.readSettings()
+      const address = Uint8Array.of(8, 8, 8, n)
+      let response = bench.handle(encodeRequest(request), address, 7000 + n)
+      if (response === null) {
+        bench.ring.publish()
+        replica.turn()
+        response = bench.resolve(APPLIED)
+      }
+      const result = decodeUdpResponse(response!, 4)
+      return result.kind === 'error' ? result.message : result.kind === request.kind ? '' : result.kind
+    }
+    const connected = (n: number): bigint => {
+      const connect = encodeRequest({ kind: 'connect', transactionId: 1 })
+      const response = decodeUdpResponse(bench.handle(connect, Uint8Array.of(8, 8, 8, n), 7000 + n)!, 4)
+      return response.kind === 'connect' ? response.connectionId : 0n
+    }
+    return {
+      ...setting(replica),
+      async announce({ n, infoHash, passkey, event }) {
+        const peer = { infoHash, peerId: peerId(n), port: 7000 + n, key: n, ip: 0, numWant: -1 }
+        const amounts = { downloaded: 0n, left: 1n, uploaded: 0n, event: event === undefined ? 0 : 3 }
+        const urlData = Buffer.from(passkey === null ? '/announce' : url(passkey))
+        const ids = { kind: 'announce', connectionId: connected(n), transactionId: 2 } as const
+        return send({ ...ids, ...peer, ...amounts, urlData }, n)
+      },
+      async scrape({ n, infoHash }) {
+        return send(
+          { kind: 'scrape', connectionId: connected(n), transactionId: 2, infoHashes: [infoHash] },
+          n,
+        )
+      },
+    }
+  }
+
+const byWebSocket =
+  (urlPrefix: (name: string, passkey: string | null) => string): OpenTransport =>
+  async (t) => {
+    const replica = new LocalReplica()
+    const { port1, port2 } = new MessageChannel()
+    port2.postMessage({ kind: 'self', id: MEMBER, incarnation: 1 })
+    const { controlBuffer: control, producer } = replica
+    const parts = { store: replica.buffers, control, producer, relays: port1, parkForMs: 3000, maxWaiting: 9 }
+    const web = await startWebFrontEnd({ ...parts, relayAgents: 'nobody' })
+    const http = { trustedProxies: ['127.0.0.1'], webSockets: web.take, producer: producerBuffers(64, 64) }
+    const { port } = await setUp(t, { ...http, store: replica.buffers, control })
+    t.after(async () => {
+      await web.stop()
+      await replica.stop()
+    })
+    /** One socket per client. */
+    const sockets = new Map<number, WebSocket>()
+    const exchange = async ({ n, passkey }: TestClient, message: object): Promise<string> => {
+      let socket = sockets.get(n)
+      if (socket === undefined) {
+        socket = new WebSocket(`ws://127.0.0.1:${port}${urlPrefix('announce', passkey)}`, {
+          headers: from(n),
+        })
+        sockets.set(n, socket)
+        t.after(() => socket?.terminate())
+        await once(socket, 'open')
+      }
+      socket.send(JSON.stringify(message))
+      const [response] = await once(socket, 'message')
+      return JSON.parse(String(response))['failure reason'] ?? ''
+    }
+    const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1')
+    return {
+      ...setting(replica),
+      announce: (caller) => {
+        const ids = { info_hash: text(caller.infoHash), peer_id: text(peerId(caller.n)) }
+        return exchange(caller, { action: 'announce', ...ids, left: 1, event: caller.event ?? 'started' })
+      },
+      scrape: (caller) => exchange(caller, { action: 'scrape', info_hash: text(caller.infoHash) }),
+    }
+  }
+
+export const TEST_TRANSPORTS: { readonly [name: string]: OpenTransport } = {
+  'HTTP, in the query': byHttp(inQuery),
+  'HTTP, in the path': byHttp(inPath),
+  'HTTP, in the path, by the general parser': byHttp(inPath, { 'odd!name': 'x' }),
+  'typed, in JSON': byJson((message) => JSON.stringify(message)),
+  'typed, in JSON with escapes': byJson((message) => JSON.stringify(message).replace('"info', '"\\u0069nfo')),
+  'typed, by gRPC': byGrpc,
+  'typed, as a publication': byPublish,
+  'UDP, in the query': byUdp((passkey) => `/announce?x=1&t=${passkey}`),
+  'UDP, in the path': byUdp((passkey) => `/t/${passkey}/announce`),
+  'WebSocket, in the query': byWebSocket(inQuery),
+  'WebSocket, in the path': byWebSocket(inPath),
+}
+/** True if the transport can send a passkey with a scrape. BEP 41 covers only announces, so UDP cannot. */
+export const scrapesWithPasskeys = (transport: string): boolean => !transport.startsWith('UDP')

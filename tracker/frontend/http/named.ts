@@ -1,0 +1,33 @@
+// Remembers the names that peers send in RPC announces, for `skep ctl top`. The names are untrusted and
+// informational only. They stay local to this replica, because replicating them would cost 63 bytes per peer.
+
+import { publishedName } from '@skep/wire/tracker/published-name.ts'
+
+/** Maximum number of names. The least recently seen one is evicted first. */
+const MAX_NAMES = 256
+/** A name expires unless it is announced again within this time, in milliseconds. */
+const NAME_TTL_MS = 30 * 60_000
+
+export type NamedPeer = { readonly name: string; readonly address: string; readonly ageSeconds: number }
+
+export class NamedPeers {
+  /** Ordered oldest first. */
+  private readonly entries = new Map<string, { name: string; address: string; atMs: number }>()
+
+  /** Records a peer's name. `rawName` is untrusted and is sanitized here. */
+  note(rawName: string, address: string, nowMs: number): void {
+    const name = publishedName(rawName)
+    const key = `${address} ${name}`
+    this.entries.delete(key)
+    this.entries.set(key, { name, address, atMs: nowMs })
+    if (this.entries.size > MAX_NAMES) this.entries.delete(this.entries.keys().next().value!)
+  }
+
+  /** Returns the unexpired names, newest first. */
+  list(nowMs: number): NamedPeer[] {
+    return [...this.entries.values()]
+      .filter(({ atMs }) => nowMs - atMs < NAME_TTL_MS)
+      .map(({ name, address, atMs }) => ({ name, address, ageSeconds: Math.floor((nowMs - atMs) / 1000) }))
+      .reverse()
+  }
+}

@@ -1,0 +1,517 @@
+// The HTTP front end's server. It accepts connections, schedules them fairly, waits for commit outcomes,
+// enforces timeouts and shuts down gracefully. The announce logic is in tracker.ts.
+
+import type { Socket } from 'node:net'
+import type { Certificate } from '@skep/cli/tls/certificates.ts'
+import { TlsAcceptor } from '@skep/cli/tls/server-tls.ts'
+import type { StoreBuffers } from '../../swarm/table/layout.ts'
+import { DeniedNetworks } from '../../swarm/table/networks.ts'
+import { Store } from '../../swarm/table/store.ts'
+import type { ProducerBuffers } from '../../threads/producer.ts'
+import { Control, monotonicMs } from '../../threads/state.ts'
+import { Sweeper } from '../../threads/sweeper.ts'
+import { type ClientAddress, parseAddress, TrustedNetworks } from './address.ts'
+import { Calls, type CallsOptions } from './calls.ts'
+import { Connection } from './connection.ts'
+import { httpCounts } from './counters.ts'
+import { type GeneralOptions, handleGeneralRequest } from './general.ts'
+import { UpgradedConnection, type WebSocketHandler, type WebSocketShare, webSocketPasskey } from './handed.ts'
+import { Handshakes } from './handshakes.ts'
+import type { Head } from './head.ts'
+import { readProxyPreamble } from './introduced.ts'
+import { Listeners } from './listeners.ts'
+import type { ConnectionOwner, Schedulable, SlowPathResult, UpgradeTarget } from './owner.ts'
+import type { PageSources } from './pages.ts'
+import { singleFlight } from './pages.ts'
+import { FastPathParser } from './plain.ts'
+import { type Publish, Publisher } from './publisher.ts'
+import { httpResponse } from './reply.ts'
+import { type CallRequest, type CallResponse, errorCallResponse } from './service.ts'
+import { Session } from './session.ts'
+import { HttpTracker } from './tracker.ts'
+import { type AddressQuota, AddressQuotas, IterationBudget, MESSAGE_UNITS, unitsOf } from './turns.ts'
+import type { Waiter } from './waiter.ts'
+
+/** Interval at which waiting requests are checked, in milliseconds. */
+const SWEEP_MS = 50
+/** Maximum number of bytes buffered for all clients together: unread responses and unprocessed requests. */
+const MAX_BUFFERED_BYTES = 64 * 1024 * 1024
+/** One address may use at most 1/ADDRESS_SHARE_DIVISOR of the connections. */
+const ADDRESS_SHARE_DIVISOR = 4
+/** Lower bound on the per-address connection limit. */
+const MIN_CONNECTIONS_PER_ADDRESS = 16
+/** Above this percentage of the connection limit, idle connections time out sooner. */
+const NEAR_LIMIT_PERCENT = 75
+/**
+ * Maximum number of concurrent connections that get a 503 for exceeding the per-address limit. Further ones
+ * are closed at once.
+ */
+const MAX_REJECTING = 64
+/** How long a rejected client has to read its error response, in milliseconds. */
+const REJECT_TIMEOUT_MS = 1000
+/** HTTP Strict Transport Security (RFC 6797) for 180 days. */
+const HSTS = { 'Strict-Transport-Security': 'max-age=15552000' }
+/** Timeout for a PROXY protocol header and for a TLS handshake, in milliseconds. */
+const SETUP_TIMEOUT_MS = 10_000
+/** How long HTTP/2 clients have to read their last responses at shutdown, in milliseconds. */
+const SHUTDOWN_GRACE_MS = 1000
+
+export type HttpOptions = PageSources &
+  Pick<CallsOptions, 'list' | 'cluster' | 'rightOf' | 'named'> & {
+    /** Addresses to listen on. */
+    readonly hosts: readonly string[]
+    /** TCP port. 0 picks a free port, the same on all hosts. */
+    readonly port: number
+    readonly store: StoreBuffers
+    readonly control: SharedArrayBuffer
+    readonly producer: ProducerBuffers
+    /** Maximum time that a request waits for a leader or for its commit, in milliseconds. */
+    readonly parkForMs: number
+    /** Maximum number of requests that wait for a leader. */
+    readonly maxWaiting: number
+    readonly maxConnections: number
+    /** The `min interval` of responses, in seconds, capped at the announce interval. 0 omits it. */
+    readonly minIntervalSeconds: number
+    readonly fullScrape: boolean
+    /**
+     * Changes per second above which the busiest senders are rate-limited. 0 or absent disables rate
+     * limiting.
+     */
+    readonly floodThreshold?: number
+    /** Buffer for top-talker statistics (budget/talkers.ts). If absent, none are recorded. */
+    readonly talkers?: SharedArrayBuffer
+    /** Addresses or CIDR blocks of proxies that are trusted to report client addresses. */
+    readonly trustedProxies: readonly string[]
+    /** Proposes a publication record (swarm/publications.ts) to the Raft log. */
+    readonly publish: Publish
+    readonly onError?: (error: unknown) => void
+    /** If absent, WebSockets are not supported. */
+    readonly webSockets?: WebSocketHandler
+    /** If absent or null, TLS is disabled. */
+    readonly tls?: TlsOptions | null
+  }
+
+export type TlsOptions = {
+  /** With `required`, plaintext requests are redirected to HTTPS. */
+  readonly mode: 'optional' | 'required'
+  /** `value` is the current certificate. It may be replaced at any time. */
+  readonly certificate: { readonly value: Certificate }
+  /** If true, pages served over TLS have a Strict-Transport-Security header. */
+  readonly hsts: boolean
+}
+
+export type HttpFrontEnd = {
+  readonly port: number
+  /** The hosts actually listened on. An address family that the machine lacks is skipped. */
+  readonly hosts: readonly string[]
+  counters(): Record<string, number>
+  /** Stops accepting requests, waits up to about `parkForMs` for pending ones, and closes all connections. */
+  stop(): Promise<void>
+  /** Resolves if a listening socket fails after startup. */
+  readonly failed: Promise<Error>
+}
+
+export async function startHttp(options: HttpOptions): Promise<HttpFrontEnd> {
+  const front = new FrontEnd(options)
+  await front.listen()
+  return front
+}
+
+/** Any open connection that counts against the limits. */
+type TrackedConnection = {
+  readonly asker: ClientAddress
+  readonly place: AddressQuota
+  sweep(nowMs: number, nearLimit: boolean): void
+  farewell(): void
+  close(): void
+}
+
+class FrontEnd implements HttpFrontEnd, ConnectionOwner {
+  readonly tracker: HttpTracker
+  readonly networks: TrustedNetworks
+  readonly plain = new FastPathParser()
+  readonly turns = new IterationBudget()
+  readonly failed: Promise<Error>
+  readonly counts = httpCounts()
+  private readonly options: HttpOptions
+  private readonly control: Control
+  private readonly generalOptions: GeneralOptions
+  private readonly listeners: Listeners
+  private readonly places: AddressQuotas
+  private readonly handshakes = new Handshakes()
+  private readonly connections = new Set<TrackedConnection>()
+  private readonly securing: TlsAcceptor | null
+  private readonly calls: Calls
+  /** Connections that wait for their next time slice, in order. */
+  private queue: Schedulable[] = []
+  private heldBytes = 0
+  private rejecting = 0
+  private fail!: (error: Error) => void
+  private sweeper: Sweeper | undefined
+  private sweptMs = 0
+  private readonly denied: DeniedNetworks
+  private turning = false
+  private stopped = false
+
+  constructor(options: HttpOptions) {
+    this.options = options
+    this.control = new Control(options.control)
+    this.securing = options.tls ? new TlsAcceptor(options.tls.certificate) : null
+    this.networks = new TrustedNetworks(options.trustedProxies)
+    this.places = new AddressQuotas(
+      Math.max(MIN_CONNECTIONS_PER_ADDRESS, Math.ceil(options.maxConnections / ADDRESS_SHARE_DIVISOR)),
+    )
+    this.listeners = new Listeners(options.hosts, options.port, (socket) => this.connected(socket))
+    this.failed = new Promise((resolve) => {
+      this.fail = resolve
+    })
+    const store = new Store(options.store)
+    this.denied = new DeniedNetworks(store)
+    const { denied } = this
+    this.tracker = new HttpTracker({
+      ...{ ...options, store, denied },
+      control: this.control,
+      counts: this.counts,
+      seed: (Math.random() * 2 ** 31) | 1,
+    })
+    const { tracker, counts } = this
+    const publisher = new Publisher({ ...options, store, counts })
+    this.calls = new Calls({ ...options, tracker, publisher, counts, worked: () => this.worked() })
+    const onError = options.onError ?? (() => {})
+    const pages = {
+      ...options,
+      stats: singleFlight(async () => options.stats()),
+      metricsText: singleFlight(options.metricsText),
+    }
+    this.generalOptions = { tracker, counts, pages, onError }
+  }
+
+  get port(): number {
+    return this.listeners.port
+  }
+
+  get webSockets(): boolean {
+    return this.options.webSockets !== undefined
+  }
+
+  get tls(): ConnectionOwner['tls'] {
+    return this.options.tls?.mode ?? 'off'
+  }
+
+  get secureFields(): { readonly [name: string]: string } {
+    return this.options.tls?.hsts === true ? HSTS : {}
+  }
+
+  get hosts(): readonly string[] {
+    return this.listeners.hosts
+  }
+
+  async listen(): Promise<void> {
+    await this.calls.warmUp()
+    await this.listeners.open((error) => this.fail(error))
+    this.sweeper = new Sweeper(SWEEP_MS, () => this.sweep())
+  }
+
+  private connected(socket: Socket): void {
+    const remote = socket.remoteAddress
+    const trusted = remote !== undefined && this.networks.has(remote)
+    const asker = remote === undefined ? null : parseAddress(remote)
+    if (asker === null || this.stopped) {
+      socket.on('error', () => {})
+      socket.destroy()
+      return
+    }
+    this.counts.connections++
+    this.sweeper?.wake()
+    if (trusted) this.readProxyHeader(socket, asker)
+    else this.enter(socket, asker, false)
+  }
+
+  /**
+   * Reads an optional PROXY protocol header from a trusted proxy. If it names a client, the connection counts
+   * as that client's.
+   */
+  private readProxyHeader(socket: Socket, asker: ClientAddress): void {
+    const place = this.places.of(asker, true)
+    this.places.enter(place, asker)
+    const waiting = this.waiting(socket, asker, place)
+    socket.on('error', () => socket.destroy())
+    readProxyPreamble(socket, (preamble) => {
+      this.left(waiting)
+      if (preamble === null) {
+        this.counts.badRequests++
+        socket.destroy()
+        return
+      }
+      if (preamble.rest.length > 0) socket.unshift(preamble.rest)
+      this.enter(socket, preamble.client ?? asker, preamble.client === null)
+    })
+  }
+
+  /** Tracks a connection that has no protocol handler yet, and closes it after a timeout. */
+  private waiting(socket: Socket, asker: ClientAddress, place: AddressQuota): TrackedConnection {
+    const since = monotonicMs()
+    const close = (): void => void socket.destroy()
+    const sweep = (nowMs: number): void => {
+      if (nowMs - since > SETUP_TIMEOUT_MS) close()
+    }
+    const tracked: TrackedConnection = { asker, place, sweep, farewell: close, close }
+    this.connections.add(tracked)
+    return tracked
+  }
+
+  private enter(socket: Socket, asker: ClientAddress, trusted: boolean): void {
+    // Clients behind a trusted proxy are checked per request instead.
+    if (!trusted && this.denied.denies(asker.v6, asker.words)) {
+      this.deny(socket)
+      return
+    }
+    const place = this.places.of(asker, trusted)
+    if (place.open >= place.most) {
+      this.rejectOverLimit(socket)
+      return
+    }
+    this.places.enter(place, asker)
+    const visitor = { asker, trusted, place, secure: false }
+    this.connections.add(new Connection(socket, visitor, this, monotonicMs()))
+    // Accept the connections that are already queued first, because closing the listener would reset them.
+    if (this.connections.size >= this.options.maxConnections) setImmediate(this.suspendAccepting)
+  }
+
+  /** Resets a connection from a denied network without a response. */
+  private deny(socket: Socket): void {
+    this.counts.deniedNetwork++
+    socket.on('error', () => {})
+    socket.resetAndDestroy()
+  }
+
+  private readonly suspendAccepting = (): void => {
+    if (this.connections.size < this.options.maxConnections || this.stopped) return
+    if (this.listeners.suspend()) this.counts.connectionsRefused++
+  }
+
+  /** Responds with 503 to a connection over its address's limit. */
+  private rejectOverLimit(socket: Socket): void {
+    this.counts.connectionsOverIpLimit++
+    socket.on('error', () => {})
+    if (this.rejecting >= MAX_REJECTING) {
+      socket.destroy()
+      return
+    }
+    this.rejecting++
+    socket.once('close', () => this.rejecting--)
+    this.tracker.crowded()
+    this.refuse(socket)
+  }
+
+  /** Sends the tracker's current failure response and closes the connection. */
+  private refuse(socket: Socket): void {
+    socket.on('error', () => {})
+    socket.setTimeout(REJECT_TIMEOUT_MS, () => socket.destroy())
+    socket.resume()
+    socket.end(httpResponse(this.tracker.status, this.tracker.body, true), 'latin1')
+  }
+
+  handshake(place: AddressQuota, start: () => void): void {
+    this.handshakes.begin(place, start)
+    this.worked()
+  }
+
+  upgrade(connection: Connection, socket: Socket, rest: string, to: UpgradeTarget): void {
+    this.connections.delete(connection)
+    if (to === 'tls') this.secure(connection, socket, rest)
+    else if (to === 'http2') {
+      this.counts.sessions++
+      this.connections.add(new Session(socket, rest, connection, this, monotonicMs()))
+    } else this.webSocket(connection, socket, to, rest)
+  }
+
+  /**
+   * Performs the TLS handshake. The connection keeps the current certificate even if that is replaced later.
+   */
+  private secure({ asker, place, trusted }: Connection, socket: Socket, hello: string): void {
+    const handshaking = this.waiting(socket, asker, place)
+    this.counts.tls++
+    this.securing!.accept(socket, Buffer.from(hello, 'latin1'), (secured) => {
+      if (secured === null) {
+        this.counts.tlsFailed++
+        this.left(handshaking)
+        return
+      }
+      this.connections.delete(handshaking)
+      const visitor = { asker, place, trusted, secure: true }
+      this.connections.add(new Connection(secured, visitor, this, monotonicMs()))
+    })
+  }
+
+  /**
+   * Hands off a WebSocket. Behind a trusted proxy, it also counts against the limit of the forwarded client
+   * address.
+   */
+  private webSocket({ asker, place, trusted }: Connection, socket: Socket, head: Head, rest: string): void {
+    const client = trusted ? this.networks.client(head.forwardedFor) : null
+    const own = client === null ? null : this.places.of(client, false)
+    const upgraded = new UpgradedConnection(socket, place, asker, (it) => {
+      if (own !== null) this.places.leave(own, client!)
+      this.left(it)
+    })
+    this.connections.add(upgraded)
+    if (own !== null) this.places.enter(own, client!)
+    if (client !== null && this.denied.denies(client.v6, client.words)) this.deny(socket)
+    else if (trusted && own === null) {
+      this.tracker.nobody()
+      this.refuse(socket)
+    } else if (own !== null && own.open > own.most) this.rejectOverLimit(socket)
+    else {
+      this.counts.webSockets++
+      const request = { ...head, passkey: webSocketPasskey(head) }
+      const share = this.shareOf(own ?? place, client ?? asker)
+      this.options.webSockets!(socket, request, Buffer.from(rest, 'latin1'), share)
+    }
+  }
+
+  private shareOf(place: AddressQuota, from: ClientAddress): WebSocketShare {
+    const { turns } = this
+    return {
+      from,
+      room: () => turns.roomFor(place),
+      use: (requestBytes, responseBytes) => {
+        turns.use(place, MESSAGE_UNITS + unitsOf(requestBytes, responseBytes))
+        this.worked()
+      },
+      later: (task) => {
+        this.later(task)
+        this.worked()
+      },
+    }
+  }
+
+  async call(request: CallRequest): Promise<CallResponse> {
+    this.counts.calls++
+    try {
+      return await this.calls.answer(request)
+    } catch (error) {
+      this.generalOptions.onError(error)
+      return errorCallResponse(500, 'internal', 'this call could not be answered; the log says why')
+    }
+  }
+
+  leanCall(): void {
+    this.counts.calls++
+  }
+
+  leanWaits(more: number): void {
+    this.calls.now += more
+  }
+
+  left(connection: TrackedConnection): void {
+    this.connections.delete(connection)
+    this.places.leave(connection.place, connection.asker)
+    this.resumeAccepting()
+  }
+
+  /**
+   * Resumes listening once some slots are free. The margin keeps the listener from reopening for every closed
+   * connection.
+   */
+  private resumeAccepting(): void {
+    if (!this.listeners.suspended) return
+    const { maxConnections } = this.options
+    const spare = Math.max(1, maxConnections >> 6)
+    if (!this.stopped && this.connections.size <= maxConnections - spare) void this.listeners.resume()
+  }
+
+  general(head: Head, asker: ClientAddress | null, waiter: Waiter, nowMs: number): SlowPathResult {
+    return handleGeneralRequest(head, asker, waiter, nowMs, this.generalOptions)
+  }
+
+  hold(bytes: number): boolean {
+    this.heldBytes += bytes
+    return this.heldBytes <= MAX_BUFFERED_BYTES
+  }
+
+  later(task: Schedulable): void {
+    this.queue.push(task)
+  }
+
+  /** Schedules the end-of-iteration work, at most once per event loop iteration. */
+  worked(): void {
+    if (this.turning) return
+    this.turning = true
+    setImmediate(this.endTurn)
+  }
+
+  /**
+   * Runs the queued connections, publishes the iteration's changes as one batch, and waits for their
+   * outcomes.
+   */
+  private readonly endTurn = (): void => {
+    this.turning = false
+    this.turns.next()
+    if (this.handshakes.turn()) this.worked()
+    if (this.queue.length > 0) {
+      const queue = this.queue
+      this.queue = []
+      let next = 0
+      while (next < queue.length && this.turns.room) queue[next++]!.turn()
+      this.queue = queue.slice(next).concat(this.queue)
+      this.worked()
+    }
+    this.tracker.pending.publish(this.control)
+    this.tracker.pending.await(this.drain)
+  }
+
+  /** Processes the outcomes that have arrived. Returns true if some responses must be retried. */
+  private readonly drain = (): boolean => {
+    this.tracker.drain()
+    if (this.tracker.pending.unpublished) this.worked()
+    return this.tracker.hasRetries
+  }
+
+  private sweep(): boolean {
+    const now = monotonicMs()
+    this.tracker.sweep(now)
+    if (this.tracker.pending.unpublished) this.worked()
+    if (now - this.sweptMs >= 1000) this.sweepConnections(now)
+    return this.connections.size + this.tracker.pending.size + this.tracker.waitingNow > 0
+  }
+
+  private sweepConnections(now: number): void {
+    this.sweptMs = now
+    this.denied.refresh()
+    const nearLimit = this.connections.size * 100 > this.options.maxConnections * NEAR_LIMIT_PERCENT
+    for (const connection of this.connections) connection.sweep(now, nearLimit)
+    this.resumeAccepting()
+  }
+
+  counters(): Record<string, number> {
+    return {
+      ...this.counts,
+      connectionsNow: this.connections.size,
+      callsNow: this.calls.now,
+      pendingNow: this.tracker.pending.size,
+      waitingNow: this.tracker.waitingNow,
+    }
+  }
+
+  async stop(): Promise<void> {
+    if (this.stopped) return
+    this.stopped = true
+    this.listeners.suspend()
+    this.tracker.stop()
+    this.tracker.sweep(monotonicMs())
+    this.tracker.pending.publish(this.control)
+    const until = monotonicMs() + this.options.parkForMs + 4 * SWEEP_MS
+    while ((this.tracker.pending.size > 0 || this.calls.now > 0) && monotonicMs() < until)
+      await new Promise((resolve) => setTimeout(resolve, SWEEP_MS / 5))
+    this.sweeper?.stop()
+    // Give the last responses one event loop iteration to be flushed.
+    await new Promise((resolve) => setImmediate(resolve))
+    for (const connection of this.connections) connection.farewell()
+    const leaving = monotonicMs() + SHUTDOWN_GRACE_MS
+    while ([...this.connections].some((each) => each instanceof Session) && monotonicMs() < leaving)
+      await new Promise((resolve) => setTimeout(resolve, SWEEP_MS / 5))
+    for (const connection of this.connections) connection.close()
+    await new Promise((resolve) => setImmediate(resolve))
+  }
+}

@@ -1,0 +1,51 @@
+// Handler for ListSwarms, which returns one page of the swarm table.
+
+import type { MessageInitShape } from '@bufbuild/protobuf'
+import { Code, ConnectError } from '@connectrpc/connect'
+import {
+  type ListedSwarmSchema,
+  ListSwarmsRequest_Order as ListOrder,
+  type ListSwarmsRequest,
+  type ListSwarmsResponseSchema,
+} from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { publicationMessage } from '../http/message.ts'
+import { publicationOf } from '../../swarm/publications.ts'
+import type { SwarmRow } from '../../swarm/row.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import { BadToken, type Pages } from './pages.ts'
+
+const ORDERS = {
+  [ListOrder.ORDER_UNSPECIFIED]: 'size',
+  [ListOrder.ORDER_SEEDERS]: 'seeders',
+  [ListOrder.ORDER_LEECHERS]: 'leechers',
+  [ListOrder.ORDER_NAME]: 'name',
+  [ListOrder.ORDER_AGE]: 'age',
+} as const
+/** Default page size. */
+const DEFAULT_PAGE_SIZE = 100
+
+/** Returns the requested page. Throws `ConnectError` for an invalid page token. */
+export function listSwarms(
+  store: Store,
+  pages: Pages,
+  { pageSize, pageToken, filter, order, reverse }: ListSwarmsRequest,
+): MessageInitShape<typeof ListSwarmsResponseSchema> {
+  const query = { order: ORDERS[order as keyof typeof ORDERS], reverse, filter }
+  try {
+    const { rows, next, total } = pages.page(query, pageSize || DEFAULT_PAGE_SIZE, pageToken, (row) =>
+      listed(row, store.timeMs),
+    )
+    return { swarms: [...rows], nextPageToken: next, totalCount: total }
+  } catch (error) {
+    if (!(error instanceof BadToken)) throw error
+    const message = 'page_token: it was not given for this filter and order; begin with an empty one'
+    throw new ConnectError(message, Code.InvalidArgument)
+  }
+}
+
+/** Converts a row to a message. `nowMs` is the cluster time. */
+export const listed = (row: SwarmRow, nowMs: number): MessageInitShape<typeof ListedSwarmSchema> => ({
+  infoHash: new Uint8Array(row.hash.buffer.slice(0)),
+  ...{ seeders: row.seeders, leechers: row.leechers, completed: row.completed },
+  ...(row.published ? { publication: publicationMessage(publicationOf(row.publication), nowMs) } : {}),
+})

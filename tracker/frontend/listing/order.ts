@@ -1,0 +1,83 @@
+// Sorts the swarms that match a filter, and returns their torrent numbers. A number is stable for a torrent's
+// lifetime and identical on all replicas, so it serves as the tie-breaker. Rows are not retained; they are
+// reread when a page is served.
+
+import { C_TORRENT_TOP, RECORD } from '../../swarm/table/layout.ts'
+import { nameOf } from '../../swarm/publications.ts'
+import { SwarmRow } from '../../swarm/row.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import { Filter } from './filter.ts'
+
+export type Order = 'size' | 'seeders' | 'leechers' | 'name' | 'age'
+export type ListQuery = { readonly order: Order; readonly reverse: boolean; readonly filter: string }
+
+/** Sort keys that place unpublished swarms last. */
+const LAST = 0xffffffff
+const LAST_NAME = '\u{10ffff}'
+
+/** Returns a swarm's sort key. Smaller keys come first unless the order is reversed. */
+export function keyOf(row: SwarmRow, order: Order): number | string {
+  switch (order) {
+    case 'size':
+      return LAST - row.seeders - row.leechers
+    case 'seeders':
+      return LAST - row.seeders
+    case 'leechers':
+      return LAST - row.leechers
+    case 'age':
+      return row.published ? LAST - 1 - (row.publication[1]! >>> 0) : LAST
+    case 'name':
+      return row.published ? nameOf(row.publication).toLowerCase() : LAST_NAME
+  }
+}
+
+/** Sorted torrent numbers, and how many of them were already shown on earlier pages. */
+export type Ordered = { readonly numbers: Uint32Array; readonly at: number }
+type Shown = (key: number | string, number: number) => boolean
+
+export function ordered(store: Store, query: ListQuery, shown: Shown = () => false): Ordered {
+  const result = query.order === 'name' ? byName(store, query, shown) : byNumber(store, query, shown)
+  if (query.reverse) result.numbers.reverse()
+  return result
+}
+
+/** Calls `take` for each torrent that matches the filter. `row` is reused between calls. */
+function each(store: Store, { filter }: ListQuery, take: (row: SwarmRow, number: number) => void): void {
+  const row = new SwarmRow(store)
+  const matcher = new Filter(filter)
+  const top = store.control[C_TORRENT_TOP]!
+  for (let number = 0; number < top; number++)
+    if (row.read(number * RECORD) && matcher.has(row)) take(row, number)
+}
+
+/** Packs each key and number into 64 bits, so that a typed array can sort them without a comparator. */
+function byNumber(store: Store, query: ListQuery, shown: Shown): Ordered {
+  let words = new Uint32Array(2 * 1024)
+  let count = 0
+  each(store, query, (row, number) => {
+    if (2 * count === words.length) {
+      const more = new Uint32Array(4 * count)
+      more.set(words)
+      words = more
+    }
+    words[2 * count] = number
+    words[2 * count + 1] = keyOf(row, query.order) as number
+    count++
+  })
+  new BigUint64Array(words.buffer, 0, count).sort()
+  const numbers = new Uint32Array(count)
+  let at = 0
+  for (let i = 0; i < count; i++) {
+    numbers[i] = words[2 * i]!
+    if (shown(words[2 * i + 1]!, numbers[i]!)) at++
+  }
+  return { numbers, at }
+}
+
+function byName(store: Store, query: ListQuery, shown: Shown): Ordered {
+  const all: { readonly name: string; readonly number: number }[] = []
+  each(store, query, (row, number) => all.push({ name: keyOf(row, 'name') as string, number }))
+  all.sort((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : a.number - b.number))
+  const at = all.filter(({ name, number }) => shown(name, number)).length
+  return { numbers: Uint32Array.from(all, ({ number }) => number), at }
+}

@@ -1,0 +1,145 @@
+// The main thread's handle to the listing thread. It starts the thread on the first call, forwards calls, and
+// pulls stream chunks on demand. The thread is read-only, so its failure does not stop the replica; the next
+// call starts a new one.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { Worker } from 'node:worker_threads'
+import { type CallRequest, type CallResponse, errorCallResponse } from '../http/service.ts'
+import { addressKeyOf } from '../http/turns.ts'
+import type { StoreBuffers } from '../../swarm/table/layout.ts'
+import { monotonicMs } from '../../threads/state.ts'
+import type { ListingCommand, ListingData, ListingEvent } from './messages.ts'
+
+/** Maximum number of concurrent calls, including streams. Further calls get Unavailable. */
+const MAX_CALLS = 128
+/** Time allowed for streams to end gracefully. */
+const FINISH_MS = 1000
+/** Heap limits in MiB. Sorting a million names takes about 200 MiB. */
+const HEAP = { maxYoungGenerationSizeMb: 16, maxOldGenerationSizeMb: 1024 }
+
+export type Listing = {
+  /** Handles a ListSwarms or WatchSwarms call. Never rejects. */
+  call(request: CallRequest): Promise<CallResponse>
+  /** Ends all streams gracefully, so that their clients reconnect to another replica. */
+  finish(): Promise<void>
+  stop(): Promise<void>
+}
+
+/** Creates the handle. `onEnd` is called with the error if the thread crashes. */
+export function startListing(store: StoreBuffers, onEnd: (error: unknown) => void): Listing {
+  return new Lister(store, onEnd)
+}
+
+type Running = { readonly worker: Worker; readonly ended: Promise<void> }
+type EventCallback = (event: ListingEvent | null) => void
+type Piece = Extract<ListingEvent, { kind: 'piece' }>
+
+class Lister implements Listing {
+  private readonly store: StoreBuffers
+  private readonly onEnd: (error: unknown) => void
+  /**
+   * Callbacks that wait for the thread's next event, by call ID. They get null if the thread exits or the
+   * client disconnects.
+   */
+  private readonly pending = new Map<number, EventCallback>()
+  private running: Running | null = null
+  private stopped = false
+  private count = 0
+
+  constructor(store: StoreBuffers, onEnd: (error: unknown) => void) {
+    this.store = store
+    this.onEnd = onEnd
+  }
+
+  async call({ signal, asker, ...request }: CallRequest): Promise<CallResponse> {
+    if (this.stopped) return errorCallResponse(503, 'unavailable', 'tracker is stopping')
+    if (this.pending.size >= MAX_CALLS)
+      return errorCallResponse(503, 'unavailable', 'too many lists are asked for at once')
+    this.running ??= this.spawn()
+    const { worker } = this.running
+    const id = ++this.count
+    const gone = (): void => {
+      worker.postMessage({ kind: 'gone', id } satisfies ListingCommand)
+      this.pending.get(id)?.(null)
+    }
+    const end = (): void => {
+      signal.removeEventListener('abort', gone)
+      this.pending.delete(id)
+    }
+    signal.addEventListener('abort', gone)
+    const client = asker === null ? '' : addressKeyOf(asker)
+    const event = await this.send(worker, { kind: 'call', id, client, ...request })
+    if (event?.kind !== 'answer') {
+      end()
+      return errorCallResponse(503, 'unavailable', 'the list could not be made; try again')
+    }
+    const trailer = event.trailer === null ? null : headersOf(event.trailer)
+    const response = { status: event.status, header: headersOf(event.header), trailer }
+    if (event.body === null) return { ...response, body: this.pieces(worker, id, trailer, end) }
+    end()
+    return { ...response, body: event.body }
+  }
+
+  /** Sends a command and resolves with the thread's next event for that call. */
+  private send(
+    worker: Worker,
+    command: Extract<ListingCommand, { id: number }>,
+  ): Promise<ListingEvent | null> {
+    return new Promise((resolve) => {
+      this.pending.set(command.id, resolve)
+      worker.postMessage(command)
+    })
+  }
+
+  /** Yields a stream's chunks. If the thread exits, it ends early and the client sees a truncated stream. */
+  private async *pieces(
+    worker: Worker,
+    id: number,
+    trailer: Headers | null,
+    end: () => void,
+  ): AsyncGenerator<Uint8Array<ArrayBuffer>> {
+    try {
+      for (;;) {
+        const piece = (await this.send(worker, { kind: 'next', id })) as Piece | null
+        for (const [name, value] of piece?.trailer ?? []) trailer?.set(name, value)
+        if (piece === null || piece.bytes === null) return
+        yield piece.bytes
+      }
+    } finally {
+      worker.postMessage({ kind: 'gone', id } satisfies ListingCommand)
+      end()
+    }
+  }
+
+  private spawn(): Running {
+    const workerData: ListingData = { store: this.store }
+    const options = { workerData, name: 'listing', resourceLimits: HEAP }
+    const worker = new Worker(new URL('./thread.ts', import.meta.url), options)
+    worker.on('message', (event: ListingEvent) => this.pending.get(event.id)?.(event))
+    const ended = new Promise<void>((resolve) => {
+      worker.on('error', this.onEnd)
+      worker.on('exit', () => {
+        this.running = null
+        for (const take of [...this.pending.values()]) take(null)
+        resolve()
+      })
+    })
+    return { worker, ended }
+  }
+
+  async finish(): Promise<void> {
+    this.stopped = true
+    this.running?.worker.postMessage({ kind: 'finish' } satisfies ListingCommand)
+    for (const until = monotonicMs() + FINISH_MS; this.pending.size > 0 && monotonicMs() < until; )
+      await sleep(FINISH_MS / 100)
+  }
+
+  async stop(): Promise<void> {
+    this.stopped = true
+    this.running?.worker.postMessage({ kind: 'stop' } satisfies ListingCommand)
+    await this.running?.ended
+  }
+}
+
+const headersOf = (fields: readonly (readonly [string, string])[]): Headers =>
+  new Headers(fields.map(([name, value]) => [name, value]))

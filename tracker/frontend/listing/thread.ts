@@ -1,0 +1,83 @@
+// The worker thread that serves ListSwarms and WatchSwarms, so that announces never wait for a listing. It
+// reads the shared swarm table concurrently with the writer and handles whole calls, including serialization.
+// A stream's next chunk is produced only after the previous one was consumed.
+
+import { randomBytes } from 'node:crypto'
+import { parentPort, workerData } from 'node:worker_threads'
+import { createContextKey, createContextValues } from '@connectrpc/connect'
+import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { Service } from '../http/service.ts'
+import { Store } from '../../swarm/table/store.ts'
+import { listSwarms } from './list.ts'
+import type { ListingCommand, ListingData, ListingEvent } from './messages.ts'
+import { Pages } from './pages.ts'
+import { Watchers } from './watchers.ts'
+
+type Stream = AsyncIterator<Uint8Array<ArrayBuffer>>
+/** State of a call in progress. */
+type Call = { readonly gone: AbortController; stream: Stream | null; trailer: Headers | null }
+
+const CLIENT = createContextKey('')
+const store = new Store((workerData as ListingData).store)
+const pages = new Pages(store, randomBytes(6).toString('hex'))
+const watchers = new Watchers(store)
+const calls = new Map<number, Call>()
+const service = new Service((router) => {
+  router.rpc(Tracker.method.listSwarms, (request) => listSwarms(store, pages, request))
+  router.rpc(Tracker.method.watchSwarms, (request, { signal, values }) =>
+    watchers.watch(request, values.get(CLIENT), signal),
+  )
+})
+
+async function handleCall({
+  id,
+  client,
+  ...request
+}: Extract<ListingCommand, { kind: 'call' }>): Promise<void> {
+  const call: Call = { gone: new AbortController(), stream: null, trailer: null }
+  calls.set(id, call)
+  const context = createContextValues().set(CLIENT, client)
+  const callRequest = { ...request, asker: null, signal: call.gone.signal }
+  const { status, header, body, trailer } = await service.answer(callRequest, context)
+  const whole = body instanceof Uint8Array ? body : null
+  if (whole !== null) calls.delete(id)
+  else if (!calls.has(id)) return
+  else {
+    call.stream = (body as AsyncIterable<Uint8Array<ArrayBuffer>>)[Symbol.asyncIterator]()
+    call.trailer = trailer
+  }
+  post({ kind: 'answer', id, status, header: [...header], body: whole, trailer: fieldsOf(trailer) })
+}
+
+async function next(id: number): Promise<void> {
+  const call = calls.get(id)
+  if (call === undefined || call.stream === null) return
+  const { value, done } = await call.stream.next()
+  if (done === true) calls.delete(id)
+  const trailer = done === true ? fieldsOf(call.trailer) : null
+  post({ kind: 'piece', id, bytes: done === true ? null : value, trailer })
+}
+
+function cancel(id: number): void {
+  const call = calls.get(id)
+  calls.delete(id)
+  call?.gone.abort()
+  void call?.stream?.return?.()
+}
+
+const fieldsOf = (headers: Headers | null) => (headers === null ? null : [...headers])
+
+function post(event: ListingEvent): void {
+  parentPort!.postMessage(event)
+}
+
+parentPort!.on('message', (command: ListingCommand) => {
+  if (command.kind === 'call') void handleCall(command)
+  else if (command.kind === 'next') void next(command.id)
+  else if (command.kind === 'gone') cancel(command.id)
+  else if (command.kind === 'finish') watchers.finish()
+  else {
+    for (const id of calls.keys()) cancel(id)
+    parentPort!.close()
+  }
+})

@@ -1,0 +1,124 @@
+// Test fixture: a swarm table and a reference model of its contents. Joins, leaves and publications are
+// applied as real log entries.
+
+import fc from 'fast-check'
+import { Apply } from '../../swarm/apply.ts'
+import { LEAVE, PUT, SEEDER } from '../../swarm/table/change.ts'
+import { BatchWriter, batchEntry, bootstrapEntry } from '../../swarm/entry.ts'
+import { allocate, limitsFor } from '../../swarm/table/layout.ts'
+import { publicationOf, publicationRecord } from '../../swarm/publications.ts'
+import type { SwarmRow } from '../../swarm/row.ts'
+import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
+import { Store } from '../../swarm/table/store.ts'
+import { webRecord } from '../../swarm/web-announce.ts'
+
+const LIMITS = limitsFor(1 << 20, false)
+export type Swarm = { seeders: Set<number>; leechers: Set<number>; name: string | null; seconds: number }
+
+/** A swarm table and its expected contents. */
+export class World {
+  readonly store = new Store(allocate(LIMITS, true))
+  readonly swarms = new Map<number, Swarm>()
+  private readonly apply = new Apply(this.store, { part: () => {}, batch: () => {} })
+  private readonly writer = new BatchWriter(4096)
+  private batches = 0
+  private timeMs = 1000
+
+  constructor() {
+    const settings = DEFAULT_SETTINGS
+    const bootstrap = {
+      clusterId: '1'.repeat(32),
+      hashSeed: 1,
+      idKey: [1, 2] as const,
+      limits: LIMITS,
+      settings,
+    }
+    this.apply.apply(bootstrapEntry({ ...bootstrap, level: 3 }))
+  }
+
+  private batch(fill: (writer: BatchWriter) => void): void {
+    const { writer } = this
+    writer.begin(7, 1, ++this.batches)
+    fill(writer)
+    this.timeMs += 1000
+    this.apply.apply(batchEntry(this.timeMs, [writer.bytes()]))
+  }
+
+  private swarm(n: number): Swarm {
+    const swarm = this.swarms.get(n) ?? { seeders: new Set(), leechers: new Set(), name: null, seconds: 0 }
+    this.swarms.set(n, swarm)
+    return swarm
+  }
+
+  peer(n: number, port: number, kind: 'seeder' | 'leecher' | 'gone'): void {
+    const words = new Int32Array(24)
+    words[0] = (kind === 'gone' ? LEAVE : kind === 'seeder' ? PUT | SEEDER : PUT) | ((port + 1) << 16)
+    words[1] = 0x0a000001
+    words.set(new Int32Array(hashOf(n).buffer), 5)
+    this.batch((writer) => writer.addChanges(0, { words, at: () => 0 }, 1, 1))
+    if (kind === 'gone' && !this.swarms.has(n)) return
+    const swarm = this.swarm(n)
+    const completes = kind === 'seeder' && swarm.leechers.has(port)
+    if (completes) this.completed.add(n)
+    swarm.seeders.delete(port)
+    swarm.leechers.delete(port)
+    if (kind !== 'gone') swarm[`${kind}s`].add(port)
+    else if (swarm.seeders.size + swarm.leechers.size === 0 && swarm.name === null && !this.completed.has(n))
+      this.swarms.delete(n)
+  }
+  private readonly completed = new Set<number>()
+
+  browser(n: number, peerId: Uint8Array): void {
+    const words = new Int32Array(24)
+    webRecord(words, PUT, SEEDER, peerId, hashOf(n))
+    this.batch((writer) => writer.addChanges(0, { words, at: () => 0 }, 1, 1))
+  }
+
+  publish(n: number, name: string): void {
+    const facts = { sizeBytes: 1n, pieceLengthBytes: 0, filesCount: 0, private: false, byToken: true }
+    const record = publicationRecord(hashOf(n), { name, ...facts })
+    this.batch((writer) => writer.addPublications(0, [record], 1))
+    Object.assign(this.swarm(n), { name, seconds: Math.floor(this.timeMs / 1000) })
+  }
+}
+
+/**
+ * Returns the info hash of test torrent `n`. First bytes repeat, so that a prefix can match several torrents.
+ */
+export const hashOf = (n: number): Uint8Array<ArrayBuffer> =>
+  Uint8Array.from({ length: 20 }, (_, i) => (i === 0 ? n % 3 : i === 19 ? n >>> 8 : n))
+export const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
+
+/** Formats a row for comparison. */
+export const rowText = (row: SwarmRow): string => {
+  const name = row.published ? publicationOf(row.publication).name : null
+  return `${Buffer.from(row.hash.buffer).toString('hex')} ${row.seeders} ${row.leechers} ${name}`
+}
+
+export const step = fc.oneof(
+  fc.record({
+    kind: fc.constantFrom('seeder' as const, 'leecher' as const, 'gone' as const),
+    n: fc.nat(30),
+    port: fc.nat(5),
+  }),
+  fc.record({
+    kind: fc.constant('publish' as const),
+    n: fc.nat(30),
+    name: fc.constantFrom(
+      'Ubuntu',
+      'ubuntu',
+      'Ärger',
+      'ärGER 00',
+      '0a',
+      'x'.repeat(255),
+      `${'x'.repeat(250)}a`,
+      '😀'.repeat(60),
+    ),
+  }),
+)
+export type Step = typeof step extends fc.Arbitrary<infer T> ? T : never
+export function walk(world: World, steps: readonly Step[]): void {
+  for (const each of steps)
+    if (each.kind === 'publish') world.publish(each.n, each.name)
+    else world.peer(each.n, each.port, each.kind)
+}

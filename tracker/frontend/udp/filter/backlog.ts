@@ -1,0 +1,78 @@
+// A FIFO ring that defers the datagrams of heavy senders, so that other clients are served first. The higher
+// a sender's request count ("level"), the less of the ring it may use. When the ring fills, the heaviest
+// senders are therefore dropped first, and only as far as necessary.
+//
+// An entry holds the arrival time, the datagram's length, its address, control and route slots (tracker/frontend/udp/socket/slots.ts),
+// and its payload.
+
+import { ADDRESS_WORDS, type Inbox } from '../socket/slots.ts'
+
+/**
+ * Ring size in words, a power of two. That is 4 MiB, or about 25,000 announces. Pages are committed only when
+ * they are first used.
+ */
+const WORDS = 1 << 20
+/**
+ * Each doubling of a sender's level denies it this many words. At a level of one million, it may use half of
+ * the ring.
+ */
+const OCTAVE_WORDS = WORDS / 40
+
+export class Backlog {
+  /** Allocated on first use. */
+  private words = new Int32Array(0)
+  private head = 0
+  private used = 0
+  /** Number of queued datagrams. */
+  count = 0
+
+  /**
+   * Queues datagram `i` from a sender with the given level, which is at least 1. Returns false if there is no
+   * space for that level.
+   */
+  push(inbox: Inbox, i: number, level: number, nowMs: number): boolean {
+    if (this.used > WORDS - (32 - Math.clz32(level)) * OCTAVE_WORDS) return false
+    const { lengths, controlWords, wayWords } = inbox
+    if (this.words.length === 0) this.words = new Int32Array(WORDS)
+    this.words[(this.head + this.used++) & (WORDS - 1)] = nowMs
+    this.put(lengths, i * 16 + 14, 1)
+    this.put(inbox.from, i * ADDRESS_WORDS, ADDRESS_WORDS)
+    this.put(inbox.control, i * controlWords, controlWords)
+    this.put(inbox.ways, i * wayWords, wayWords)
+    this.put(inbox.words, i * inbox.strideWords, (lengths[i * 16 + 14]! + 3) >> 2)
+    this.count++
+    return true
+  }
+
+  /**
+   * Moves the oldest datagram into slot `i` of the inbox that it came from. Returns its waiting time in
+   * milliseconds.
+   */
+  shift(inbox: Inbox, i: number, nowMs: number): number {
+    const waitedMs = (nowMs - this.words[this.head++]!) | 0
+    this.used--
+    const { lengths, controlWords, wayWords } = inbox
+    this.take(lengths, i * 16 + 14, 1)
+    this.take(inbox.from, i * ADDRESS_WORDS, ADDRESS_WORDS)
+    this.take(inbox.control, i * controlWords, controlWords)
+    this.take(inbox.ways, i * wayWords, wayWords)
+    this.take(inbox.words, i * inbox.strideWords, (lengths[i * 16 + 14]! + 3) >> 2)
+    // Restart at the front, which is likely to be in the cache.
+    if (--this.count === 0) this.head = 0
+    return waitedMs
+  }
+
+  private put(source: Int32Array, at: number, n: number): void {
+    const { words } = this
+    const tail = this.head + this.used
+    for (let j = 0; j < n; j++) words[(tail + j) & (WORDS - 1)] = source[at + j]!
+    this.used += n
+  }
+
+  private take(target: Int32Array, at: number, n: number): void {
+    const { words, head } = this
+    for (let j = 0; j < n; j++) target[at + j] = words[(head + j) & (WORDS - 1)]!
+    this.head = (head + n) & (WORDS - 1)
+    this.used -= n
+  }
+}

@@ -1,0 +1,182 @@
+// Filters and prioritizes datagrams by their sender. Datagrams from denied networks are dropped. When
+// datagrams queue up, those of heavy senders are deferred to a backlog until the others have been served.
+// Reading a datagram costs a fifth of responding to it, so this keeps the shared kernel queue short. While no
+// network is denied and nothing queues, datagrams are only sampled.
+
+import { type Budget, budgetOf } from '../../../ratelimit/rate-limiter.ts'
+import { Senders } from '../../../ratelimit/senders.ts'
+import { DENIED, RATE_LIMITED, SERVED, Talkers } from '../../../ratelimit/top-talkers.ts'
+import { DeniedNetworks } from '../../../swarm/table/networks.ts'
+import type { Store } from '../../../swarm/table/store.ts'
+import type { Backlog } from './backlog.ts'
+import { type Counts, DENIED_NETWORK, OVER_BUDGET, SERVED_LAST } from '../socket/counters.ts'
+import { ADDRESS_WORDS, type Inbox } from '../socket/slots.ts'
+import { ANNOUNCE, isEndAnnounce } from '../protocol/constants.ts'
+
+/**
+ * A batch of at least QUEUED datagrams indicates queueing. Senders are then tracked for WATCH_MS
+ * milliseconds.
+ */
+const QUEUED = 16
+const WATCH_MS = 20_000
+/** Interval at which a sender's count ("level") is halved, in milliseconds. */
+const EPOCH_MS = 500
+/** Senders up to this level are served at once. A datagram costs 1, plus 1 per 256 bytes. */
+const MAX_LIGHT_LEVEL = 3
+/**
+ * Cost of heavy senders' datagrams served per iteration: SHARE if the socket is drained, PRESSED_SHARE if
+ * more are queued in it.
+ */
+const SHARE = 32
+const PRESSED_SHARE = 4
+/**
+ * Maximum time in the backlog, in milliseconds. Within it, a level above MAX_LIGHT_LEVEL has not decayed to
+ * 0.
+ */
+const MAX_WAIT_MS = 2 * EPOCH_MS
+/** Lengths that mark a slot as dropped or deferred. The packet handler skips such slots. */
+const DROPPED = -1
+const DEFERRED = -2
+/** Word 2 of an IPv4-mapped IPv6 address. */
+const MAPPED = -65536
+
+const costOf = (bytes: number): number => 1 + (bytes >> 8)
+
+export type GuardOptions = {
+  /** Changes per second above which the busiest senders are rate-limited. 0 disables rate limiting. */
+  readonly changesPerSecond: number
+  readonly seed: number
+  readonly talkers: SharedArrayBuffer
+}
+
+export class Guard {
+  /** The rate limiter for changes. Null disables both rate limiting and deferral. */
+  readonly changes: Budget | null
+  private readonly talkers: Talkers
+  private readonly senders: Senders
+  private readonly denied: DeniedNetworks
+  private readonly counts: Counts
+  private queuedMs = Number.NEGATIVE_INFINITY
+  private a0 = 0
+  private a1 = 0
+  private sampleIndex = 0
+
+  constructor(counts: Counts, store: Store, { changesPerSecond, seed, talkers }: GuardOptions) {
+    this.counts = counts
+    this.denied = new DeniedNetworks(store)
+    this.changes = budgetOf(changesPerSecond, seed | 1)
+    this.senders = new Senders(~seed | 1, EPOCH_MS)
+    this.talkers = new Talkers(talkers)
+  }
+
+  /** Reloads the denied networks and ages the top-talker counts. Call periodically. */
+  refresh(nowMs: number): void {
+    this.talkers.look(nowMs)
+    this.denied.refresh()
+  }
+
+  /**
+   * Rearranges the inbox after `n` datagrams were received: drops or defers some, and fills free slots from
+   * the backlog. `more` is true if further datagrams are queued in the socket. Returns the number of slots to
+   * process.
+   */
+  sort(inbox: Inbox, n: number, more: boolean, backlog: Backlog, nowMs: number): number {
+    if (this.denied.any) this.deny(inbox, n)
+    if (n >= QUEUED && this.changes !== null) this.queuedMs = nowMs
+    let share = more ? PRESSED_SHARE : SHARE
+    if (nowMs - this.queuedMs < WATCH_MS) {
+      this.senders.at(nowMs)
+      share = this.deferHeavySenders(inbox, n, backlog, share, nowMs)
+    }
+    if (n > 0) this.sample(inbox, n)
+    const { lengths, slots } = inbox
+    let i = 0
+    for (; share > 0 && backlog.count > 0 && i < slots; i++) {
+      if (i < n && lengths[i * 16 + 14]! >= 0) continue
+      if (backlog.shift(inbox, i, nowMs) <= MAX_WAIT_MS) share -= costOf(lengths[i * 16 + 14]!)
+      else {
+        lengths[i * 16 + 14] = DROPPED
+        this.counts[OVER_BUDGET]!++
+      }
+    }
+    return Math.max(i, n)
+  }
+
+  private deny(inbox: Inbox, n: number): void {
+    for (let i = 0; i < n; i++) {
+      if (!this.deniedAt(inbox, i, this.readAddress(inbox, i))) continue
+      inbox.lengths[i * 16 + 14] = DROPPED
+      this.counts[DENIED_NETWORK]!++
+    }
+  }
+
+  /**
+   * Defers heavy senders' datagrams. Those within `share` stay in place if the backlog is empty. Returns the
+   * unused share.
+   */
+  private deferHeavySenders(inbox: Inbox, n: number, backlog: Backlog, share: number, nowMs: number): number {
+    const { lengths } = inbox
+    let left = share
+    for (let i = 0; i < n; i++) {
+      if (lengths[i * 16 + 14]! < 0) continue
+      const cost = costOf(lengths[i * 16 + 14]!)
+      const v6 = this.readAddress(inbox, i)
+      const level = this.senders.charge(this.a0, this.a1, v6, cost)
+      // Keep the order: this sender may have a deferred announce that would undo this one, even if its level
+      // has since decayed.
+      const overtakes = level > cost && backlog.count > 0 && isEndAnnounce(inbox, i)
+      if (level <= MAX_LIGHT_LEVEL && !overtakes) continue
+      if (left > 0 && backlog.count === 0) {
+        left -= cost
+        continue
+      }
+      const kept = backlog.push(inbox, i, level, nowMs)
+      lengths[i * 16 + 14] = kept ? DEFERRED : DROPPED
+      this.counts[kept ? SERVED_LAST : OVER_BUDGET]!++
+    }
+    return left
+  }
+
+  /** Samples one datagram of the batch for the top-talker statistics. */
+  private sample(inbox: Inbox, n: number): void {
+    const weight = this.talkers.weight(n)
+    if (weight === 0) return
+    const i = this.sampleIndex++ % n
+    const v6 = this.readAddress(inbox, i)
+    const { a0, a1 } = this
+    const dropped = inbox.lengths[i * 16 + 14] === DROPPED
+    const action =
+      dropped && this.deniedAt(inbox, i, v6)
+        ? DENIED
+        : dropped || this.changes?.holds(a0, a1, v6) === true
+          ? RATE_LIMITED
+          : SERVED
+    this.talkers.network(a0, a1, v6, weight, action)
+    const w = i * inbox.strideWords
+    if (!dropped && inbox.words[w + 2] === ANNOUNCE) this.talkers.torrent(inbox.words, w + 4, weight)
+  }
+
+  /**
+   * Loads the start of the sender's address into `a0` and `a1` (only `a0` for IPv4). Returns true for IPv6.
+   */
+  private readAddress({ family, from }: Inbox, i: number): boolean {
+    const f = i * ADDRESS_WORDS
+    this.a1 = 0
+    if (family === 4) this.a0 = from[f + 1]!
+    // ::ffff:0:0/96 is an IPv4 client on a dual-stack socket.
+    else if ((from[f + 2]! | from[f + 3]!) === 0 && from[f + 4] === MAPPED) this.a0 = from[f + 5]!
+    else {
+      this.a0 = from[f + 2]!
+      this.a1 = from[f + 3]!
+      return true
+    }
+    return false
+  }
+
+  private deniedAt({ from }: Inbox, i: number, v6: boolean): boolean {
+    const f = i * ADDRESS_WORDS
+    return v6
+      ? this.denied.denies6(this.a0, this.a1, from[f + 4]!, from[f + 5]!)
+      : this.denied.denies4(this.a0)
+  }
+}

@@ -1,0 +1,44 @@
+// BEP 15 constants as the words that a packet's bytes form in memory. On a little-endian machine, action 1 is
+// 0x01000000.
+
+import { ANNOUNCE_BYTES, CONNECT_BYTES } from '@skep/wire/tracker/udp-tracker.ts'
+import type { Inbox } from '../socket/slots.ts'
+
+export const CONNECT = 0
+export const ANNOUNCE = 0x01000000
+export const SCRAPE = 0x02000000
+export const ERROR = 0x03000000
+export const EVENT_COMPLETED = 0x01000000
+export const EVENT_STARTED = 0x02000000
+export const EVENT_STOPPED = 0x03000000
+/** BEP 15's protocol_id, 0x41727101980. */
+export const MAGIC_LO = 0x17040000
+export const MAGIC_HI = 0x80191027 | 0
+
+/** True if datagram `i` has the length, action and protocol_id of a connect request. */
+export function looksLikeConnect(inbox: Inbox, i: number): boolean {
+  const w = i * inbox.strideWords
+  const { words } = inbox
+  return (
+    inbox.lengths[i * 16 + 14]! >= CONNECT_BYTES &&
+    words[w + 2] === CONNECT &&
+    words[w] === MAGIC_LO &&
+    words[w + 1] === MAGIC_HI
+  )
+}
+
+/** True if datagram `i` is an announce with an event. */
+export const isEventAnnounce = (inbox: Inbox, i: number): boolean =>
+  inbox.lengths[i * 16 + 14]! >= ANNOUNCE_BYTES &&
+  inbox.words[i * inbox.strideWords + 2] === ANNOUNCE &&
+  inbox.words[i * inbox.strideWords + 20] !== 0
+
+/**
+ * True if datagram `i` is an announce with an event other than `started`, such as `completed` or `stopped`.
+ */
+export const isEndAnnounce = (inbox: Inbox, i: number): boolean =>
+  isEventAnnounce(inbox, i) && inbox.words[i * inbox.strideWords + 20] !== EVENT_STARTED
+
+/** Swaps the bytes of a 32-bit number, converting between host and network order. */
+export const swap = (x: number): number =>
+  ((x & 0xff) << 24) | ((x & 0xff00) << 8) | ((x >>> 8) & 0xff00) | (x >>> 24)

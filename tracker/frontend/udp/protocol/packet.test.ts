@@ -1,0 +1,308 @@
+// Tests the packet handler without a socket: quirks of real clients, limits and random input.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Random } from '@skep/testing/sim/random.ts'
+import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
+import {
+  type AnnounceRequest,
+  decodeUdpResponse,
+  encodeRequest,
+  type UdpResponse,
+} from '@skep/wire/tracker/udp-tracker.ts'
+import { Budget } from '../../../ratelimit/rate-limiter.ts'
+import { DENY } from '../../../swarm/table/access.ts'
+import { accessEntry } from '../../../swarm/entry.ts'
+import type { Settings } from '../../../swarm/table/settings.ts'
+import { APPLIED, REFUSED, UNKNOWN } from '../../../threads/outcome.ts'
+import { producerBuffers } from '../../../threads/producer.ts'
+import { hash20 } from '../client.case.ts'
+import { UDP_COUNTERS, type UdpCounter } from '../socket/counters.ts'
+import { fuzzBench, fuzzDatagram, type PacketBench, packetBench } from '../fuzz.ts'
+import { LocalReplica } from '../local-replica.case.ts'
+
+const raw = (text: string): Uint8Array => (text.includes(':') ? parseIPv6(text) : parseIPv4(text))!
+
+/** Creates a tracker whose changes are applied when `commit` is called, with helpers that act as clients. */
+function tracker(
+  settings: Partial<Settings> = {},
+  options: { answerBytes?: number; parked?: number; details?: boolean; budget?: Budget } = {},
+) {
+  const replica = new LocalReplica(16 << 20, settings, options.details)
+  const producer = producerBuffers(options.parked ?? 256, 256)
+  replica.serve(producer)
+  const bench = packetBench(replica.buffers, { producer, parkForMs: 3500, ...options })
+  const connect = (from: string): Uint8Array => {
+    const response = bench.handle(encodeRequest({ kind: 'connect', transactionId: 1 }), raw(from), 1)
+    return response!.slice(8, 16)
+  }
+  const bytes = (from: string, fields: Partial<AnnounceRequest>): Uint8Array =>
+    encodeRequest({
+      kind: 'announce',
+      connectionId: new DataView(connect(from).buffer).getBigUint64(0),
+      transactionId: 7,
+      infoHash: hash20(1),
+      peerId: hash20(99),
+      downloaded: 0n,
+      left: 1n,
+      uploaded: 0n,
+      event: 2,
+      ip: 0,
+      key: 0,
+      numWant: -1,
+      port: 6881,
+      urlData: new Uint8Array(0),
+      ...fields,
+    })
+  const family = (from: string) => (from.includes(':') && !from.includes('.') ? 6 : 4)
+  const decode = (from: string, response: Uint8Array | null): UdpResponse | null =>
+    response === null ? null : (decodeUdpResponse(response, family(from)) as UdpResponse)
+  const commit = () => {
+    bench.ring.publish()
+    bench.touches.publish()
+    replica.step()
+  }
+  const ask = (from: string, fields: Partial<AnnounceRequest> = {}): UdpResponse | null => {
+    const now = decode(from, bench.handle(bytes(from, fields), raw(from), 1))
+    if (now !== null) return now
+    commit()
+    return decode(from, bench.resolve(APPLIED))
+  }
+  const peers = (from: string, fields: Partial<AnnounceRequest> = {}): string[] => {
+    const response = ask(from, fields)
+    assert.equal(response?.kind, 'announce')
+    return response!.kind === 'announce' ? response!.peers.map((p) => `${p.address}:${p.port}`).sort() : []
+  }
+  return { replica, bench, bytes, ask, peers, decode, commit }
+}
+
+const count = (bench: PacketBench, name: UdpCounter): number => bench.counts[UDP_COUNTERS.indexOf(name)]!
+const errorMessageOf = (response: UdpResponse | null): string =>
+  response?.kind === 'error' ? response.message : `no error: ${response?.kind}`
+
+test('treats an IPv4-mapped client as the same IPv4 peer and sends it 6-byte peers', () => {
+  const { peers } = tracker()
+  peers('5.6.7.8', { port: 1 })
+  assert.deepEqual(peers('::ffff:5.6.7.9', { port: 2 }), ['5.6.7.8:1'])
+  assert.deepEqual(
+    peers('::ffff:5.6.7.8', { port: 1 }),
+    ['5.6.7.9:2'],
+    'known, and left out of its own answer',
+  )
+  assert.deepEqual(peers('5.6.7.9', { port: 2 }), ['5.6.7.8:1'])
+})
+
+test('ignores the `ip` field', () => {
+  const { peers } = tracker()
+  peers('5.6.7.8', { ip: 0x01010101, port: 1 })
+  assert.deepEqual(peers('5.6.7.9', { port: 2 }), ['5.6.7.8:1'])
+})
+
+test('returns peers to a client with port 0 but does not store it', () => {
+  const { peers, ask, bench } = tracker()
+  peers('5.6.7.8', { port: 1 })
+  assert.deepEqual(peers('5.6.7.9', { port: 0 }), ['5.6.7.8:1'])
+  assert.deepEqual(peers('5.6.7.9', { port: 0, infoHash: hash20(2) }), [])
+  assert.equal(ask('5.6.7.9', { port: 0, event: 3 })?.kind, 'announce')
+  assert.deepEqual(peers('5.6.7.8', { port: 1, event: 0 }), [])
+  assert.equal(count(bench, 'pending'), 1)
+})
+
+test('treats unknown events and `paused` as regular announces', () => {
+  const { peers, bench } = tracker()
+  peers('5.6.7.8', { event: 4, port: 1 })
+  peers('5.6.7.9', { event: 0xdeadbeef, port: 2 })
+  assert.deepEqual(peers('5.6.7.10', { port: 3 }), ['5.6.7.8:1', '5.6.7.9:2'])
+  assert.equal(count(bench, 'errors'), 0)
+})
+
+test('responds to a refresh at once, without a change and with one refresh word per time bucket', () => {
+  const { peers, bench, replica, commit } = tracker()
+  peers('5.6.7.8')
+  replica.advance(1000)
+  assert.equal(count(bench, 'pending'), 1)
+  for (let bucket = 0; bucket < 3; bucket++) {
+    for (let step = 0; step < 16; step++) replica.advance(1000)
+    peers('5.6.7.8', { event: 0 })
+    commit()
+    peers('5.6.7.8', { event: 0 })
+    commit()
+  }
+  assert.equal(count(bench, 'pending'), 1)
+  assert.equal(count(bench, 'refreshes'), 3)
+})
+
+test('commits every announce with an event, because the local table may be behind', () => {
+  const { ask, bench, replica } = tracker()
+  const stopped = ask('5.6.7.8', { event: 3 })
+  assert.ok(stopped?.kind === 'announce' && stopped.leechers === 0)
+  assert.equal(count(bench, 'pending'), 1)
+  ask('5.6.7.8', { event: 2 })
+  ask('5.6.7.8', { event: 2 })
+  ask('5.6.7.8', { event: 1, left: 0n })
+  const again = ask('5.6.7.8', { event: 1, left: 0n })
+  assert.ok(again?.kind === 'announce' && again.seeders === 1)
+  assert.equal(count(bench, 'pending'), 5)
+  assert.equal(replica.store.counter('joins'), 1)
+  assert.equal(replica.store.counter('completions'), 1)
+})
+
+test('a client that sends a new key with every announce, like aria2, refreshes without a change', () => {
+  const { ask, peers, bench, replica, commit } = tracker()
+  for (let key = 1; key <= 50; key++) {
+    const response = ask('5.6.7.8', { key, event: key === 1 ? 2 : 0 })
+    assert.ok(response?.kind === 'announce' && response.leechers === 1, 'counted once')
+    commit()
+    for (let step = 0; step < 16; step++) replica.advance(1000)
+  }
+  assert.equal(count(bench, 'pending'), 1)
+  assert.equal(count(bench, 'refreshes'), 49)
+  assert.deepEqual(peers('5.6.7.9', { port: 2 }), ['5.6.7.8:6881'])
+})
+
+test('rejects a pending announce whose torrent gets denied, but still removes a stopping peer', () => {
+  const { ask, bench, bytes, replica, decode, commit } = tracker()
+  ask('5.6.7.8')
+  assert.equal(bench.handle(bytes('5.6.7.9', { port: 2 }), raw('5.6.7.9'), 1), null)
+  replica.propose(accessEntry(DENY, 'add', 0, hash20(1)))
+  commit()
+  assert.match(errorMessageOf(decode('5.6.7.9', bench.resolve(APPLIED))), /not allowed/)
+  assert.match(errorMessageOf(ask('5.6.7.9', { port: 2 })), /not allowed/)
+  assert.equal(count(bench, 'pending'), 2)
+  assert.match(errorMessageOf(ask('5.6.7.8', { event: 3 })), /not allowed/)
+  assert.equal(count(bench, 'pending'), 3)
+  assert.equal(replica.store.counter('leaves'), 1)
+})
+
+test('numwant is the default if negative, and is capped by the response size in both families', () => {
+  const { peers } = tracker({ numwantMax: 1000, numwantDefault: 7 }, { answerBytes: 576 })
+  for (let i = 0; i < 120; i++) {
+    peers(`5.6.8.${i}`, { port: 1 })
+    peers(`2a00::${(i + 1).toString(16)}`, { port: 1 })
+  }
+  assert.equal(peers('5.6.8.0', { port: 1 }).length, 7)
+  assert.equal(peers('5.6.8.0', { port: 1, numWant: 0 }).length, 0)
+  assert.equal(peers('5.6.8.0', { port: 1, numWant: 3 }).length, 3)
+  assert.equal(peers('5.6.8.0', { port: 1, numWant: 2 ** 31 - 1 }).length, 92)
+  assert.equal(peers('2a00::1', { port: 1, numWant: 1000 }).length, 30)
+  assert.equal(peers('5.6.8.0', { port: 1, numWant: -(2 ** 31) }).length, 7)
+})
+
+test('rejects and counts bogon addresses, and private addresses where they are disabled', () => {
+  const off = tracker({ allowPrivate: 'off' })
+  assert.equal(
+    errorMessageOf(off.ask('192.168.1.2')),
+    '192.168.1.2 is private, and private peers are not taken here',
+  )
+  assert.equal(
+    errorMessageOf(off.ask('fd00::1')),
+    'fd00:0:0:0:0:0:0:1 is private, and private peers are not taken here',
+  )
+  assert.equal(off.ask('5.6.7.8')?.kind, 'announce')
+  const auto = tracker({ allowPrivate: 'auto' })
+  auto.peers('192.168.1.2')
+  assert.deepEqual(auto.peers('5.6.7.8'), [], 'a public asker learns nothing of private peers')
+  assert.deepEqual(auto.peers('192.168.1.3'), ['192.168.1.2:6881', '5.6.7.8:6881'])
+  for (const from of ['0.1.2.3', '224.0.0.1', '255.255.255.255', 'ff02::1'])
+    assert.match(errorMessageOf(auto.ask(from)), /cannot be the address of a peer/)
+  for (const [bench, refused] of [
+    [off.bench, 2],
+    [auto.bench, 4],
+  ] as const)
+    assert.deepEqual([count(bench, 'refusedAddress'), count(bench, 'malformed')], [refused, 0])
+})
+
+test('jitters the interval between 90 and 100 %', () => {
+  const { bench, ask } = tracker()
+  bench.begin(0, 1000)
+  const seen = new Set<number>()
+  for (let i = 0; i < 500; i++) {
+    const response = ask('5.6.7.8', { event: 0 })
+    assert.ok(
+      response?.kind === 'announce' && response.intervalSeconds > 900 && response.intervalSeconds <= 1000,
+    )
+    seen.add(response.intervalSeconds)
+  }
+  assert.ok(seen.size > 80, `${seen.size} different ones`)
+})
+
+test('gives rate-limited clients a short, jittered interval', () => {
+  const budget = Object.assign(new Budget(1, 1), { grants: () => false })
+  const { bench, bytes, decode } = tracker({}, { budget })
+  const seen = new Set<number>()
+  for (let port = 1; port <= 200; port++) {
+    const response = decode('5.6.7.8', bench.handle(bytes('5.6.7.8', { port }), raw('5.6.7.8'), 1))
+    assert.ok(
+      response?.kind === 'announce' && response.intervalSeconds > 270 && response.intervalSeconds <= 300,
+    )
+    seen.add(response.intervalSeconds)
+  }
+  assert.equal(count(bench, 'notStored'), 200)
+  assert.ok(seen.size > 20, `${seen.size} different ones`)
+})
+
+test('sends an error for a rejected change and nothing for an unknown or timed-out one, and frees each slot', () => {
+  const { bench, bytes, decode } = tracker({}, { parked: 4 })
+  const from = '5.6.7.8'
+  const sendChange = (port: number) => bench.handle(bytes(from, { port }), raw(from), 1)
+  for (let port = 1; port <= 5; port++) assert.equal(sendChange(port), null)
+  assert.equal(count(bench, 'pendingFull'), 2)
+  assert.match(errorMessageOf(decode(from, bench.resolve(REFUSED))), /try again/)
+  assert.equal(bench.resolve(UNKNOWN), null)
+  bench.begin(3501, 1800)
+  assert.equal(bench.resolve(APPLIED), null)
+  assert.equal(count(bench, 'pendingTimedOut'), 1)
+  assert.equal(bench.parked, 0)
+  for (let port = 1; port <= 3; port++) sendChange(port)
+  assert.equal(bench.parked, 3)
+  bench.begin(3501, 1800, true)
+  assert.match(
+    errorMessageOf(decode(from, bench.handle(bytes(from, { port: 9 }), raw(from), 1))),
+    /try again/,
+  )
+})
+
+test('responds to a scrape in order, with as many torrents as BEP 15 and the response size allow', () => {
+  const { bench, ask, decode, bytes } = tracker()
+  ask('5.6.7.8', { infoHash: hash20(40), left: 0n })
+  const id = new DataView(bytes('5.6.7.8', {}).buffer).getBigUint64(0)
+  const infoHashes = Array.from({ length: 74 }, (_, i) => hash20(i))
+  const request = encodeRequest({ kind: 'scrape', connectionId: id, transactionId: 3, infoHashes })
+  const response = decode('5.6.7.8', bench.handle(request, raw('5.6.7.8'), 1))
+  assert.ok(response?.kind === 'scrape' && response.counts.length === 74)
+  for (const [i, counts] of response.counts.entries()) assert.equal(counts.seeders, i === 40 ? 1 : 0)
+  const ragged = decode('5.6.7.8', bench.handle(request.subarray(0, 16 + 20 + 19), raw('5.6.7.8'), 1))
+  assert.ok(ragged?.kind === 'scrape' && ragged.counts.length === 1)
+  const small = tracker({}, { answerBytes: 576 })
+  const cut = small.decode('5.6.7.8', small.bench.handle(request, raw('5.6.7.8'), 1))
+  assert.ok(cut?.kind === 'scrape' && cut.counts.length === 47, 'as many as fit')
+})
+
+test('copies peer details into the change record when the table stores them', () => {
+  const { ask, replica, bench } = tracker({}, { details: true })
+  ask('5.6.7.8', { peerId: hash20(5), key: 1, port: 77 })
+  const words = new Uint8Array(bench.ring.words.buffer, bench.ring.words.byteOffset)
+  assert.deepEqual([...words.subarray(44, 64)], [...hash20(5)])
+  assert.equal(replica.store.peerCount, 1)
+})
+
+test('random datagrams cause no exception, oversized response or leaked pending slot', () => {
+  const bench = fuzzBench()
+  const random = new Random(20260101)
+  const bytes = new Uint8Array(1600)
+  for (let n = 0; n < 60_000; n++) {
+    const lengths = [0, 1, 16, 17, 37, 99, 99, 99, 120, 1500]
+    const length = lengths[random.between(0, lengths.length - 1)]!
+    for (let i = 0; i < length && i < 130; i++) bytes[i] = random.between(0, 255)
+    // Use few info_hashes, so that peers share swarms.
+    if (length === 99) bytes.fill(bytes[17]! & 3, 17, 37)
+    fuzzDatagram(bench, bytes.subarray(0, length))
+  }
+  while (bench.bench.parked > 0) {
+    bench.replica.step()
+    bench.bench.resolve(APPLIED)
+  }
+  assert.ok(count(bench.bench, 'committed') > 1000)
+  assert.ok(count(bench.bench, 'connects') + count(bench.bench, 'badMagic') > 1000)
+  assert.ok(count(bench.bench, 'scrapes') > 1000)
+})

@@ -1,0 +1,75 @@
+// Reads passkeys and signatures from UDP announces. They are in the path and query of the tracker URL, which
+// clients append as BEP 41 options. It is used only if passkeys are enabled, and checking a passkey allocates
+// nothing. BEP 41 does not cover scrapes, so those cannot carry a passkey.
+
+import { ANNOUNCE_BYTES } from '@skep/wire/tracker/udp-tracker.ts'
+import type { Gate } from '../../auth/authenticator.ts'
+import { AUTH_FAILURE_MESSAGES, MISSING, MISSING_OVER_UDP } from '../../auth/rejections.ts'
+import { PresentedCredential } from '../../auth/presented-credential.ts'
+import { DETAILS, HAS_PASSKEY, WORD_PASSKEY } from '../../../swarm/table/change.ts'
+import { PASSKEYS_OFF } from '../../../swarm/credentials/credentials.ts'
+import type { Store } from '../../../swarm/table/store.ts'
+import { type Inbox, RECEIVE_BYTES } from '../socket/slots.ts'
+
+/** BEP 41 option types. */
+const END = 0
+const NOP = 1
+const URL_DATA = 2
+
+/** Encoded error messages, indexed by rejection code. */
+export const AUTH_ERRORS: readonly Uint8Array[] = AUTH_FAILURE_MESSAGES.map((text) =>
+  new TextEncoder().encode(text),
+)
+
+export class UdpPasskeys {
+  private readonly gate: Gate
+  private readonly credential = new PresentedCredential()
+  private readonly url = new Uint8Array(RECEIVE_BYTES)
+  private readonly store: Store
+
+  constructor(store: Store, gate: Gate) {
+    this.store = store
+    this.gate = gate
+  }
+
+  /** Authenticates the announce in slot `i`. Returns a result code from credentials/refusals.ts. */
+  judge(inbox: Inbox, i: number): number {
+    const { bytes, words, strideWords, lengths } = inbox
+    const from = i * strideWords * 4
+    const end = this.readUrl(bytes, from + ANNOUNCE_BYTES, from + lengths[i * 16 + 14]!)
+    this.credential.urlData(this.url, end, bytes, from, ANNOUNCE_BYTES)
+    const why = this.gate.judge(this.credential, words, i * strideWords + 4)
+    return why === MISSING && end === 0 ? MISSING_OVER_UDP : why
+  }
+
+  /**
+   * Copies peer_id, key and transfer totals from the announce at words[w..] to the change record at
+   * ring[at..], with the number of the last authenticated passkey. Returns the record flags that say which of
+   * these fields are valid.
+   */
+  writeDetails(ring: Int32Array, at: number, words: Int32Array, w: number): number {
+    for (let j = 0; j < 5; j++) ring[at + 11 + j] = words[w + 9 + j]!
+    ring[at + 16] = words[w + 22]!
+    for (let j = 0; j < 6; j++) ring[at + 17 + j] = words[w + 14 + j]!
+    const { gate } = this
+    const number = gate.mode === PASSKEYS_OFF ? 0 : gate.number
+    ring[at + WORD_PASSKEY] = number
+    if (number !== 0) return DETAILS | HAS_PASSKEY
+    return this.store.buffers.limits.details ? DETAILS : 0
+  }
+
+  /** Concatenates all URLData options into `url` and returns its length. A truncated option is ignored. */
+  private readUrl(bytes: Uint8Array, from: number, end: number): number {
+    const { url } = this
+    let length = 0
+    for (let at = from; at < end && bytes[at] !== END; ) {
+      const type = bytes[at++]!
+      if (type === NOP) continue
+      const next = at + 1 + bytes[at]!
+      if (at >= end || next > end) break
+      if (type === URL_DATA) for (let b = at + 1; b < next; b++) url[length++] = bytes[b]!
+      at = next
+    }
+    return length
+  }
+}

@@ -1,0 +1,99 @@
+// UDP announces that wait for their change to be committed. A change's sequence number in the ring is also
+// its slot here, so no search is needed, and its record stays in the ring until the outcome arrives. Slots
+// never time out; only the response is dropped if it is too late. Retransmissions are not deduplicated,
+// because clients retry after 15 seconds, which is longer than any wait, and changes are idempotent.
+
+import { ENDPOINT_WORDS, type Inbox, saveEndpoint } from '../socket/slots.ts'
+
+export class Pending {
+  declare readonly endpoints: Int32Array
+  /** Words per saved endpoint, including the proxy route if the sockets have one. */
+  declare readonly endpointWords: number
+  declare readonly transactions: Int32Array
+  /** Number of peers requested. */
+  declare readonly wants: Int16Array
+  /** Address families of the peers to return: 1 for IPv4, 2 for IPv6. */
+  declare readonly families: Uint8Array
+  /** Index of the worker's socket that received the request. */
+  declare readonly sockets: Uint8Array
+  declare readonly arrivedMs: Float64Array
+  declare private readonly occupied: Uint8Array
+  declare private readonly mask: number
+  /**
+   * Capacity, which is one less than the ring's. The next request is written into the ring before it is known
+   * to be a change.
+   */
+  declare readonly most: number
+  /**
+   * Slots whose change was applied but whose swarm could not be read. They are retried in the next iteration.
+   */
+  declare readonly again: Int32Array
+  againCount = 0
+  /** `oldest` is the oldest sequence number without an outcome, and `next` is the next one to assign. */
+  declare private oldest: number
+  declare private next: number
+
+  /**
+   * `slots` is the size of the change ring, a power of two. `first` is the ring's next sequence number.
+   * `wayWords` is the size of the proxy route that is saved with each endpoint (tracker/frontend/udp/socket/slots.ts).
+   */
+  constructor(slots: number, first: number, wayWords = 0) {
+    this.endpointWords = ENDPOINT_WORDS + wayWords
+    this.endpoints = new Int32Array(slots * this.endpointWords)
+    this.transactions = new Int32Array(slots)
+    this.wants = new Int16Array(slots)
+    this.families = new Uint8Array(slots)
+    this.sockets = new Uint8Array(slots)
+    this.arrivedMs = new Float64Array(slots)
+    this.occupied = new Uint8Array(slots)
+    this.again = new Int32Array(slots)
+    this.mask = slots - 1
+    this.most = slots - 1
+    this.oldest = first
+    this.next = first
+  }
+
+  /** Number of occupied slots, counted from the oldest unresolved change. */
+  get count(): number {
+    return (this.next - this.oldest) | 0
+  }
+
+  get full(): boolean {
+    return ((this.next - this.oldest) | 0) >= this.most
+  }
+
+  /** Stores datagram `i` under `sequence`, which must be the ring's next sequence number. */
+  park(
+    sequence: number,
+    inbox: Inbox,
+    i: number,
+    socket: number,
+    transaction: number,
+    want: number,
+    families: number,
+    nowMs: number,
+  ): void {
+    const slot = sequence & this.mask
+    saveEndpoint(inbox, i, this.endpoints, slot * this.endpointWords)
+    this.transactions[slot] = transaction
+    this.wants[slot] = want
+    this.families[slot] = families
+    this.sockets[slot] = socket
+    this.arrivedMs[slot] = nowMs
+    this.occupied[slot] = 1
+    this.next = (sequence + 1) | 0
+  }
+
+  /** Returns the slot of `sequence` if it is still pending, and -1 for a duplicate or unknown outcome. */
+  slot(sequence: number): number {
+    const slot = sequence & this.mask
+    return (sequence - this.oldest) >>> 0 < this.count && this.occupied[slot] === 1 ? slot : -1
+  }
+
+  /** Marks a slot as resolved. It can be reused once all older slots are resolved too. */
+  free(slot: number): void {
+    this.occupied[slot] = 0
+    while (this.oldest !== this.next && this.occupied[this.oldest & this.mask] === 0)
+      this.oldest = (this.oldest + 1) | 0
+  }
+}

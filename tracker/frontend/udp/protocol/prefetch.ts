@@ -1,0 +1,74 @@
+// Passes the announces that a UDP worker is about to process to the prefetcher (swarm/read-ahead.ts). They
+// are either received datagrams or committed changes. Announces that were not prefetched are processed
+// normally.
+
+import * as wire from '@skep/wire/tracker/udp-tracker.ts'
+import type { Announcer } from '../../../swarm/announce.ts'
+import { IPV6, SEEDER, WORD_ADDRESS, WORD_HASH } from '../../../swarm/table/change.ts'
+import { MAX_PREFETCH_BATCH, ReadAhead } from '../../../swarm/prefetch.ts'
+import type { Store } from '../../../swarm/table/store.ts'
+import type { ChangeRing } from '../../../threads/ring.ts'
+import { ADDRESS_WORDS, type Inbox } from '../socket/slots.ts'
+import { ANNOUNCE } from './constants.ts'
+
+const { ANNOUNCE_BYTES } = wire
+/** Minimum batch size for which prefetching pays off. */
+const MIN_BATCH = 4
+const MASK = MAX_PREFETCH_BATCH - 1
+
+export class UdpPrefetcher {
+  declare private readonly announcer: Announcer
+  declare private readonly ring: ChangeRing
+  declare private readonly reader: ReadAhead
+  /** By inbox or ring slot, the random number drawn for its peer selection, or 0 if it was not prefetched. */
+  private readonly lots = new Int32Array(MAX_PREFETCH_BATCH)
+
+  constructor(parts: { store: Store; announcer: Announcer; ring: ChangeRing }) {
+    this.announcer = parts.announcer
+    this.ring = parts.ring
+    this.reader = new ReadAhead(parts.store)
+  }
+
+  /**
+   * Prefetches for `n` datagrams from slot `first`. Skips announces with an event, which go to the log
+   * without reading the table.
+   */
+  ofDatagrams({ words, strideWords, lengths, from, family }: Inbox, first: number, n: number): void {
+    if (n < MIN_BATCH) return
+    for (let i = first, end = first + Math.min(n, MAX_PREFETCH_BATCH); i < end; i++) {
+      const w = i * strideWords
+      if (lengths[i * 16 + 14]! < ANNOUNCE_BYTES || words[w + 2] !== ANNOUNCE || words[w + 20] !== 0) continue
+      const seeder = (words[w + 16]! | words[w + 17]!) === 0 ? SEEDER : 0
+      const word0 = family === 4 ? (words[w + 24]! << 16) | seeder : IPV6
+      this.reader.note(i & MASK, words, w + 4, from[i * ADDRESS_WORDS + 1]!, word0, this.draw(i))
+    }
+    this.reader.forAnswers()
+  }
+
+  /** Prefetches for `n` changes from sequence number `first`, up to the maximum batch size. */
+  ofChanges(first: number, n: number): void {
+    if (n < MIN_BATCH) return
+    const { words } = this.ring
+    for (let j = 0; j < Math.min(n, MAX_PREFETCH_BATCH); j++) {
+      const i = (first + j) | 0
+      const at = this.ring.at(i)
+      this.reader.note(i & MASK, words, at + WORD_HASH, words[at + WORD_ADDRESS]!, words[at]!, this.draw(i))
+    }
+    this.reader.forAnswers()
+  }
+
+  private draw(slot: number): number {
+    const lot = this.announcer.windows.draw()
+    this.lots[slot & MASK] = lot
+    return lot
+  }
+
+  /** Passes the prefetch hints of this slot to the announcer. Call right before processing it. */
+  take(slot: number): void {
+    const { announcer, lots } = this
+    const lot = lots[slot & MASK]!
+    lots[slot & MASK] = 0
+    announcer.windows.lot = lot
+    announcer.guess = lot === 0 ? -1 : this.reader.guesses[slot & MASK]!
+  }
+}

@@ -1,0 +1,233 @@
+// The UDP port for proxies. A datagram that a load balancer or the multicast sidecar forwards is treated as
+// if its client had sent it directly, and the response returns through the same proxy. The worker loop sees
+// two virtual sockets: one for requests to this replica, and one for multicast requests, which only the
+// leader may serve. Drops datagrams from untrusted addresses. Also drops multicast requests without an
+// arrival time, because another member may already have responded to them.
+//
+// The route saved with each datagram (`ways` in tracker/frontend/udp/socket/slots.ts), in words:
+//   0-11   the proxy's endpoint
+//   12-15  the address that the client sent to
+//   16     that port, and a flag for responding with an SPP header
+//   18-19  arrival time (float64)
+
+import { LOCAL, ProxyHeader, SPP, writeSpp } from '@skep/wire/net/proxy-header.ts'
+import { type Counts, PROXIED, PROXIED_MALFORMED, PROXIED_UNTRUSTED } from '../socket/counters.ts'
+import { type Networks, proxiesAt } from '../filter/networks.ts'
+import type { ProxiedListener } from '../open.ts'
+import {
+  ADDRESS_WORDS,
+  AF_INET6,
+  Inbox,
+  Outbox,
+  RECEIVE_BYTES,
+  ROUTE_ARRIVED,
+  ROUTE_WORDS,
+  saveEndpoint,
+} from '../socket/slots.ts'
+import type { UdpSocket } from '../socket/socket.ts'
+
+const ROUTE_DESTINATION = 12
+const ROUTE_PORT = 16
+const WITH_SPP_HEADER = 0x10000
+/** Word 2 of an IPv4-mapped IPv6 address. */
+const MAPPED = -65536
+
+export type ProxiedParts = {
+  /** The real socket, as `openProxied` opens it. */
+  readonly socket: UdpSocket
+  readonly place: ProxiedListener
+  readonly counts: Counts
+  /** Maximum response size in bytes, excluding the header. */
+  readonly answerBytes: number
+  /** Returns monotonic time in milliseconds. */
+  readonly now: () => number
+}
+
+/** One of the two virtual sockets. It is always IPv6, with IPv4 clients as mapped addresses. */
+class VirtualSocket implements UdpSocket {
+  readonly family = 6
+  readonly port: number
+  readonly receiveBufferBytes: number
+  readonly toGroup: boolean
+  readonly inbox: Inbox
+  readonly outbox: Outbox
+  /** Byte views of the outbox's addresses and routes. */
+  readonly to: Uint8Array
+  readonly ways: Uint8Array
+  sendErrors = 0
+  /** Number of datagrams in the inbox that `receive` has not returned yet. */
+  count = 0
+  private readonly owner: ProxiedPort
+
+  constructor(owner: ProxiedPort, { socket, answerBytes }: ProxiedParts, toGroup: boolean) {
+    this.owner = owner
+    this.toGroup = toGroup
+    this.port = socket.port
+    this.receiveBufferBytes = socket.receiveBufferBytes
+    const { slots } = socket.inbox
+    this.inbox = new Inbox(6, slots, undefined, { wayWords: ROUTE_WORDS })
+    this.outbox = new Outbox(6, slots, answerBytes, undefined, ROUTE_WORDS)
+    const { to, ways } = this.outbox
+    this.to = new Uint8Array(to.buffer, to.byteOffset, to.byteLength)
+    this.ways = new Uint8Array(ways.buffer, ways.byteOffset, ways.byteLength)
+  }
+
+  receive(): number {
+    if (this.count === 0 && !this.toGroup) this.owner.receive()
+    const n = this.count
+    this.count = 0
+    return n
+  }
+
+  send(): number {
+    return this.owner.send(this)
+  }
+
+  drops(): number {
+    return this.toGroup ? 0 : this.owner.socket.drops()
+  }
+
+  close(): void {
+    if (!this.toGroup) this.owner.socket.close()
+  }
+}
+
+export class ProxiedPort {
+  readonly socket: UdpSocket
+  /**
+   * The virtual socket for direct requests. Receiving on it reads the real socket for both, so it must be
+   * polled first.
+   */
+  readonly direct: UdpSocket
+  readonly group: UdpSocket
+  private readonly sides: readonly [VirtualSocket, VirtualSocket]
+  private readonly parts: ProxiedParts
+  private readonly proxies: Networks
+  private readonly header = new ProxyHeader()
+
+  constructor(parts: ProxiedParts) {
+    this.parts = parts
+    this.proxies = proxiesAt(parts.place.host, parts.place.trusted)
+    this.socket = parts.socket
+    this.sides = [new VirtualSocket(this, parts, false), new VirtualSocket(this, parts, true)]
+    this.direct = this.sides[0]
+    this.group = this.sides[1]
+  }
+
+  /**
+   * Reads from the real socket and sorts the datagrams into both inboxes, whose previous content must have
+   * been consumed.
+   */
+  receive(): void {
+    // The multicast inbox still has unprocessed datagrams, so there may be no space for more.
+    if (this.sides[1].count > 0) return
+    const n = this.socket.receive()
+    if (n === 0) return
+    const now = this.parts.now()
+    for (let i = 0; i < n; i++) this.take(i, now)
+  }
+
+  private take(i: number, now: number): void {
+    const { counts } = this.parts
+    const { header, proxies } = this
+    const { inbox } = this.socket
+    const f = i * ADDRESS_WORDS
+    const v4 = inbox.family === 4
+    const p0 = v4 ? 0 : inbox.from[f + 2]!
+    const p1 = v4 ? 0 : inbox.from[f + 3]!
+    const p2 = v4 ? MAPPED : inbox.from[f + 4]!
+    const p3 = v4 ? inbox.from[f + 1]! : inbox.from[f + 5]!
+    if (!proxies.has(p0, p1, p2, p3)) {
+      counts[PROXIED_UNTRUSTED]!++
+      return
+    }
+    const from = i * inbox.strideWords * 4
+    const length = inbox.lengths[i * 16 + 14]!
+    const head = header.read(inbox.bytes, from, length)
+    const { toGroup } = header
+    if (head === 0 || (toGroup && header.arrivedMs < 0)) {
+      counts[PROXIED_MALFORMED]!++
+      return
+    }
+    counts[PROXIED]!++
+    const side = this.sides[toGroup ? 1 : 0]
+    const j = side.count++
+    const to = side.inbox
+    const t = j * ADDRESS_WORDS
+    const local = header.kind === LOCAL
+    const { words, clientPort, destinationPort } = header
+    // Store the family and the network-order port as in a sockaddr.
+    to.from[t] = local
+      ? (inbox.from[f]! & 0xffff0000) | AF_INET6
+      : AF_INET6 | ((clientPort >>> 8) << 16) | ((clientPort & 0xff) << 24)
+    to.from[t + 2] = local ? p0 : words[0]!
+    to.from[t + 3] = local ? p1 : words[1]!
+    to.from[t + 4] = local ? p2 : words[2]!
+    to.from[t + 5] = local ? p3 : words[3]!
+    const route = j * ROUTE_WORDS
+    saveEndpoint(inbox, i, to.ways, route)
+    for (let w = 0; w < 4; w++) to.ways[route + ROUTE_DESTINATION + w] = words[4 + w]!
+    const withHeader = !local && (header.kind === SPP || header.arrivedMs >= 0)
+    to.ways[route + ROUTE_PORT] = destinationPort | (withHeader ? WITH_SPP_HEADER : 0)
+    const known = header.arrivedMs >= 0 && header.arrivedMs < now
+    to.wayTimes[(route + ROUTE_ARRIVED) >> 1] = known ? header.arrivedMs : now
+    copy(inbox.bytes, from + head, to.bytes, j * to.strideWords * 4, Math.min(length - head, RECEIVE_BYTES))
+    to.lengths[j * 16 + 14] = Math.min(length - head, RECEIVE_BYTES)
+  }
+
+  /**
+   * Sends a virtual socket's responses, with headers where needed, to the proxies that forwarded the
+   * requests.
+   */
+  send(side: VirtualSocket): number {
+    const { socket } = this
+    const { outbox, to, ways } = side
+    const errors = socket.sendErrors
+    const n = outbox.count
+    outbox.count = 0
+    let sent = 0
+    for (let o = 0; o < n; o++) {
+      if (socket.outbox.count === socket.outbox.slots) sent += socket.send()
+      const out = socket.outbox
+      const at = out.count * out.strideWords * 4
+      const route = o * ROUTE_WORDS
+      const portWord = outbox.ways[route + ROUTE_PORT]!
+      const a = o * ADDRESS_WORDS * 4
+      const head =
+        (portWord & WITH_SPP_HEADER) === 0
+          ? 0
+          : writeSpp(
+              out.bytes,
+              at,
+              to,
+              a + 8,
+              (to[a + 2]! << 8) | to[a + 3]!,
+              ways,
+              (route + ROUTE_DESTINATION) * 4,
+              portWord & 0xffff,
+            )
+      const length = outbox.lengths[o * 4 + 2]!
+      copy(outbox.bytes, o * outbox.strideWords * 4, out.bytes, at + head, length)
+      out.replyTo(outbox.ways, route, head + length)
+    }
+    sent += socket.send()
+    side.sendErrors += socket.sendErrors - errors
+    return sent
+  }
+}
+
+/**
+ * True if the client of datagram `i` sent it to this address (four words) and port. The inbox must have
+ * routes.
+ */
+export function wasSentTo(inbox: Inbox, i: number, address: Int32Array, port: number): boolean {
+  const route = i * ROUTE_WORDS
+  if ((inbox.ways[route + ROUTE_PORT]! & 0xffff) !== port) return false
+  for (let w = 0; w < 4; w++) if (inbox.ways[route + ROUTE_DESTINATION + w] !== address[w]) return false
+  return true
+}
+
+/** Copies byte by byte, because a subarray would allocate an object per datagram. */
+function copy(source: Uint8Array, from: number, target: Uint8Array, to: number, length: number): void {
+  for (let i = 0; i < length; i++) target[to + i] = source[from + i]!
+}

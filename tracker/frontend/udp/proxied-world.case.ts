@@ -1,0 +1,164 @@
+// Test fixture: a UDP worker loop behind the proxy port, with an in-memory socket, a manual clock and a
+// replica that commits on demand.
+
+import {
+  isMapped,
+  mappedAddress,
+  ProxyHeader,
+  SPP,
+  SPP_BYTES,
+  writeProxyV2,
+  writeSpp,
+} from '@skep/wire/net/proxy-header.ts'
+import { decodeUdpResponse, EVENT_STARTED, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
+import { OutcomeRing } from '../../threads/outcome.ts'
+import { producerBuffers } from '../../threads/producer.ts'
+import { hash20 } from './client.case.ts'
+import { UDP_COUNTERS, type UdpCounter } from './socket/counters.ts'
+import { packetBench } from './fuzz.ts'
+import { WakeupCoalescer } from './poll-delay.ts'
+import { LocalPeers } from './filter/local-peers.ts'
+import { LocalReplica } from './local-replica.case.ts'
+import { ProxiedPort } from './protocol/proxied.ts'
+import { ADDRESS_WORDS, AF_INET, Inbox, Outbox, ROUTE_WORDS } from './socket/slots.ts'
+import type { UdpSocket } from './socket/socket.ts'
+import { WorkerLoop } from './worker-loop.ts'
+
+const BATCH = 16
+export const GROUP = '239.192.69.69'
+export type Sent = { readonly to: string; readonly bytes: Uint8Array }
+
+/**
+ * Creates an in-memory IPv4 socket. `arriving` holds incoming datagrams with their sources, and `sent` the
+ * responses with their destinations.
+ */
+function socketInMemory() {
+  const arriving: { from: number[]; port: number; bytes: Uint8Array }[] = []
+  const sent: Sent[] = []
+  const inbox = new Inbox(4, BATCH, undefined, { receiveBytes: 2012 })
+  const outbox = new Outbox(4, BATCH, 1238)
+  const raw = (words: Int32Array): Uint8Array => new Uint8Array(words.buffer, words.byteOffset)
+  const socket: UdpSocket = {
+    ...{ family: 4, port: 5557, receiveBufferBytes: 0, inbox, outbox, sendErrors: 0 },
+    receive() {
+      const taken = arriving.splice(0, BATCH)
+      for (const [i, { from, port, bytes }] of taken.entries()) {
+        inbox.bytes.set(bytes, i * inbox.strideWords * 4)
+        inbox.lengths[i * 16 + 14] = bytes.length
+        inbox.from[i * ADDRESS_WORDS] = AF_INET
+        raw(inbox.from).set([port >> 8, port & 255, ...from], i * ADDRESS_WORDS * 4 + 2)
+      }
+      return taken.length
+    },
+    send() {
+      const n = outbox.count
+      for (let o = 0; o < n; o++) {
+        const at = o * outbox.strideWords * 4
+        const to = raw(outbox.to).subarray(o * ADDRESS_WORDS * 4)
+        sent.push({
+          to: `${[...to.subarray(4, 8)].join('.')}:${(to[2]! << 8) | to[3]!}`,
+          bytes: outbox.bytes.slice(at, at + outbox.lengths[o * 4 + 2]!),
+        })
+      }
+      outbox.count = 0
+      return n
+    },
+    drops: () => 0,
+    close: () => {},
+  }
+  return { socket, arriving, sent }
+}
+
+export function worker(host = '127.0.0.1', trusted: readonly string[] = []) {
+  const replica = new LocalReplica(16 << 20)
+  const producer = producerBuffers(256, 256)
+  replica.serve(producer)
+  const { control } = replica
+  const bench = packetBench(replica.buffers, { producer, wayWords: ROUTE_WORDS })
+  const { packets, pending, ring, touches, counts } = bench
+  const { socket, arriving, sent } = socketInMemory()
+  const clock = [10_000]
+  const now = (): number => (clock.length > 1 ? clock.shift()! : clock[0]!)
+  const place = { host, port: 0, trusted, optional: false }
+  const port = new ProxiedPort({ socket, place, counts, answerBytes: 1200, now: () => clock[0]! })
+  const outcomes = new OutcomeRing(producer.outcomes)
+  const parts = { sockets: [port.direct, port.group], packets, pending, ring, touches, outcomes, control }
+  const more = { counts, gather: new WakeupCoalescer(0), parkForMs: 3500, waitingMost: BATCH, now }
+  const localPeers = new LocalPeers(replica.store)
+  const turn = new WorkerLoop({ ...parts, ...more, localPeers })
+  const from = [127, 0, 0, 1]
+  /** Delivers datagrams from a proxy at 127.0.0.1:9, runs one iteration and returns the responses. */
+  const ask = (...datagrams: Uint8Array[]): Sent[] => {
+    for (const bytes of datagrams) arriving.push({ from, port: 9, bytes })
+    turn.warm()
+    turn.run()
+    return sent.splice(0)
+  }
+  /** Applies the pending changes and returns their responses. */
+  const commit = (): Sent[] => {
+    replica.step()
+    turn.run()
+    return sent.splice(0)
+  }
+  const count = (name: UdpCounter): number => counts[UDP_COUNTERS.indexOf(name)]!
+  control.setReign(Number.NEGATIVE_INFINITY, Number.POSITIVE_INFINITY)
+  return { replica, control, turn, clock, arriving, sent, ask, commit, count, ids: bench.ids }
+}
+
+type From = {
+  readonly client?: string
+  readonly to?: string
+  readonly port?: number
+  readonly arrivedMs?: number
+}
+export const v2 = (
+  request: Uint8Array,
+  { client = '5.6.7.7', to = '198.51.100.1', port = 5556, arrivedMs }: From = {},
+) => {
+  const out = new Uint8Array(300)
+  const n = writeProxyV2(out, 0, mappedAddress(client)!, 7000, mappedAddress(to)!, port, arrivedMs ?? null)
+  out.set(request, n)
+  return out.slice(0, n + request.length)
+}
+export const spp = (request: Uint8Array, { client = '5.6.7.7', to = '198.51.100.1' }: From = {}) => {
+  const out = new Uint8Array(200)
+  const n = writeSpp(out, 0, mappedAddress(client)!, 0, 7000, mappedAddress(to)!, 0, 5556)
+  out.set(request, n)
+  return out.slice(0, n + request.length)
+}
+export const local = (request: Uint8Array): Uint8Array =>
+  Uint8Array.from([...Buffer.from('0d0a0d0a000d0a515549540a20000000', 'hex'), ...request])
+
+export const connect = (transactionId: number): Uint8Array =>
+  encodeRequest({ kind: 'connect', transactionId })
+export const join = (connectionId: bigint, transactionId: number): Uint8Array =>
+  encodeRequest({
+    ...{ kind: 'announce', connectionId, transactionId, infoHash: hash20(1), downloaded: 0n, left: 1n },
+    ...{ uploaded: 0n, event: EVENT_STARTED, ip: 0, key: transactionId, numWant: 10 },
+    ...{ peerId: hash20(transactionId), port: 1000 + transactionId, urlData: new Uint8Array(0) },
+  })
+export const scrape = (connectionId: bigint, transactionId: number): Uint8Array =>
+  encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [hash20(1)] })
+
+export const bare = (sent: readonly Sent[]): string[] =>
+  sent.map(({ bytes }) => {
+    const response = decodeUdpResponse(bytes, 4)
+    return response.kind === 'refused' ? 'nonsense' : `${response.kind} ${response.transactionId}`
+  })
+/** Describes responses that have an SPP header: client, destination and response type. */
+export const headed = (sent: readonly Sent[]): string[] =>
+  sent.map(({ bytes }) => {
+    const header = new ProxyHeader()
+    if (header.read(bytes, 0, bytes.length) !== SPP_BYTES || header.kind !== SPP) return 'bare'
+    const at = (o: number): string =>
+      isMapped(header.addresses, o) ? [...header.addresses.subarray(o + 12, o + 16)].join('.') : 'v6'
+    const [response] = bare([{ to: '', bytes: bytes.subarray(SPP_BYTES) }])
+    return `${at(0)}:${header.clientPort} by ${at(16)}:${header.destinationPort}: ${response}`
+  })
+export const idOf = ([sent]: readonly Sent[]): bigint => {
+  const { bytes } = sent!
+  const response = decodeUdpResponse(bytes[0] === 0x56 ? bytes.subarray(SPP_BYTES) : bytes, 4)
+  return response.kind === 'connect' ? response.connectionId : -1n
+}
+export const group = (request: Uint8Array, arrivedMs: number): Uint8Array =>
+  v2(request, { to: GROUP, arrivedMs })

@@ -1,0 +1,400 @@
+// Shared end-to-end tests for every UDP socket implementation, with real clients, a worker thread, the rings
+// and a table. mmsg.test.ts and dgram.test.ts run them and declare their implementation's limitations.
+
+import assert from 'node:assert/strict'
+import { after, test } from 'node:test'
+import { parseNetwork } from '@skep/wire/net/network.ts'
+import {
+  ANNOUNCE_BYTES,
+  EVENT_COMPLETED,
+  EVENT_STOPPED,
+  type UdpAnnounceResponse,
+  type UdpResponse,
+  type UdpScrapeResponse,
+} from '@skep/wire/tracker/udp-tracker.ts'
+import { changeNetworks } from '../../../swarm/table/networks.ts'
+import { REFUSED, UNKNOWN } from '../../../threads/outcome.ts'
+import { producerBuffers } from '../../../threads/producer.ts'
+import { SERVING, WAITING } from '../../../threads/state.ts'
+import { hash20, TestClient } from '../client.case.ts'
+import type { UdpCounter } from './counters.ts'
+import { LocalReplica } from '../local-replica.case.ts'
+import type { WorkerLimits } from '../worker-messages.ts'
+import { createEventFd, startUdpWorkers, UdpOpenError, type UdpWorkers } from '../start.ts'
+
+/** The server and client addresses to test with. */
+export type TestAddresses = {
+  readonly server: string
+  readonly client: string
+  /** The address of a second client. `othersNetwork` contains it but not the first client. */
+  readonly other: string
+  readonly othersNetwork: string
+  readonly server6: string
+  readonly client6: string
+  /** Additional addresses of the server. */
+  readonly more: readonly [string, string]
+}
+
+const LOOPBACK: TestAddresses = {
+  server: '127.0.0.1',
+  client: '127.0.0.1',
+  other: '127.0.0.9',
+  othersNetwork: '127.0.0.8/30',
+  server6: '::1',
+  client6: '::1',
+  more: ['127.0.0.77', '127.1.2.3'],
+}
+
+export type SocketTraits = {
+  readonly useDgram: boolean
+  /** True if a wildcard socket responds from the address that the request was sent to. */
+  readonly answersFromAsked: boolean
+  /** Defaults to loopback addresses. */
+  readonly ends?: TestAddresses
+  /** Defaults to `startUdpWorkers`. */
+  readonly start?: typeof startUdpWorkers
+}
+
+type World = {
+  readonly replica: LocalReplica
+  readonly workers: UdpWorkers
+  readonly clients: TestClient[]
+  readonly ends: TestAddresses
+}
+
+const worlds: World[] = []
+
+async function setUp(
+  traits: SocketTraits,
+  hosts: readonly string[],
+  options: { workers?: number; parked?: number; limits?: Partial<WorkerLimits>; details?: boolean } = {},
+): Promise<World> {
+  const replica = new LocalReplica(16 << 20, {}, options.details)
+  const producers = []
+  for (let i = 0; i < (options.workers ?? 1); i++) {
+    const producer = producerBuffers(options.parked ?? 1024, 1024, await createEventFd(traits.useDgram))
+    producers.push(producer)
+    replica.serve(producer)
+  }
+  replica.start()
+  const workers = await (traits.start ?? startUdpWorkers)({
+    hosts,
+    port: 0,
+    buffers: replica.buffers,
+    control: replica.controlBuffer,
+    producers,
+    useDgram: traits.useDgram,
+    limits: { ...options.limits },
+  })
+  const created = { replica, workers, clients: [], ends: traits.ends ?? LOOPBACK }
+  worlds.push(created)
+  return created
+}
+
+async function client(w: World, host = w.ends.server, from?: string): Promise<TestClient> {
+  const created = await TestClient.open(host, w.workers.ports.udp, from)
+  w.clients.push(created)
+  return created.connect()
+}
+
+async function end(w: World): Promise<void> {
+  worlds.splice(worlds.indexOf(w), 1)
+  for (const c of w.clients) c.close()
+  w.replica.holding = false
+  w.replica.control.setState(SERVING)
+  await w.workers.stop()
+  await w.replica.end()
+}
+
+/**
+ * Waits up to 5 s for a counter to reach `count`. Datagrams on another socket may be counted after a connect
+ * has been served.
+ */
+async function reaches(w: World, counter: UdpCounter, count: number): Promise<void> {
+  const until = Date.now() + 5000
+  while (w.workers.counters()[counter] < count && Date.now() < until) await new Promise(setImmediate)
+}
+
+function peersOf(response: UdpResponse): string[] {
+  assert.equal(
+    response.kind,
+    'announce',
+    `answered ${response.kind === 'error' ? response.message : response.kind}`,
+  )
+  return (response as UdpAnnounceResponse).peers.map(({ address, port }) => `${address}:${port}`).sort()
+}
+
+const countsOf = (response: UdpResponse) => (response as UdpScrapeResponse).counts
+
+/** Registers the tests. */
+export function socketCases(name: string, traits: SocketTraits): void {
+  const {
+    server,
+    client: clientAddress,
+    other: second,
+    othersNetwork,
+    server6,
+    client6,
+    more,
+  } = traits.ends ?? LOOPBACK
+  after(async () => {
+    for (const w of [...worlds]) await end(w)
+  })
+
+  test(`${name}: serves an IPv4 swarm from started to stopped`, async () => {
+    const w = await setUp(traits, [server])
+    const a = await client(w)
+    const b = await client(w)
+    const infoHash = hash20(1)
+    const first = await a.announce({ infoHash, port: 1001 })
+    assert.deepEqual(peersOf(first), [])
+    assert.ok(first.kind === 'announce' && first.leechers === 1 && first.seeders === 0)
+    assert.ok(first.intervalSeconds >= 1620 && first.intervalSeconds <= 1800, `${first.intervalSeconds}`)
+    assert.deepEqual(peersOf(await b.announce({ infoHash, port: 1002, left: 0n })), [`${clientAddress}:1001`])
+    assert.deepEqual(peersOf(await a.announce({ infoHash, port: 1001, event: 0 })), [`${clientAddress}:1002`])
+    assert.deepEqual(countsOf(await a.scrape([infoHash, hash20(2)])), [
+      { seeders: 1, completed: 0, leechers: 1 },
+      { seeders: 0, completed: 0, leechers: 0 },
+    ])
+    await a.announce({ infoHash, port: 1001, left: 0n, event: EVENT_COMPLETED })
+    assert.deepEqual(countsOf(await a.scrape([infoHash])), [{ seeders: 2, completed: 1, leechers: 0 }])
+    assert.deepEqual(peersOf(await b.announce({ infoHash, port: 1002, left: 0n, event: EVENT_STOPPED })), [])
+    assert.deepEqual(countsOf(await a.scrape([infoHash])), [{ seeders: 1, completed: 1, leechers: 0 }])
+    await end(w)
+  })
+
+  test(`${name}: serves IPv6 with 18-byte peers alongside IPv4 in one worker`, async () => {
+    const w = await setUp(traits, [server, server6])
+    const infoHash = hash20(3)
+    const a = await client(w, server6)
+    const b = await client(w, server6)
+    const four = await client(w)
+    await a.announce({ infoHash, port: 1001 })
+    await four.announce({ infoHash, port: 1003 })
+    assert.deepEqual(peersOf(await b.announce({ infoHash, port: 1002 })), [`${client6}:1001`])
+    assert.deepEqual(countsOf(await four.scrape([infoHash])), [{ seeders: 0, completed: 0, leechers: 3 }])
+    await end(w)
+  })
+
+  test(`${name}: responds to 1,000 concurrent requests from many clients across several workers`, async () => {
+    const w = await setUp(traits, ['0.0.0.0'], { workers: process.platform === 'linux' ? 2 : 1 })
+    const clients = await Promise.all(Array.from({ length: 20 }, () => client(w)))
+    const infoHash = hash20(4)
+    const responses = await Promise.all(
+      Array.from({ length: 1000 }, (_, i) =>
+        clients[i % 20]!.announce({
+          infoHash: i < 500 ? infoHash : hash20(100 + i),
+          port: 2000 + i,
+          numWant: 200,
+        }),
+      ),
+    )
+    for (const response of responses) assert.equal(response.kind, 'announce')
+    const scraped = await clients[0]!.scrape([infoHash])
+    assert.equal(countsOf(scraped)[0]!.leechers, 500)
+    assert.equal(w.workers.counters().announces, 1000)
+    assert.equal(w.workers.counters().committed, 1000)
+    const full = await clients[1]!.announce({ infoHash, port: 9, numWant: 10_000 })
+    assert.equal(peersOf(full).length, 196, 'as many as fit 1,200 bytes')
+    assert.deepEqual(peersOf(await clients[1]!.announce({ infoHash, port: 9, numWant: 0 })), [])
+    assert.equal(peersOf(await clients[1]!.announce({ infoHash, port: 9, numWant: -1 })).length, 50)
+    await end(w)
+  })
+
+  test(`${name}: drops unauthenticated datagrams and sends errors for malformed requests with a valid connection ID`, async () => {
+    const w = await setUp(traits, [server])
+    const c = await client(w)
+    const infoHash = hash20(5)
+    const good = c.announceBytes({ infoHash }, 77)
+    const badId = good.slice()
+    badId[3]! ^= 1
+    c.sendRaw(new Uint8Array(0))
+    c.sendRaw(new Uint8Array(15))
+    c.sendRaw(new Uint8Array(16))
+    c.sendRaw(badId)
+    c.sendRaw(new Uint8Array(1400).fill(0xff))
+    assert.ok(await c.silence(), 'nothing came back')
+    const wrong = async (bytes: Uint8Array, pattern: RegExp) => {
+      const response = await c.ask(bytes, 77)
+      assert.match(response.kind === 'error' ? response.message : response.kind, pattern)
+    }
+    await wrong(good.subarray(0, ANNOUNCE_BYTES - 1), /cut short/)
+    await wrong(good.subarray(0, 16), /cut short/)
+    const action = good.slice()
+    action[11] = 9
+    await wrong(action, /unknown action/)
+    const other = await client(w, server, second)
+    other.connectionId = c.connectionId
+    other.sendRaw(other.announceBytes({ infoHash }, 5))
+    assert.ok(await other.silence(), 'an ID is good for its own address only')
+    await reaches(w, 'badConnectionId', 3)
+    const { tooShort, badMagic, badConnectionId, malformed, badAction, errors } = w.workers.counters()
+    assert.deepEqual(
+      { tooShort, badMagic, badConnectionId, malformed, badAction, errors },
+      { tooShort: 2, badMagic: 1, badConnectionId: 3, malformed: 2, badAction: 1, errors: 3 },
+    )
+    await end(w)
+  })
+
+  test(`${name}: handles 74 info_hashes, 1 KB of options and datagrams larger than a slot`, async () => {
+    const w = await setUp(traits, [server], { details: true })
+    const c = await client(w)
+    const hashes = Array.from({ length: 74 }, (_, i) => hash20(1000 + i))
+    await c.announce({ infoHash: hashes[73]!, left: 0n })
+    const counts = countsOf(await c.scrape(hashes))
+    assert.equal(counts.length, 74)
+    assert.deepEqual(counts[73], { seeders: 1, completed: 0, leechers: 0 })
+    assert.equal((await c.announce({ infoHash: hashes[0]!, urlData: new Uint8Array(1000) })).kind, 'announce')
+    assert.equal((await c.announce({ infoHash: hashes[1]!, urlData: new Uint8Array(3000) })).kind, 'announce')
+    await end(w)
+  })
+
+  test(`${name}: without a leader, serves connects and queues other requests until there is one`, async () => {
+    const w = await setUp(traits, [server], { limits: { waiting: 8, parkForMs: 60_000 } })
+    const c = await client(w)
+    const late = await TestClient.open(server, w.workers.ports.udp)
+    w.clients.push(late)
+    w.replica.control.setState(WAITING)
+    const order: string[] = []
+    const note = <T>(what: string, p: Promise<T>): Promise<T> =>
+      p.then((value) => {
+        order.push(what)
+        return value
+      })
+    const scrape = note('scrape', c.scrape([hash20(7)]))
+    await note('connect', late.connect())
+    c.sendRaw(new Uint8Array(40)) // not a request, so not queued
+    while (w.workers.counters().waited < 1) await new Promise(setImmediate)
+    for (let i = 0; i < 10; i++) c.sendRaw(c.announceBytes({ infoHash: hash20(7), port: 3000 + i }, 500 + i))
+    while (w.workers.counters().waitingFull < 3) await new Promise(setImmediate)
+    assert.deepEqual(order, ['connect'])
+    while (w.workers.counters().waitingNow !== 8) await new Promise(setImmediate)
+    const responses = Promise.all([500, 501, 502, 503, 504, 505, 506].map((t) => c.expect(t)))
+    w.replica.control.setState(SERVING)
+    await scrape
+    for (const response of await responses) assert.equal(response.kind, 'announce')
+    await end(w)
+  })
+
+  test(`${name}: withholds responses while the lease is expired`, async () => {
+    const w = await setUp(traits, [server], { limits: { parkForMs: 60_000 } })
+    const c = await client(w)
+    w.replica.control.setLeaseUntil(0)
+    let answered = false
+    const scrape = c.scrape([hash20(8)]).finally(() => {
+      answered = true
+    })
+    // An iteration that began under the lease may have built the response. It must still be withheld.
+    while (w.workers.counters().waited < 1) await new Promise(setImmediate)
+    assert.equal(answered, false)
+    w.replica.control.setLeaseUntil(Infinity)
+    assert.equal((await scrape).kind, 'scrape')
+    await end(w)
+  })
+
+  test(`${name}: drops datagrams from a denied network and serves other clients`, async () => {
+    const w = await setUp(traits, [server])
+    const [a, b] = [await client(w), await client(w, server, second)]
+    changeNetworks(w.replica.store, 'add', 0, parseNetwork(othersNetwork)!)
+    while (w.workers.counters().deniedNetwork === 0) {
+      b.sendRaw(b.announceBytes({ infoHash: hash20(15) }, 1))
+      await new Promise((resolve) => setTimeout(resolve, 20))
+    }
+    assert.equal((await a.announce({ infoHash: hash20(15) })).kind, 'announce')
+    await end(w)
+  })
+
+  test(`${name}: sends an error for a rejected change and nothing for an unknown outcome or a full queue`, async () => {
+    const w = await setUp(traits, [server], { parked: 4, limits: { parkForMs: 300_000 } })
+    const c = await client(w)
+    w.replica.outcome = REFUSED
+    const refused = await c.announce({ infoHash: hash20(9) })
+    assert.match(refused.kind === 'error' ? refused.message : '', /try again/)
+    w.replica.outcome = UNKNOWN
+    c.sendRaw(c.announceBytes({ infoHash: hash20(9) }, 1))
+    while (w.workers.counters().unknown < 1) await new Promise(setImmediate)
+    assert.ok(await c.silence())
+    w.replica.outcome = 1
+    w.replica.holding = true
+    for (let i = 0; i < 5; i++) c.sendRaw(c.announceBytes({ infoHash: hash20(9), port: 4000 + i }, 10 + i))
+    assert.ok(await c.silence(), 'connects are answered meanwhile')
+    await reaches(w, 'pendingFull', 2)
+    assert.equal(w.workers.counters().pendingFull, 2, 'one slot fewer than the ring has')
+    while (w.workers.counters().pendingNow !== 3) await new Promise(setImmediate)
+    const responses = Promise.all([10, 11, 12].map((transaction) => c.expect(transaction)))
+    w.replica.holding = false
+    await responses
+    w.replica.control.setDiskFull(true)
+    const full = await c.announce({ infoHash: hash20(10) })
+    assert.match(full.kind === 'error' ? full.message : '', /try again/)
+    await end(w)
+  })
+
+  test(`${name}: an outcome after the timeout frees the slot and sends no response`, async () => {
+    const w = await setUp(traits, [server], { limits: { parkForMs: 1 } })
+    const c = await client(w)
+    w.replica.holding = true
+    c.sendRaw(c.announceBytes({ infoHash: hash20(11) }, 1))
+    while (w.workers.counters().pendingNow < 1) await new Promise(setImmediate)
+    await new Promise((resolve) => setTimeout(resolve, 5))
+    w.replica.holding = false
+    while (w.workers.counters().pendingTimedOut < 1) await new Promise(setImmediate)
+    assert.ok(await c.silence())
+    while (w.workers.counters().pendingNow !== 0) await new Promise(setImmediate)
+    assert.equal(countsOf(await c.scrape([hash20(11)]))[0]!.leechers, 1, 'the change holds nevertheless')
+    await end(w)
+  })
+
+  test(`${name}: responds to pending requests before it stops`, async () => {
+    const w = await setUp(traits, [server], { limits: { parkForMs: 60_000 } })
+    const c = await client(w)
+    w.replica.holding = true
+    const response = c.announce({ infoHash: hash20(12) })
+    while (w.workers.counters().pendingNow < 1) await new Promise(setImmediate)
+    const stopped = w.workers.stop()
+    const { sleeps } = w.workers.counters()
+    while (w.workers.counters().sleeps < sleeps + 3) await new Promise(setImmediate)
+    w.replica.holding = false
+    assert.equal((await response).kind, 'announce')
+    await stopped
+    await end(w)
+  })
+
+  test(`${name}: the error for a port in use names the port and --udp-port`, async () => {
+    const w = await setUp(traits, [server], { workers: process.platform === 'linux' ? 2 : 1 })
+    // Workers share a port through SO_REUSEPORT, but must not share it with another tracker.
+    const producers = [1, 2].map(() =>
+      createEventFd(traits.useDgram).then((fd) => producerBuffers(16, 16, fd)),
+    )
+    const again = (traits.start ?? startUdpWorkers)({
+      hosts: [server],
+      port: w.workers.ports.udp,
+      buffers: w.replica.buffers,
+      control: w.replica.controlBuffer,
+      producers: await Promise.all(producers),
+      useDgram: traits.useDgram,
+    })
+    await assert.rejects(again, (error) => {
+      assert.ok(error instanceof UdpOpenError)
+      assert.equal(error.code, 'EADDRINUSE')
+      assert.match(error.message, new RegExp(`${w.workers.ports.udp}.*--udp-port`))
+      return true
+    })
+    await end(w)
+  })
+
+  if (!traits.answersFromAsked) return
+  const skip = process.platform === 'linux' ? false : 'linux: needs all of 127.0.0.0/8 on loopback'
+  test(`${name}: responds from the address that the request was sent to`, { skip }, async () => {
+    const w = await setUp(traits, ['0.0.0.0', '::'])
+    const c = await client(w, more[0], clientAddress)
+    assert.deepEqual(peersOf(await c.announce({ infoHash: hash20(13), port: 1001 })), [])
+    const other = await client(w, more[1], second)
+    assert.deepEqual(peersOf(await other.announce({ infoHash: hash20(13), port: 1002 })), [
+      `${clientAddress}:1001`,
+    ])
+    const six = await client(w, server6)
+    assert.deepEqual(peersOf(await six.announce({ infoHash: hash20(13), port: 1003 })), [])
+    await end(w)
+  })
+}

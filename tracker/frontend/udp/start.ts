@@ -1,0 +1,266 @@
+// Starts and stops the UDP worker threads from the main thread. Workers are not restarted. An unexpected exit
+// is a failure, and the caller then ends the process.
+
+import { randomInt } from 'node:crypto'
+import { createSocket } from 'node:dgram'
+import { writeSync } from 'node:fs'
+import { Worker } from 'node:worker_threads'
+import { Losses } from '../../ratelimit/loss-warning.ts'
+import { talkersBuffer, talkersOf } from '../../ratelimit/top-talkers.ts'
+import type { StoreBuffers } from '../../swarm/table/layout.ts'
+import { OutcomeRing } from '../../threads/outcome.ts'
+import type { ProducerBuffers } from '../../threads/producer.ts'
+import { monotonicMs } from '../../threads/state.ts'
+import { counterBuffer, countsOf, sumCounters, type UdpCounter } from './socket/counters.ts'
+import type { ProxiedListener } from './open.ts'
+import type { UdpWorkerConfig, UdpWorkerStartup, WorkerLimits } from './worker-messages.ts'
+import { UdpOpenError } from './socket/socket.ts'
+import type { XdpAttachment } from './xdp/attach.ts'
+import { shareOf } from './xdp/assignment.ts'
+
+/**
+ * Young generation size of a worker's heap, in MiB. Workers allocate very little, and V8 would otherwise let
+ * garbage grow to 48 MiB.
+ */
+const YOUNG_MIB = 3
+/** Interval between checks for dropped datagrams, in milliseconds. */
+const LOSS_CHECK_MS = 1000
+
+export { UdpOpenError } from './socket/socket.ts'
+
+const UDP_LIMITS: WorkerLimits = {
+  parkForMs: 3500,
+  waiting: 4096,
+  answerBytes: 1200,
+  batch: 128,
+  receiveBufferBytes: 16 << 20,
+  sendBufferBytes: 16 << 20,
+  sliceNanoseconds: 10_000_000,
+  gatherMicroseconds: 200,
+  changesPerSecond: 0,
+}
+
+export type UdpOptions = {
+  /** Literal IP addresses. Every worker opens one socket for each. `0.0.0.0` and `::` are wildcards. */
+  readonly hosts: readonly string[]
+  /** 0 picks a free port, the same for all hosts. */
+  readonly port: number
+  /** The port for proxies, which the first worker serves. Disabled by default. */
+  readonly proxied?: ProxiedListener | null
+  readonly buffers: StoreBuffers
+  /** The shared buffer of `Control`. */
+  readonly control: SharedArrayBuffer
+  /** One per worker, which determines the number of workers. Create their eventfds with `createEventFd`. */
+  readonly producers: readonly ProducerBuffers[]
+  readonly limits?: Partial<WorkerLimits>
+  /**
+   * An AF_XDP interface whose queues are divided among the workers. The regular sockets receive all other
+   * traffic.
+   */
+  readonly xdp?: XdpAttachment | null
+  /** Uses node:dgram even if batched system calls are available. The producers must then have no eventfd. */
+  readonly useDgram?: boolean
+}
+
+export type UdpPorts = {
+  readonly udp: number
+  /** The port for proxies, or 0 if there is none. */
+  readonly proxiedUdp: number
+}
+
+export type UdpWorkers = {
+  readonly ports: UdpPorts
+  /** True if batched system calls are used, false for node:dgram. */
+  readonly native: boolean
+  /** The receive buffer sizes that the kernel granted to the first worker's sockets, in bytes. */
+  readonly receiveBufferBytes: readonly number[]
+  /** Returns the counters (socket/counters.ts), summed over all workers. */
+  counters(): Record<UdpCounter, number>
+  /** The number of queues served by AF_XDP, and the reasons why others are not. */
+  readonly xdp: { readonly queues: number; readonly faults: readonly string[] }
+  /** Returns warnings that name the busiest networks while datagrams are being dropped. */
+  floods(): string[]
+  /** The top-talker buffers (budget/talkers.ts), one per worker. */
+  readonly talkers: readonly SharedArrayBuffer[]
+  /** Completes pending requests, closes the sockets and ends the threads. */
+  stop(): Promise<void>
+  /** Resolves with the cause if a worker exits unexpectedly. */
+  readonly failed: Promise<Error>
+}
+
+/** True if batched system calls are available. */
+export const nativeUdp = (): Promise<boolean> =>
+  import('./socket/mmsg.ts').then(
+    () => true,
+    () => false,
+  )
+
+/**
+ * Creates the eventfd that wakes a UDP worker, for `producerBuffers`. Returns -1 if the worker uses the event
+ * loop instead.
+ */
+export async function createEventFd(useDgram = false): Promise<number> {
+  return useDgram || !(await nativeUdp()) ? -1 : (await import('./socket/mmsg.ts')).createEventFd()
+}
+
+/**
+ * Starts the workers. Rejects with a UdpOpenError if a port cannot be opened, and then leaves nothing open.
+ */
+export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> {
+  const { producers, hosts } = options
+  const native = options.useDgram !== true && (await nativeUdp())
+  if (producers.length === 0 || hosts.length === 0)
+    throw new RangeError('no UDP worker or no address to listen on')
+  if (producers.some(({ eventFd }) => eventFd >= 0 !== native))
+    throw new RangeError('producers of UDP workers have an eventfd exactly if sockets are native')
+  const { xdp = null } = options
+  const xdpHandle = xdp === null ? null : (await import('./xdp/map-sync.ts')).hold(xdp, hosts, options.buffers)
+  const port = await freePort(hosts, options.port).catch((error) => {
+    xdpHandle?.letGo()
+    throw error
+  })
+  const stopBuffer = new SharedArrayBuffer(4)
+  const own = { port, native, limits: { ...UDP_LIMITS, ...options.limits }, stop: stopBuffer }
+  const running = producers.map((_, i) => start(configOf(options, i, own)))
+  let stopping = false
+  let lossTimer: NodeJS.Timeout | undefined
+  const stop = async () => {
+    stopping = true
+    clearInterval(lossTimer)
+    Atomics.store(new Int32Array(stopBuffer), 0, 1)
+    for (const { orders } of running) wake(orders.producer)
+    await Promise.all(running.map(({ ended }) => ended))
+    xdpHandle?.letGo()
+  }
+  const failed = Promise.race(
+    running.map(async ({ ended, orders }) => {
+      const error = await ended
+      if (stopping && error === null) return new Promise<never>(() => {})
+      return error ?? new Error(`thread ${orders.name} ended by itself`)
+    }),
+  )
+  let startup: Started[]
+  try {
+    startup = await Promise.all(running.map(({ started }) => started))
+  } catch (error) {
+    await stop()
+    throw error
+  }
+  const counts = running.map(({ orders }) => countsOf(orders.counters))
+  const talkers = running.map(({ orders }) => orders.talkers)
+  const losses = new Losses()
+  lossTimer = setInterval(() => {
+    const now = monotonicMs()
+    losses.look(sumCounters(counts).socketDrops, () => talkersOf(talkers, now).networks, now)
+  }, LOSS_CHECK_MS)
+  return {
+    ports: { udp: port, proxiedUdp: startup[0]!.proxiedPort },
+    native,
+    receiveBufferBytes: startup[0]!.receiveBufferBytes,
+    counters: () => withDenied(sumCounters(counts), xdpHandle?.dropped() ?? 0),
+    xdp: {
+      queues: startup.reduce((sum, { xdp }) => sum + xdp.queues, 0),
+      faults: startup.flatMap(({ xdp }) => (xdp.fault === '' ? [] : [xdp.fault])),
+    },
+    floods: () => losses.warnings(),
+    talkers,
+    stop,
+    failed,
+  }
+}
+
+/** Adds the datagrams that the XDP program dropped, as if a worker had dropped them. */
+const withDenied = (sums: Record<UdpCounter, number>, dropped: number): Record<UdpCounter, number> => ({
+  ...sums,
+  received: sums.received + dropped,
+  deniedNetwork: sums.deniedNetwork + dropped,
+})
+
+type Shared = {
+  readonly port: number
+  readonly native: boolean
+  readonly limits: WorkerLimits
+  readonly stop: SharedArrayBuffer
+}
+
+const configOf = (options: UdpOptions, i: number, { native, ...shared }: Shared): UdpWorkerConfig => ({
+  ...shared,
+  name: `skep-udp-${i}`,
+  hosts: options.hosts,
+  proxied: i === 0 ? (options.proxied ?? null) : null,
+  xdp: shareOf(options.xdp ?? null, i, options.producers.length),
+  reusePort: options.producers.length > 1,
+  useDgram: !native,
+  seed: randomInt(1, 2 ** 31),
+  store: options.buffers,
+  control: options.control,
+  producer: options.producers[i]!,
+  counters: counterBuffer(),
+  talkers: talkersBuffer(),
+})
+
+type Started = Extract<UdpWorkerStartup, { kind: 'ready' }>
+
+type Running = {
+  readonly orders: UdpWorkerConfig
+  /** Resolves when the sockets are open, and rejects if they cannot be opened. */
+  readonly started: Promise<Started>
+  /** Resolves when the thread has ended, with its error or null. */
+  readonly ended: Promise<Error | null>
+}
+
+function start(orders: UdpWorkerConfig): Running {
+  const worker = new Worker(new URL('./worker.ts', import.meta.url), {
+    workerData: orders,
+    name: orders.name,
+    resourceLimits: { maxYoungGenerationSizeMb: YOUNG_MIB },
+  })
+  const ended = new Promise<Error | null>((resolve) => {
+    worker.once('error', (cause) => resolve(new Error(`thread ${orders.name} failed`, { cause })))
+    worker.once('exit', () => resolve(null))
+  })
+  const started = new Promise<Started>((resolve, reject) => {
+    worker.once('message', (startup: UdpWorkerStartup) => {
+      if (startup.kind === 'ready') resolve(startup)
+      else {
+        const flag = startup.port === orders.port ? 'udp-port' : 'proxied-udp-port'
+        reject(new UdpOpenError(startup.code, startup.host, startup.port, 'bind', flag))
+      }
+    })
+    ended.then((error) => reject(error ?? new Error(`thread ${orders.name} ended before it was ready`)))
+  })
+  return { orders, started, ended }
+}
+
+function wake(producer: ProducerBuffers): void {
+  if (producer.eventFd >= 0) writeSync(producer.eventFd, new Uint8Array(new BigUint64Array([1n]).buffer))
+  else {
+    const outcomes = new OutcomeRing(producer.outcomes)
+    Atomics.store(outcomes.control, 32, 0)
+    Atomics.notify(outcomes.control, 32)
+  }
+}
+
+/**
+ * Checks that the port is free on all hosts and returns it, resolving port 0. SO_REUSEPORT would otherwise
+ * silently share the port with another process of the same user, and each would serve half of the clients.
+ */
+async function freePort(hosts: readonly string[], port: number): Promise<number> {
+  let found = port
+  for (const host of hosts) {
+    const socket = createSocket({ type: host.includes(':') ? 'udp6' : 'udp4', ipv6Only: host.includes(':') })
+    try {
+      await new Promise<void>((resolve, reject) => {
+        socket.once('error', reject)
+        socket.bind({ port: found, address: host, exclusive: true }, resolve)
+      })
+      found = socket.address().port
+    } catch (error) {
+      const { code = 'unknown', syscall = 'bind' } = error as NodeJS.ErrnoException
+      throw new UdpOpenError(code, host, found, syscall)
+    } finally {
+      socket.close()
+    }
+  }
+  return found
+}

@@ -1,0 +1,270 @@
+// Tests the worker loop with an in-memory socket and a manual clock, especially when a lease expires in the
+// middle of an iteration.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import {
+  decodeUdpResponse,
+  EVENT_NONE,
+  EVENT_STARTED,
+  EVENT_STOPPED,
+  encodeRequest,
+  type UdpResponse,
+} from '@skep/wire/tracker/udp-tracker.ts'
+import { ID_KEY_WORDS, WINDOW_MS } from '../../swarm/credentials/connection-id.ts'
+import { clusterVersionEntry, settingsEntry } from '../../swarm/entry.ts'
+import { C_ID_KEYS, T_SEQUENCE } from '../../swarm/table/layout.ts'
+import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
+import { Store } from '../../swarm/table/store.ts'
+import { OutcomeRing } from '../../threads/outcome.ts'
+import { producerBuffers } from '../../threads/producer.ts'
+import { hash20 } from './client.case.ts'
+import { ANNOUNCES, BUSY_SWARMS } from './socket/counters.ts'
+import { packetBench } from './fuzz.ts'
+import { WakeupCoalescer } from './poll-delay.ts'
+import { LocalReplica } from './local-replica.case.ts'
+import { AF_INET, Inbox, Outbox } from './socket/slots.ts'
+import type { UdpSocket } from './socket/socket.ts'
+import { WorkerLoop } from './worker-loop.ts'
+
+type Refused = Extract<ReturnType<typeof decodeUdpResponse>, { kind: 'refused' }>
+
+const BATCH = 16
+const ANSWER_BYTES = 1200
+
+/** Creates a socket that receives what is put into `arriving` and records what is sent. */
+function socketInMemory() {
+  const arriving: Uint8Array[] = []
+  const sent: Uint8Array[] = []
+  const inbox = new Inbox(4, BATCH)
+  const outbox = new Outbox(4, BATCH, ANSWER_BYTES)
+  const socket: UdpSocket = {
+    ...{ family: 4, port: 6969, receiveBufferBytes: 0, inbox, outbox, sendErrors: 0 },
+    receive() {
+      const taken = arriving.splice(0, BATCH)
+      for (const [i, bytes] of taken.entries()) {
+        inbox.bytes.set(bytes, i * inbox.strideWords * 4)
+        inbox.lengths[i * 16 + 14] = bytes.length
+        inbox.from[i * 8] = AF_INET
+        inbox.from[i * 8 + 1] = 0x05060708
+      }
+      return taken.length
+    },
+    send() {
+      const n = outbox.count
+      for (let o = 0; o < n; o++) {
+        const at = o * outbox.strideWords * 4
+        sent.push(outbox.bytes.slice(at, at + outbox.lengths[o * 4 + 2]!))
+      }
+      outbox.count = 0
+      return n
+    },
+    drops: () => 0,
+    close: () => {},
+  }
+  return { socket, arriving, sent }
+}
+
+/**
+ * Creates a worker on that socket. `clock` holds the successive times that it reads, and the last one
+ * repeats.
+ */
+function worker(replica = new LocalReplica(16 << 20)) {
+  const producer = producerBuffers(256, 256)
+  replica.serve(producer)
+  const { packets, pending, ring, touches, counts } = packetBench(replica.buffers, { producer })
+  const { socket, arriving, sent } = socketInMemory()
+  const { control } = replica
+  const clock = [0]
+  const now = (): number => (clock.length > 1 ? clock.shift()! : clock[0]!)
+  const outcomes = new OutcomeRing(producer.outcomes)
+  const parts = { sockets: [socket], packets, pending, ring, touches, outcomes, control, counts }
+  const turn = new WorkerLoop({
+    ...parts,
+    gather: new WakeupCoalescer(0),
+    parkForMs: 3500,
+    waitingMost: BATCH,
+    now,
+  })
+  const answers = () => sent.splice(0).map((bytes) => decodeUdpResponse(bytes, 4))
+  /** Delivers the requests, runs one iteration and returns the responses. */
+  const ask = (...requests: Uint8Array[]) => {
+    arriving.push(...requests)
+    turn.run()
+    return answers()
+  }
+  return { replica, control, turn, arriving, clock, answers, ask, counts }
+}
+
+const connect = (transactionId: number): Uint8Array => encodeRequest({ kind: 'connect', transactionId })
+const join = (connectionId: bigint, transactionId: number, event = EVENT_STARTED): Uint8Array =>
+  encodeRequest({
+    ...{ kind: 'announce', connectionId, transactionId, infoHash: hash20(1), downloaded: 0n, left: 1n },
+    ...{ uploaded: 0n, event, ip: 0, key: transactionId, numWant: 0 },
+    ...{ peerId: hash20(transactionId), port: 1000 + transactionId, urlData: new Uint8Array(0) },
+  })
+const refresh = (connectionId: bigint, transactionId: number): Uint8Array =>
+  join(connectionId, transactionId, EVENT_NONE)
+const scrape = (connectionId: bigint, transactionId: number): Uint8Array =>
+  encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [hash20(1)] })
+
+const summarize = (answers: readonly (UdpResponse | Refused)[]): string[] =>
+  answers.flatMap((response) =>
+    response.kind === 'refused' ? [] : [`${response.kind} ${response.transactionId}`],
+  )
+const idOf = (answers: readonly (UdpResponse | Refused)[]): bigint =>
+  answers.flatMap((response) => (response.kind === 'connect' ? [response.connectionId] : []))[0]!
+
+test('if the lease expires while queued requests are handled, each gets one response and each change is made once', () => {
+  const { replica, control, turn, clock, answers, ask } = worker()
+  const id = idOf(ask(connect(1)))
+
+  control.setLeaseUntil(0)
+  assert.deepEqual(ask(join(id, 2), scrape(id, 3), join(id, 4), scrape(id, 5)), [])
+
+  // The lease is valid at the start of the iteration and expired when the responses are sent.
+  control.setLeaseUntil(1000)
+  clock.splice(0, 1, 999, 1001)
+  turn.run()
+  assert.deepEqual(answers(), [])
+
+  control.setLeaseUntil(Infinity)
+  turn.run()
+  replica.step()
+  turn.run()
+  assert.deepEqual(summarize(answers()).sort(), ['announce 2', 'announce 4', 'scrape 3', 'scrape 5'])
+  assert.equal(replica.changes, 2)
+})
+
+test('retries a refresh while its swarm is being written, and commits it as a change after a timeout', () => {
+  const { replica, turn, clock, answers, ask, counts } = worker()
+  const id = idOf(ask(connect(1)))
+  ask(join(id, 2))
+  replica.step()
+  turn.run()
+  assert.deepEqual(summarize(answers()), ['announce 2'])
+
+  const { torrents } = new Store(replica.buffers)
+  // Toggle the seqlock of the first torrent.
+  const writing = (): void => void torrents[T_SEQUENCE]!++
+  writing()
+  assert.deepEqual(summarize(ask(refresh(id, 2))), [])
+  assert.equal(turn.writerStands, false)
+  turn.run()
+  assert.deepEqual(summarize(answers()), [])
+  assert.equal(turn.writerStands, true)
+  writing()
+  turn.run()
+  assert.deepEqual(summarize(answers()), ['announce 2'])
+  assert.equal(turn.writerStands, false)
+  assert.equal(replica.changes, 1)
+  assert.deepEqual([counts[ANNOUNCES], counts[BUSY_SWARMS]], [2, 1])
+
+  writing()
+  ask(refresh(id, 2))
+  clock[0] = 25
+  turn.run()
+  writing()
+  replica.step()
+  turn.run()
+  assert.deepEqual(summarize(answers()), ['announce 2'])
+  assert.equal(replica.changes, 2)
+})
+
+test('a postponed refresh does not undo a later stopped announce', () => {
+  const { replica, turn, answers, ask } = worker()
+  const id = idOf(ask(connect(1)))
+  ask(join(id, 2))
+  replica.step()
+  turn.run()
+  answers()
+  const { torrents } = new Store(replica.buffers)
+  torrents[T_SEQUENCE]!++
+  assert.deepEqual(summarize(ask(refresh(id, 2))), [])
+  ask(join(id, 2, EVENT_STOPPED))
+  torrents[T_SEQUENCE]!++
+  replica.step()
+  for (let i = 0; i < 3; i++) {
+    turn.run()
+    replica.step()
+  }
+  assert.equal(new Store(replica.buffers).peerCount, 0)
+  assert.deepEqual(summarize(answers()), ['announce 2'])
+})
+
+test('without a leader, serves connects and queues announces and scrapes', () => {
+  const { replica, control, turn, answers, ask } = worker()
+  control.setLeaseUntil(0)
+  const first = ask(connect(1))
+  assert.deepEqual(summarize(first), ['connect 1'])
+  const id = idOf(first)
+  assert.deepEqual(summarize(ask(join(id, 2), connect(3), scrape(id, 4), connect(5))), [
+    'connect 3',
+    'connect 5',
+  ])
+  assert.deepEqual(summarize(ask(scrape(id, 6))), [])
+  control.setLeaseUntil(Infinity)
+  turn.run()
+  replica.step()
+  turn.run()
+  assert.deepEqual(summarize(answers()).sort(), ['announce 2', 'scrape 4', 'scrape 6'])
+})
+
+test('applies the current settings to requests that waited for the replica to catch up', () => {
+  const { replica, control, turn, answers, ask } = worker()
+  const id = idOf(ask(connect(1)))
+  control.setLeaseUntil(0)
+  assert.deepEqual(ask(join(id, 2)), [])
+  replica.propose(clusterVersionEntry(MAX_CLUSTER_VERSION, [1, 2, 3, 4]))
+  replica.propose(settingsEntry({ passkeys: 'required' }))
+  control.setLeaseUntil(Infinity)
+  turn.run()
+  assert.deepEqual(summarize(answers()), ['error 2'])
+})
+
+test('responds exactly once to a connect whose lease expires before sending', () => {
+  const { control, turn, clock, answers, ask } = worker()
+  const id = idOf(ask(connect(1)))
+  control.setLeaseUntil(1000)
+  clock.splice(0, 1, 999, 1001)
+  assert.deepEqual(summarize(ask(scrape(id, 2), connect(3), scrape(id, 4), connect(5))), [
+    'connect 3',
+    'connect 5',
+  ])
+  control.setLeaseUntil(Infinity)
+  turn.run()
+  assert.deepEqual(summarize(answers()).sort(), ['scrape 2', 'scrape 4'])
+})
+
+test('serves connects from before bootstrap as soon as the key is known, even without a lease', () => {
+  const replica = new LocalReplica(16 << 20)
+  const words = replica.store.control
+  const keys = [...words.subarray(C_ID_KEYS, C_ID_KEYS + ID_KEY_WORDS)]
+  words.fill(0, C_ID_KEYS, C_ID_KEYS + ID_KEY_WORDS)
+  const { control, turn, answers, ask } = worker(replica)
+  control.setLeaseUntil(0)
+  assert.deepEqual(ask(connect(1), scrape(0n, 2), connect(3)), [])
+  assert.deepEqual(ask(connect(4)), [])
+  words.set(keys, C_ID_KEYS)
+  turn.run()
+  const now = answers()
+  assert.deepEqual(summarize(now), ['connect 1', 'connect 3', 'connect 4'])
+  control.setLeaseUntil(Infinity)
+  assert.deepEqual(summarize(ask(scrape(idOf(now), 5))), ['scrape 5'])
+})
+
+test('an ID issued by a long-partitioned replica is valid there after it rejoins', () => {
+  const { replica, control, clock, ask } = worker()
+  const old = idOf(ask(connect(1)))
+  control.setLeaseUntil(0)
+  clock[0] = 600_000
+  const id = idOf(ask(connect(2)))
+  // The rest of the cluster advanced in the meantime.
+  for (let ms = 0; ms < 10 * WINDOW_MS; ms += 2000) replica.advance(2000)
+  control.setLeaseUntil(Infinity)
+  clock[0] = 630_000
+  assert.deepEqual(summarize(ask(scrape(id, 3))), ['scrape 3'])
+  assert.deepEqual(summarize(ask(scrape(id + 1n, 4))), [])
+  clock[0] = 600_000 + 2 * WINDOW_MS
+  assert.deepEqual(summarize(ask(scrape(id, 5), scrape(old, 6))), [])
+})

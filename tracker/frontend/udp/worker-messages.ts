@@ -1,0 +1,71 @@
+// Types of the configuration that a UDP worker starts with, and of its startup reply.
+
+import type { StoreBuffers } from '../../swarm/table/layout.ts'
+import type { ProducerBuffers } from '../../threads/producer.ts'
+import type { ProxiedListener } from './open.ts'
+import type { XdpOpened, XdpShare } from './xdp/assignment.ts'
+
+export type WorkerLimits = {
+  /** Maximum time that a request waits for its commit or for a leader, in milliseconds. */
+  readonly parkForMs: number
+  /** Maximum number of requests queued per listening address while there is no leader. */
+  readonly waiting: number
+  /** Maximum response size in bytes: an even number from 576 to 1472. */
+  readonly answerBytes: number
+  /** Maximum number of datagrams per system call. */
+  readonly batch: number
+  /** Receive and send buffer sizes of each socket, in bytes. */
+  readonly receiveBufferBytes: number
+  readonly sendBufferBytes: number
+  /**
+   * Scheduler time slice to request for this thread, in nanoseconds. A long one lets the replica thread run
+   * first. 0 keeps the system default.
+   */
+  readonly sliceNanoseconds: number
+  /** Delay for coalescing wake-ups under a steady stream of requests, in microseconds (poll-delay.ts). */
+  readonly gatherMicroseconds: number
+  /** Changes per second above which the busiest senders are rate-limited. 0 disables rate limiting. */
+  readonly changesPerSecond: number
+}
+
+/** The configuration that start.ts passes to a worker. */
+export type UdpWorkerConfig = {
+  readonly name: string
+  readonly hosts: readonly string[]
+  readonly port: number
+  /** The port for proxies. Null if it is disabled or another worker has it. */
+  readonly proxied: ProxiedListener | null
+  /**
+   * The AF_XDP interface queues that this worker reads in addition to its sockets. Null if there are none.
+   */
+  readonly xdp: XdpShare | null
+  readonly reusePort: boolean
+  readonly useDgram: boolean
+  readonly seed: number
+  readonly limits: WorkerLimits
+  readonly store: StoreBuffers
+  readonly control: SharedArrayBuffer
+  readonly producer: ProducerBuffers
+  readonly counters: SharedArrayBuffer
+  readonly talkers: SharedArrayBuffer
+  /** A nonzero word 0 tells the worker to drain and exit. */
+  readonly stop: SharedArrayBuffer
+}
+
+/** The single message that a worker sends after startup. */
+export type UdpWorkerStartup =
+  | {
+      readonly kind: 'ready'
+      readonly receiveBufferBytes: readonly number[]
+      /** The bound port for proxies, or 0 if there is none. */
+      readonly proxiedPort: number
+      /** The queues served by AF_XDP, and the reason why others are not. */
+      readonly xdp: Pick<XdpOpened, 'queues' | 'fault'>
+    }
+  | {
+      readonly kind: 'refused'
+      readonly code: string
+      readonly host: string
+      readonly port: number
+      readonly message: string
+    }

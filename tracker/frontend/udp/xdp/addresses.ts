@@ -1,0 +1,69 @@
+// Keeps the XDP program's map of listening addresses in sync with the interface's addresses. Addresses of
+// other interfaces are left out, because their frames arrive on another path or with another VLAN tag.
+
+import { readlinkSync } from 'node:fs'
+import { networkInterfaces } from 'node:os'
+import { basename } from 'node:path'
+import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
+import { deleteEntry, setEntry } from '../../../native/bpf.ts'
+import type { XdpAttachment } from './attach.ts'
+import { ADDRESS_BYTES } from './program.ts'
+
+export class Addresses {
+  private readonly attachment: XdpAttachment
+  private readonly hosts: readonly string[]
+  private readonly names: readonly string[]
+  private readonly known = new Map<string, Uint8Array>()
+
+  constructor(attachment: XdpAttachment, hosts: readonly string[]) {
+    this.attachment = attachment
+    this.hosts = hosts
+    this.names = [attachment.interface, masterOf(attachment.interface)]
+  }
+
+  /**
+   * Updates the map with the addresses that were added or removed. Throws if the kernel rejects an update.
+   */
+  look(): void {
+    const { known, hosts } = this
+    const all = networkInterfaces()
+    const now = new Map<string, Uint8Array>()
+    for (const { address, family } of this.names.flatMap((name) => all[name] ?? []))
+      if (hosts.includes(family === 'IPv4' ? '0.0.0.0' : '::') || hosts.includes(address))
+        now.set(address, keyOf(address))
+    for (const [address, key] of known)
+      if (!now.has(address)) {
+        deleteEntry(this.attachment.addresses, key)
+        known.delete(address)
+      }
+    for (const [address, key] of now)
+      if (!known.has(address)) {
+        setEntry(this.attachment.addresses, key, new Uint32Array([1]))
+        known.set(address, key)
+      }
+  }
+}
+
+/**
+ * Returns the bridge or bond that the interface belongs to, which holds its addresses, or '' if there is
+ * none.
+ */
+function masterOf(name: string): string {
+  try {
+    return basename(readlinkSync(`/sys/class/net/${name}/master`))
+  } catch {
+    return ''
+  }
+}
+
+/** Returns the 16-byte map key of an address. IPv4 addresses are IPv4-mapped. */
+function keyOf(address: string): Uint8Array {
+  const key = new Uint8Array(ADDRESS_BYTES)
+  const four = parseIPv4(address)
+  if (four === null) key.set(parseIPv6(address.split('%')[0]!)!)
+  else {
+    key.fill(0xff, 10, 12)
+    key.set(four, 12)
+  }
+  return key
+}

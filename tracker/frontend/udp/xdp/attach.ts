@@ -1,0 +1,156 @@
+// The privileged part of the AF_XDP setup: attaches the XDP program to an interface and creates an
+// unconfigured AF_XDP socket per queue. On any failure it closes everything that it opened, and the regular
+// sockets serve all traffic.
+
+import { existsSync, readdirSync } from 'node:fs'
+import { networkInterfaces } from 'node:os'
+import {
+  ARRAY,
+  attachXdp,
+  BpfError,
+  createMap,
+  HASH,
+  LPM_TRIE,
+  loadProgram,
+  XSKMAP,
+} from '../../../native/bpf.ts'
+import { close, errorName, interfaceIndex, socket } from '../../../native/libc.ts'
+import { MAX_DENIED_NETWORKS } from '../../../swarm/table/layout.ts'
+import {
+  ADDRESS_BYTES,
+  DROPS_BYTES,
+  MAX_QUEUES,
+  type Maps,
+  NETWORK_KEY_BYTES,
+  redirectProgram,
+} from './program.ts'
+
+const AF_XDP = 44
+const SOCK_RAW = 3
+const SOCK_CLOEXEC = 0o2000000
+/** XDP_FLAGS_DRV_MODE and XDP_FLAGS_SKB_MODE. */
+const [IN_DRIVER, GENERIC] = [4, 2]
+/** Maximum number of local listening addresses. */
+const MAX_ADDRESSES = 4096
+
+/**
+ * The file descriptors of an attached program. They are valid in every thread, and can be inherited across
+ * exec.
+ */
+export type XdpAttachment = Maps & {
+  readonly interface: string
+  readonly index: number
+  readonly port: number
+  /** The BPF link that keeps the program attached. */
+  readonly link: number
+  /** Unconfigured AF_XDP sockets, by queue. */
+  readonly sockets: readonly number[]
+  /**
+   * True for native (driver) mode. False for generic mode, which gives about three quarters of the speedup.
+   */
+  readonly driver: boolean
+}
+
+/** AF_XDP is unavailable. The regular sockets then serve all traffic. */
+export class XdpUnavailableError extends Error {
+  override name = 'XdpUnavailableError'
+}
+
+/** Attaches the program to an interface. Throws an XdpUnavailableError with the cause and the remedy. */
+export function attach(name: string, port: number): XdpAttachment {
+  const opened: number[] = []
+  const keep = (fd: number): number => {
+    opened.push(fd)
+    return fd
+  }
+  try {
+    const index = interfaceIndex(name) as number
+    if (index === 0)
+      throw new XdpUnavailableError(`there is no interface ${name}; --udp-interface names one of ip link`)
+    const mac = Object.hasOwn(networkInterfaces(), name) ? networkInterfaces()[name]![0]!.mac : ''
+    if (mac === '') throw new XdpUnavailableError(`${name} has no address`)
+    const count = queuesOf(name)
+    const sockets = Array.from({ length: count }, () => keep(bareSocket()))
+    const maps = {
+      map: keep(createMap(XSKMAP, 4, 4, count)),
+      addresses: keep(createMap(HASH, ADDRESS_BYTES, 4, MAX_ADDRESSES)),
+      denied: keep(createMap(LPM_TRIE, NETWORK_KEY_BYTES, 4, MAX_DENIED_NETWORKS)),
+      drops: keep(createMap(ARRAY, 4, DROPS_BYTES, 1)),
+    }
+    const program = keep(loadProgram(redirectProgram(port, mac, maps)))
+    const { link, driver } = attached(program, index, name)
+    keep(link)
+    close(program)
+    return { interface: name, index, port, ...maps, link, sockets, driver }
+  } catch (error) {
+    for (const fd of opened) close(fd)
+    throw error instanceof BpfError ? new XdpUnavailableError(explain(error, name)) : error
+  }
+}
+
+const programDescriptors = ({ link, map, addresses, denied, drops }: XdpAttachment): number[] => [
+  link,
+  map,
+  addresses,
+  denied,
+  drops,
+]
+
+export const descriptorsOf = (attachment: XdpAttachment): number[] => [
+  ...programDescriptors(attachment),
+  ...attachment.sockets,
+]
+
+/** Detaches the program and closes its maps. Workers close the sockets that they have taken over. */
+export function detach(attachment: XdpAttachment): void {
+  for (const fd of programDescriptors(attachment)) close(fd)
+}
+
+/**
+ * Returns the number of queues that can both receive and send. Queues without a socket go to the kernel, so 1
+ * is a safe fallback.
+ */
+function queuesOf(name: string): number {
+  try {
+    const queues = readdirSync(`/sys/class/net/${name}/queues`)
+    const [receiving, sending] = ['rx-', 'tx-'].map((prefix) =>
+      queues.filter((queue) => queue.startsWith(prefix)),
+    )
+    return Math.min(receiving!.length, sending!.length, MAX_QUEUES)
+  } catch {
+    return 1
+  }
+}
+
+function bareSocket(): number {
+  const fd = socket(AF_XDP, SOCK_RAW | SOCK_CLOEXEC, 0) as number
+  if (fd < 0) throw new BpfError('an AF_XDP socket', errorName())
+  return fd
+}
+
+function attached(program: number, index: number, name: string): { link: number; driver: boolean } {
+  // In native mode the program would run on the bond's ports, but the sockets are bound to the bond's queues.
+  if (existsSync(`/sys/class/net/${name}/bonding`))
+    return { link: attachXdp(program, index, GENERIC), driver: false }
+  try {
+    return { link: attachXdp(program, index, IN_DRIVER), driver: true }
+  } catch (error) {
+    if (!(error instanceof BpfError) || ['EBUSY', 'EEXIST', 'EPERM'].includes(error.code)) throw error
+    return { link: attachXdp(program, index, GENERIC), driver: false }
+  }
+}
+
+function explain(error: BpfError, name: string): string {
+  switch (error.code) {
+    case 'EPERM':
+    case 'EACCES':
+      return `${error.message}: it needs the capabilities CAP_NET_RAW, CAP_NET_ADMIN and CAP_BPF, older kernels CAP_PERFMON too`
+    case 'EBUSY':
+    case 'EEXIST':
+      return `another program has ${name} already (ip link show ${name}), and stays there`
+    case 'EAFNOSUPPORT':
+      return 'this kernel has no AF_XDP sockets'
+    default:
+      return `${name}: ${error.message}`
+  }
+}

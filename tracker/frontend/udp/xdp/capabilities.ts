@@ -1,0 +1,124 @@
+// Drops the capabilities that AF_XDP needs, which an Internet-facing process should not keep. The process
+// attaches the program, drops them, and re-executes itself with execve(2), inheriting only the open
+// descriptors. Capabilities are per thread, and Node starts several threads before our code runs, so this is
+// the only way to drop them everywhere. A failure to attach does not abort startup.
+
+import { close, fcntl, pin, prctl, prlimit, syscall4 } from '../../../native/libc.ts'
+import { attach, descriptorsOf, type XdpAttachment } from './attach.ts'
+
+/**
+ * Environment variable that passes the attachment across execve. It has no SKEP_ prefix because it is not an
+ * option.
+ */
+const ATTACHMENT_VARIABLE = 'XDP_PLACE'
+const F_SETFD = 2
+const FD_CLOEXEC = 1
+const [PR_SET_KEEPCAPS, PR_SET_NO_NEW_PRIVS, PR_CAP_AMBIENT, PR_CAP_AMBIENT_RAISE] = [8, 38, 47, 2]
+const CAP_IPC_LOCK = 14
+/**
+ * Bit masks for the two words of a capability set: CAP_NET_ADMIN and CAP_NET_RAW, then CAP_PERFMON and
+ * CAP_BPF.
+ */
+const XDP_CAPABILITIES = [(1 << 12) | (1 << 13), (1 << 6) | (1 << 7)] as const
+const [SYS_CAPGET, SYS_CAPSET] = process.arch === 'x64' ? [125, 126] : [90, 91]
+const CAPABILITY_VERSION = 0x20080522
+const RLIMIT_MEMLOCK = 8
+
+/**
+ * Switches all threads from root to the user named by XDP_USER, before any command accesses files. Containers
+ * grant capabilities only to root, while their volumes belong to that user. If `attaches` is true, this
+ * thread keeps the capabilities for attaching. It also passes CAP_IPC_LOCK across execve, because a pod
+ * cannot raise its memlock limit. Throws rather than remain root.
+ */
+export function becomeUser(attaches: boolean): void {
+  const user = process.env.XDP_USER!
+  if (process.getuid!() !== 0) return
+  prctl(PR_SET_KEEPCAPS, attaches ? 1 : 0, 0, 0, 0)
+  try {
+    process.setuid!(/^\d+$/.test(user) ? Number(user) : user)
+  } catch (cause) {
+    throw new Error(`cannot become user ${user} (XDP_USER): it takes a known user and CAP_SETUID`, { cause })
+  }
+  if (process.getuid!() === 0) throw new Error(`XDP_USER is ${user}: name a user who is not root`)
+  changeSets((sets) => {
+    const lock = sets[1]! & (1 << CAP_IPC_LOCK)
+    const [first, second] = [(sets[1]! & XDP_CAPABILITIES[0]) | lock, sets[4]! & XDP_CAPABILITIES[1]]
+    sets.set([first, first, lock, second, second, 0])
+  })
+  prctl(PR_CAP_AMBIENT, PR_CAP_AMBIENT_RAISE, CAP_IPC_LOCK, 0, 0)
+}
+
+/**
+ * Returns the attachment inherited across execve, or null if there is none. Throws the earlier error if
+ * attaching failed.
+ */
+export function handedPlace(environment: NodeJS.ProcessEnv): XdpAttachment | null {
+  const text = environment[ATTACHMENT_VARIABLE]
+  delete environment[ATTACHMENT_VARIABLE]
+  if (text === undefined) return null
+  const attachment = JSON.parse(text) as XdpAttachment | string
+  if (typeof attachment === 'string') throw new Error(attachment)
+  for (const fd of descriptorsOf(attachment)) fcntl(fd, F_SETFD, FD_CLOEXEC)
+  return attachment
+}
+
+/**
+ * Attaches the program, drops the capabilities even if that failed, and re-executes the process. Returns only
+ * if `signal` was aborted meanwhile. If execve fails, detaches the program and throws.
+ */
+export async function becomeWithout(name: string, port: number, signal: AbortSignal): Promise<void> {
+  let attachment: XdpAttachment | string
+  try {
+    attachment = attach(name, port)
+  } catch (error) {
+    attachment = (error as Error).message
+  }
+  const descriptors = typeof attachment === 'string' ? [] : descriptorsOf(attachment)
+  try {
+    // Let pending signal handlers run first, because execve would discard them.
+    await new Promise(setImmediate)
+    if (signal.aborted) return
+    for (const fd of descriptors) fcntl(fd, F_SETFD, 0)
+    raiseMemlockLimit()
+    dropCapabilities()
+    const environment = { ...process.env, [ATTACHMENT_VARIABLE]: JSON.stringify(attachment) }
+    const [program, ...args] = process.argv as [string, ...string[]]
+    process.execve!(process.execPath, [program, ...process.execArgv, ...args], environment)
+  } finally {
+    for (const fd of descriptors) close(fd)
+  }
+}
+
+/** Raises the memlock limit as far as possible, because the UMEM is locked memory. */
+function raiseMemlockLimit(): void {
+  const { words, address } = pin()
+  // struct rlimit has the soft and the hard limit. All bits set means unlimited.
+  words.fill(-1, 0, 4)
+  if (prlimit(0, RLIMIT_MEMLOCK, address, 0) === 0) return
+  prlimit(0, RLIMIT_MEMLOCK, 0, address)
+  words.copyWithin(0, 2, 4)
+  prlimit(0, RLIMIT_MEMLOCK, address, 0)
+}
+
+/**
+ * Removes the capabilities from all sets of this thread. no_new_privs keeps root from regaining them in
+ * execve.
+ */
+function dropCapabilities(): void {
+  changeSets((sets) => {
+    for (let i = 0; i < 6; i++) sets[i]! &= ~XDP_CAPABILITIES[i < 3 ? 0 : 1]
+  })
+  prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+}
+
+/**
+ * Modifies this thread's capabilities. `sets` holds the low words of the effective, permitted and inheritable
+ * sets, followed by their high words.
+ */
+function changeSets(change: (sets: Int32Array) => void): void {
+  const { words, address } = pin()
+  words.set([CAPABILITY_VERSION, 0])
+  syscall4(SYS_CAPGET, address, address + 64, 0)
+  change(words.subarray(16, 22))
+  syscall4(SYS_CAPSET, address, address + 64, 0)
+}

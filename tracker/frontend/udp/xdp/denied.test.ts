@@ -1,0 +1,93 @@
+// Tests the XDP program's deny list with real frames over a virtual Ethernet link. A regular socket behind
+// the program receives everything else, so any missing datagram was dropped by the program.
+
+import assert from 'node:assert/strict'
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { after, type TestContext, test } from 'node:test'
+import { parseNetwork } from '@skep/wire/net/network.ts'
+import type { AccessOperation } from '../../../swarm/table/access.ts'
+import { allocate, limitsFor, MAX_DENIED_NETWORKS } from '../../../swarm/table/layout.ts'
+import { changeNetworks } from '../../../swarm/table/networks.ts'
+import { Store } from '../../../swarm/table/store.ts'
+import { ENDS, openNamespaces, SERVER_INTERFACE } from './namespaces.case.ts'
+
+const [PORT, OTHER_PORT] = [6969, 6970]
+const [CONNECT, ANNOUNCE] = [new Uint8Array(16), new Uint8Array(98).fill(1)]
+const { client, other, client6 } = ENDS
+
+const { reason, atServer, close } = await openNamespaces()
+after(() => close?.())
+const skip = atServer === undefined && reason
+
+async function setUp(t: TestContext) {
+  const { attach } = await import('./attach.ts')
+  const { hold } = await import('./map-sync.ts')
+  t.mock.timers.enable({ apis: ['setInterval'] })
+  const store = new Store(allocate(limitsFor(1 << 20, false), true))
+  let heard = 0
+  const held = await atServer!(async () => {
+    for (const port of [PORT, OTHER_PORT]) {
+      const socket = createSocket('udp6', () => heard++).bind(port)
+      t.after(() => socket.close())
+      await once(socket, 'listening')
+    }
+    return hold(attach(SERVER_INTERFACE, PORT), ['0.0.0.0', '::'], store.buffers)
+  })
+  t.after(held.letGo)
+  /**
+   * Sends a datagram and returns true if it got through. Asserts that it was either received or counted as
+   * dropped.
+   */
+  const passes = async (from: string, bytes = ANNOUNCE, port = PORT): Promise<boolean> => {
+    const before = { heard, all: heard + held.dropped() }
+    const socket = createSocket(from === client6 ? 'udp6' : 'udp4').bind(0, from)
+    socket.send(bytes, port, from === client6 ? ENDS.server6 : ENDS.server, () => socket.close())
+    while (heard + held.dropped() === before.all) await new Promise(setImmediate)
+    assert.equal(heard + held.dropped(), before.all + 1)
+    return heard > before.heard
+  }
+  /** Changes the list, triggers a sync and returns the senders that are then dropped. */
+  const change = async (operation: AccessOperation, networks: readonly string[]): Promise<string[]> => {
+    assert.ok(changeNetworks(store, operation, 0, Buffer.concat(networks.map((text) => parseNetwork(text)!))))
+    await atServer!(async () => t.mock.timers.tick(1000))
+    const dropped: string[] = []
+    for (const from of [client, other, client6]) if (!(await passes(from))) dropped.push(from)
+    return dropped
+  }
+  return { held, passes, change }
+}
+
+test('the XDP program drops and counts datagrams from denied networks and follows list changes', {
+  skip,
+}, async (t) => {
+  const { held, change } = await setUp(t)
+  assert.deepEqual(await change('add', [ENDS.othersNetwork]), [other])
+  assert.deepEqual(await change('add', ['fd99::/127']), [other, client6])
+  assert.deepEqual(await change('add', ['10.0.0.0/8']), [client, other, client6])
+  assert.deepEqual(await change('remove', ['10.0.0.0/8', 'fd99::/127']), [other])
+  assert.deepEqual(await change('replace', [client, client6]), [client, client6])
+  assert.deepEqual(await change('replace', ['10.99.0.8', 'fd99::', ENDS.server, ENDS.server6]), [])
+  assert.deepEqual(await change('replace', ['::/8', '8000::/1']), [client6], 'IPv4 is in no network of IPv6')
+  assert.deepEqual(await change('off', []), [])
+  held.letGo()
+  assert.equal(held.dropped(), 10)
+})
+
+test('drops connects from denied networks too, but not traffic to other ports', { skip }, async (t) => {
+  const { passes, change } = await setUp(t)
+  await change('add', [other, client6])
+  assert.equal(await passes(client, CONNECT), true)
+  for (const from of [other, client6]) {
+    assert.equal(await passes(from, CONNECT), false)
+    assert.equal(await passes(from, ANNOUNCE, OTHER_PORT), true)
+  }
+})
+
+test('replaces a full list with another full list', { skip }, async (t) => {
+  const { change } = await setUp(t)
+  const many = (first: number): string[] =>
+    Array.from({ length: MAX_DENIED_NETWORKS - 1 }, (_, i) => `${first}.${i >> 8}.${i & 0xff}.0/24`)
+  assert.deepEqual(await change('replace', [...many(11), other]), [other])
+  assert.deepEqual(await change('replace', [...many(12), client6]), [client6])
+})

@@ -1,0 +1,53 @@
+// Keeps the XDP program's map of denied networks in sync with the replicated list, and reads its drop
+// counter. The workers check the same list for traffic that the program passes to the kernel.
+
+import { deleteEntry, readEntry, setEntry } from '../../../native/bpf.ts'
+import { deniedNetworks, networksSequence } from '../../../swarm/table/networks.ts'
+import type { Store } from '../../../swarm/table/store.ts'
+import type { XdpAttachment } from './attach.ts'
+import { DROPS_BYTES, NETWORK_KEY_BYTES } from './program.ts'
+
+/** The 96-bit prefix of IPv4-mapped addresses, in hex. */
+const MAPPED = '00000000000000000000ffff'
+
+export class XdpDenyList {
+  private readonly attachment: XdpAttachment
+  private readonly store: Store
+  /** The rows that are in the map, in hex. */
+  private known = new Set<string>()
+  private sequence = 0
+  private readonly counts = new BigUint64Array(DROPS_BYTES / 8)
+
+  constructor(attachment: XdpAttachment, store: Store) {
+    this.attachment = attachment
+    this.store = store
+  }
+
+  /** Updates the map if the list has changed. Throws if the kernel rejects an update. */
+  look(): void {
+    const sequence = networksSequence(this.store)
+    if (sequence === this.sequence || (sequence & 1) === 1) return
+    const now = new Set(deniedNetworks(this.store).map((row) => Buffer.from(row).toString('hex')))
+    // Delete first, because the map is no larger than a full list.
+    for (const row of this.known) if (!now.has(row)) deleteEntry(this.attachment.denied, keyOf(row))
+    const value = new Uint32Array([1])
+    for (const row of now) if (!this.known.has(row)) setEntry(this.attachment.denied, keyOf(row), value)
+    this.known = now
+    this.sequence = sequence
+  }
+
+  /** Returns the number of dropped datagrams over all queues. */
+  dropped(): number {
+    readEntry(this.attachment.drops, new Uint32Array(1), this.counts)
+    return Number(this.counts.reduce((sum, count) => sum + count))
+  }
+}
+
+function keyOf(row: string): Uint8Array {
+  const [prefix, address] = [Number.parseInt(row.slice(0, 8), 16), row.slice(8)]
+  const key = Buffer.allocUnsafe(NETWORK_KEY_BYTES)
+  key.writeUInt32LE(32 + prefix, 0)
+  key.writeUInt32LE(prefix > 96 && address.startsWith(MAPPED) ? 4 : 6, 4)
+  key.write(address, 8, 'hex')
+  return key
+}

@@ -1,0 +1,261 @@
+// Converts between raw Ethernet frames and the datagrams in an inbox or outbox. It does the kernel's job:
+// validates lengths and checksums, drops what the kernel would drop, and builds headers. Every frame must be
+// placed so that its IP header is word-aligned.
+//
+//   Ethernet  destination (bytes 0-5), source (6-11), optional VLAN tag (TPID, TCI), EtherType
+//   IP        IPv4 (RFC 791, 20 bytes) or IPv6 (RFC 8200, 40 bytes)
+//   UDP       ports, length, checksum (RFC 768, 8 bytes)
+
+import { ADDRESS_WORDS, type Inbox, type Outbox } from '../socket/slots.ts'
+import { Links } from './link-headers.ts'
+
+/** Size of an Ethernet header without a VLAN tag. */
+const ETHERNET_BYTES = 14
+/** Protocol numbers as a little-endian machine reads them from a frame. */
+const [TYPE4, TYPE6] = [0x0008, 0xdd86]
+const [TPID_Q, TPID_AD] = [0x0081, 0xa888]
+const UDP = 17 << 8
+const TTL = 64
+
+const swap = (x: number): number => ((x & 0xff) << 8) | ((x >>> 8) & 0xff)
+const halvesOf = (word: number): number => (word & 0xffff) + (word >>> 16)
+/** Folds a sum into a 16-bit ones' complement sum (RFC 1071). Valid for sums over up to 64 KiB. */
+function fold(sum: number): number {
+  const once = (sum & 0xffff) + (sum >>> 16)
+  return (once + (once >>> 16)) & 0xffff
+}
+
+export class Frames {
+  private readonly words: Int32Array
+  private readonly halves: Uint16Array
+  private readonly links: Links
+  private readonly port: number
+  /** Keeps the compiler from eliminating the prefetch loads. */
+  seen = 0
+
+  /** `port` is the local UDP port, and `seed` seeds the hash in link-headers.ts. */
+  constructor(memory: ArrayBuffer, port: number, seed: number) {
+    this.links = new Links(seed)
+    this.words = new Int32Array(memory)
+    this.halves = new Uint16Array(memory)
+    this.port = swap(port)
+  }
+
+  /**
+   * Prefetches the cache lines of an announce. Call it for a whole batch first, so that the misses overlap.
+   */
+  readAhead(frame: number): void {
+    const { halves } = this
+    const h = frame >> 1
+    this.seen = halves[h]! ^ halves[h + 32]! ^ halves[h + 64]!
+  }
+
+  /**
+   * Parses a frame of `length` bytes at offset `frame`, which the XDP program redirected. Copies its datagram
+   * to slot `i` of `four` or slot `j` of `six`. Returns the family, or 0 if the frame was dropped.
+   */
+  read(frame: number, length: number, four: Inbox, i: number, six: Inbox, j: number): 0 | 4 | 6 {
+    const { halves } = this
+    const h = frame >> 1
+    let type = halves[h + 6]!
+    let ip = frame + ETHERNET_BYTES
+    let tag = 0
+    if (type === TPID_Q || type === TPID_AD) {
+      tag = type | (halves[h + 7]! << 16)
+      type = halves[h + 8]!
+      ip += 4
+    }
+    const end = frame + length
+    const taken =
+      type === TYPE4 ? this.read4(ip, end, four, i) : type === TYPE6 && this.read6(ip, end, six, j)
+    if (!taken) return 0
+    const a = halves[h]! | (halves[h + 1]! << 16)
+    const b = halves[h + 2]! | (halves[h + 3]! << 16)
+    const c = halves[h + 4]! | (halves[h + 5]! << 16)
+    // Store the link number in the unused family field of the address slot, so that it returns with the
+    // response.
+    const at = type === TYPE4 ? i : j
+    const inbox = type === TYPE4 ? four : six
+    inbox.from[at * ADDRESS_WORDS]! |= this.links.number(a, b, c, tag)
+    return type === TYPE4 ? 4 : 6
+  }
+
+  private read4(ip: number, end: number, inbox: Inbox, i: number): boolean {
+    const { words } = this
+    const w = ip >> 2
+    const total = swap(words[w]! >>> 16)
+    if (total < 28 || ip + total > end) return false
+    const from = words[w + 3]!
+    const to = words[w + 4]!
+    // Drop sources that cannot receive a response: 0/8, loopback, multicast and reserved addresses.
+    const first = from & 0xff
+    if (first === 0 || first === 127 || first >= 224) return false
+    const addresses = halvesOf(from) + halvesOf(to)
+    const rest = halvesOf(words[w]!) + halvesOf(words[w + 1]!) + halvesOf(words[w + 2]!)
+    if (fold(addresses + rest) !== 0xffff) return false
+    if (!this.take(ip + 20, ip + total, addresses, true, inbox, i)) return false
+    inbox.from[i * ADDRESS_WORDS + 1] = from
+    inbox.control[i * inbox.controlWords + 5] = to
+    return true
+  }
+
+  private read6(ip: number, end: number, inbox: Inbox, i: number): boolean {
+    const { words } = this
+    const w = ip >> 2
+    const udp = ip + 40
+    const total = swap(words[w + 1]! & 0xffff)
+    if (total < 8 || udp + total > end) return false
+    const first = words[w + 2]!
+    const rest = first | words[w + 3]! | words[w + 4]!
+    // Drop multicast, unspecified (::) and loopback (::1) sources.
+    if ((first & 0xff) === 0xff || (rest === 0 && (words[w + 5]! & 0xfeffffff) === 0)) return false
+    if (!this.take(udp, udp + total, this.sum(w + 2, 32), false, inbox, i)) return false
+    const f = i * ADDRESS_WORDS
+    const c = i * inbox.controlWords + 4
+    for (let k = 0; k < 4; k++) {
+      inbox.from[f + 2 + k] = words[w + 2 + k]!
+      inbox.control[c + k] = words[w + 6 + k]!
+    }
+    return true
+  }
+
+  /**
+   * Copies the UDP datagram at `udp` to the inbox. `addresses` is the checksum of both IP addresses. Returns
+   * false if it is truncated or has a wrong checksum.
+   */
+  private take(
+    udp: number,
+    end: number,
+    addresses: number,
+    checksumOptional: boolean,
+    inbox: Inbox,
+    i: number,
+  ): boolean {
+    const { words } = this
+    const u = udp >> 2
+    const ports = words[u]!
+    const length16 = words[u + 1]! & 0xffff
+    const checksum = words[u + 1]! >>> 16
+    const length = swap(length16) - 8
+    if (length < 0 || udp + 8 + length > end || (ports & 0xffff) === 0) return false
+    const kept = Math.min(length, inbox.receiveBytes)
+    const whole = addresses + UDP + length16 + halvesOf(ports) + length16 + checksum
+    let sum = whole + this.copy(words, u + 2, inbox.words, i * inbox.strideWords, kept)
+    if (length > kept) sum += this.sum(u + 2 + (kept >> 2), length - kept)
+    // Between VMs or containers on one host, checksum offload may never complete. The field then holds only
+    // the pseudo-header sum.
+    const unfinished = checksum === fold(addresses + UDP + length16)
+    if (fold(sum) !== 0xffff && !unfinished && !(checksumOptional && checksum === 0)) return false
+    inbox.lengths[i * 16 + 14] = kept
+    inbox.from[i * ADDRESS_WORDS] = ports << 16
+    return true
+  }
+
+  /**
+   * Builds the frame of response `o` at offset `frame` and returns its length. Returns 0 if its link-layer
+   * header has been evicted.
+   */
+  write(outbox: Outbox, o: number, frame: number): number {
+    const { halves, words, links } = this
+    const t = o * ADDRESS_WORDS
+    const link = links.at(outbox.to[t]! & 0xffff)
+    if (link < 0) return 0
+    const a = links.word(link)
+    const b = links.word(link + 1)
+    const c = links.word(link + 2)
+    const tag = links.word(link + 3)
+    const h = frame >> 1
+    halves[h] = b >>> 16
+    halves[h + 1] = c
+    halves[h + 2] = c >>> 16
+    halves[h + 3] = a
+    halves[h + 4] = a >>> 16
+    halves[h + 5] = b
+    let ip = frame + ETHERNET_BYTES
+    if (tag !== 0) {
+      halves[h + 6] = tag
+      halves[h + 7] = tag >>> 16
+      ip += 4
+    }
+    const size = outbox.lengths[o * 4 + 2]!
+    const v4 = outbox.family === 4
+    halves[(ip >> 1) - 1] = v4 ? TYPE4 : TYPE6
+    const addresses = v4 ? this.write4(outbox, o, ip >> 2, size) : this.write6(outbox, o, ip >> 2, size)
+    const udp = ip + (v4 ? 20 : 40)
+    const u = udp >> 2
+    const length16 = swap(size + 8)
+    const ports = (outbox.to[t]! & -65536) | this.port
+    words[u] = ports
+    const body = this.copy(outbox.words, o * outbox.strideWords, words, u + 2, size)
+    const sum = ~fold(addresses + UDP + length16 + halvesOf(ports) + length16 + body) & 0xffff
+    words[u + 1] = length16 | ((sum === 0 ? 0xffff : sum) << 16)
+    return udp + 8 + size - frame
+  }
+
+  /**
+   * Writes the IPv4 header and returns the checksum of both addresses. Don't Fragment is set, so no
+   * identification is needed (RFC 6864).
+   */
+  private write4(outbox: Outbox, o: number, w: number, size: number): number {
+    const { words } = this
+    const from = outbox.control[o * outbox.controlWords + 5]!
+    const to = outbox.to[o * ADDRESS_WORDS + 1]!
+    const addresses = halvesOf(from) + halvesOf(to)
+    const total = swap(size + 28)
+    words[w] = 0x45 | (total << 16)
+    words[w + 1] = 0x00400000
+    words[w + 2] = TTL | UDP | (~fold(0x45 + total + 0x40 + (TTL | UDP) + addresses) << 16)
+    words[w + 3] = from
+    words[w + 4] = to
+    return addresses
+  }
+
+  private write6(outbox: Outbox, o: number, w: number, size: number): number {
+    const { words } = this
+    words[w] = 0x60
+    words[w + 1] = swap(size + 8) | (UDP << 8) | (TTL << 24)
+    const t = o * ADDRESS_WORDS + 2
+    const c = o * outbox.controlWords + 4
+    for (let k = 0; k < 4; k++) {
+      words[w + 2 + k] = outbox.control[c + k]!
+      words[w + 6 + k] = outbox.to[t + k]!
+    }
+    return this.sum(w + 2, 32)
+  }
+
+  /** Returns the unfolded checksum of `bytes` bytes starting at word `w`. */
+  private sum(w: number, bytes: number): number {
+    const { words } = this
+    const whole = w + (bytes >> 2)
+    let sum = 0
+    for (let k = w; k < whole; k++) sum += halvesOf(words[k]!)
+    return (bytes & 3) === 0 ? sum : sum + halvesOf(words[whole]! & ((1 << ((bytes & 3) * 8)) - 1))
+  }
+
+  /** Copies `bytes` bytes, rounded up to a whole word, and returns their unfolded checksum. */
+  private copy(source: Int32Array, from: number, target: Int32Array, to: number, bytes: number): number {
+    const count = bytes >> 2
+    // Adding whole words may overflow. The separate sum of the upper halves recovers the sum of the lower
+    // halves.
+    let all = 0
+    let upper = 0
+    let k = count & 1
+    if (k === 1) {
+      all = target[to] = source[from]!
+      upper = all >>> 16
+    }
+    for (; k < count; k = (k + 2) | 0) {
+      const a = source[(from + k) | 0]!
+      const b = source[(from + k + 1) | 0]!
+      target[(to + k) | 0] = a
+      target[(to + k + 1) | 0] = b
+      all = (all + a + b) | 0
+      upper = (upper + (a >>> 16) + (b >>> 16)) | 0
+    }
+    const sum = (all - (upper << 16) + upper) | 0
+    if ((bytes & 3) === 0) return sum
+    const last = source[from + count]! & ((1 << ((bytes & 3) * 8)) - 1)
+    target[to + count] = last
+    return sum + halvesOf(last)
+  }
+}

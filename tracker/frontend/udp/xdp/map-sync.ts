@@ -1,0 +1,56 @@
+// Keeps the XDP program's maps of local addresses and denied networks up to date. If an update fails, the
+// program is detached at once, and the regular sockets serve all traffic.
+
+import type { StoreBuffers } from '../../../swarm/table/layout.ts'
+import { Store } from '../../../swarm/table/store.ts'
+import { Addresses } from './addresses.ts'
+import { detach, type XdpAttachment } from './attach.ts'
+import { XdpDenyList } from './denied.ts'
+
+/** Interval between updates, in milliseconds. */
+const SYNC_INTERVAL_MS = 1000
+
+export type XdpHandle = {
+  /**
+   * Returns the number of datagrams from denied networks that the program dropped before any worker saw them.
+   */
+  dropped(): number
+  /** Stops the updates and detaches the program. */
+  letGo(): void
+}
+
+export function hold(attachment: XdpAttachment, hosts: readonly string[], buffers: StoreBuffers): XdpHandle {
+  const addresses = new Addresses(attachment, hosts)
+  const denied = new XdpDenyList(attachment, new Store(buffers))
+  let attached = true
+  let dropped = 0
+  const letGo = (): void => {
+    clearInterval(timer)
+    if (attached) detach(attachment)
+    attached = false
+  }
+  const attempt = (call: () => void): void => {
+    try {
+      if (attached) call()
+    } catch {
+      letGo()
+    }
+  }
+  const sync = (): void => {
+    addresses.look()
+    denied.look()
+  }
+  const count = (): void => {
+    dropped = denied.dropped()
+  }
+  const timer = setInterval(() => attempt(sync), SYNC_INTERVAL_MS)
+  timer.unref()
+  attempt(sync)
+  return {
+    dropped() {
+      attempt(count)
+      return dropped
+    },
+    letGo,
+  }
+}

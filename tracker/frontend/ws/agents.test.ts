@@ -1,0 +1,189 @@
+// Tests the agent relay across replicas with real WebSockets on loopback. Messages between replicas are
+// function calls, which a test can cut off.
+
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { type TestContext, test } from 'node:test'
+import {
+  AGENT_PROTOCOL,
+  decodeFrame,
+  encodeEnd,
+  encodeFrame,
+  FRAME,
+  REGISTER_PROLOGUE,
+  RELAY_CLOSE,
+  TO,
+  WEB_UI_PROTOCOL,
+} from '@skep/wire/agent/agent-relay.ts'
+import { CLOSE } from '@skep/wire/agent/control-socket.ts'
+import { newSecret, noiseRespond, publicOf } from '@skep/wire/crypto/noise.ts'
+import { WebSocket } from 'ws'
+import { AgentSockets } from './relay/sockets.ts'
+import { webCounts } from './counters.ts'
+
+class Replica {
+  readonly counts = webCounts()
+  readonly sockets: AgentSockets
+  refusal = ''
+  stands = true
+  nowMs = 0
+  private readonly server = createServer()
+
+  constructor(id: number, all: Map<number, Replica>) {
+    this.sockets = new AgentSockets({
+      ...{ counts: this.counts, now: () => this.nowMs, refusal: () => this.refusal },
+      standing: () => () => this.stands,
+      relay: (to, body) => setImmediate(() => all.get(to)?.sockets.calls.relayed(id, body)),
+    })
+  }
+
+  async open(t: TestContext): Promise<void> {
+    this.server.on('upgrade', ({ method = '', url = '', headers }, socket, rest) => {
+      const fields = Object.entries(headers).map(([name, value]) => [name, String(value)] as const)
+      const from = { v6: false, words: new Int32Array(4) }
+      const share = { from, room: () => true, use: () => {}, later: () => {} }
+      this.sockets.take(socket, { method, path: url, query: '', passkey: null, fields }, rest, share)
+    })
+    await once(this.server.listen(0, '127.0.0.1'), 'listening')
+    t.after(() => {
+      this.sockets.end()
+      this.server.close()
+    })
+  }
+
+  dial(protocol: string, options: object = {}): WebSocket {
+    const { port } = this.server.address() as AddressInfo
+    return new WebSocket(`ws://127.0.0.1:${port}/relay`, protocol, options)
+  }
+
+  /** Connects an echo agent that ends the call when it receives "end". */
+  async agent(secret: Uint8Array, key = publicOf(secret)): Promise<WebSocket> {
+    const socket = this.dial(AGENT_PROTOCOL)
+    await once(socket, 'open')
+    socket.send(key)
+    const [called] = (await once(socket, 'message')) as [Buffer]
+    socket.send(noiseRespond(secret, REGISTER_PROLOGUE, called)?.message ?? new Uint8Array(48))
+    socket.on('message', (data: Buffer) => {
+      const { kind, channel, body } = decodeFrame(data)!
+      const isEnd = String(body) === 'end'
+      if (String(body) === 'rant') {
+        socket.send(encodeFrame(FRAME.end, channel, encodeEnd(1005, 'é'.repeat(300))))
+        return
+      }
+      if (kind === FRAME.open || (kind === FRAME.data && !isEnd))
+        socket.send(encodeFrame(FRAME.data, channel, body))
+      else if (isEnd) socket.send(encodeFrame(FRAME.end, channel, encodeEnd(RELAY_CLOSE.code, 'late')))
+    })
+    await Promise.race([once(socket, 'message'), once(socket, 'close')])
+    return socket
+  }
+
+  async page(who: Uint8Array, options: object = {}): Promise<WebSocket> {
+    const socket = this.dial(WEB_UI_PROTOCOL, options)
+    await once(socket, 'open')
+    socket.send(Uint8Array.of(...who, 33))
+    return socket
+  }
+}
+
+async function cluster(t: TestContext): Promise<readonly [Replica, Replica, Map<number, Replica>]> {
+  const all = new Map<number, Replica>()
+  const [one, other] = [new Replica(1, all), new Replica(2, all)]
+  all.set(1, one).set(2, other)
+  for (const replica of [one, other]) await replica.open(t)
+  one.sockets.calls.reached([2])
+  other.sockets.calls.reached([1])
+  return [one, other, all]
+}
+
+const nextMessage = async (socket: WebSocket): Promise<string> => String((await once(socket, 'message'))[0])
+const ended = async (socket: WebSocket): Promise<unknown[]> => {
+  const [code, reason] = await once(socket, 'close')
+  return [code, String(reason)]
+}
+
+test('the web UI reaches an agent on the same or another replica, by key or by pairing code', async (t) => {
+  const [one, other] = await cluster(t)
+  const secret = newSecret()
+  const agent = await one.agent(secret)
+  agent.send(encodeFrame(FRAME.plate, 0, Buffer.from('K3')))
+  const byKey = Uint8Array.of(TO.key, ...publicOf(secret))
+  for (const [replica, who, kind] of [
+    [one, byKey, TO.key],
+    [other, byKey, TO.key],
+    [other, Uint8Array.of(TO.plate, ...Buffer.from('K3')), TO.plate],
+  ] as const) {
+    const page = await replica.page(who)
+    assert.equal(await nextMessage(page), String.fromCharCode(kind, 33))
+    page.send(Buffer.from('hello'))
+    assert.equal(await nextMessage(page), 'hello')
+    page.send(Buffer.from('end'))
+    assert.deepEqual(await ended(page), [RELAY_CLOSE.code, 'late'])
+  }
+  assert.equal(one.sockets.agentsNow, 1)
+})
+
+test("sanitizes an agent's close code and truncates its reason for the web UI", async (t) => {
+  const [one, other] = await cluster(t)
+  const secret = newSecret()
+  await one.agent(secret)
+  for (const replica of [one, other]) {
+    const page = await replica.page(Uint8Array.of(TO.key, ...publicOf(secret)))
+    await nextMessage(page)
+    page.send(Buffer.from('rant'))
+    assert.deepEqual(await ended(page), [1011, 'é'.repeat(61)])
+  }
+})
+
+test('disconnects an agent whose passkey or key is revoked', async (t) => {
+  const [one] = await cluster(t)
+  const agent = await one.agent(newSecret())
+  one.stands = false
+  one.nowMs = 60_000
+  one.sockets.sweep(one.nowMs)
+  assert.equal((await ended(agent))[0], CLOSE.unauthorized)
+})
+
+test('reports an unconnected agent, and ends calls when the agent or its replica disconnects', async (t) => {
+  const [one, other] = await cluster(t)
+  const secret = newSecret()
+  const who = Uint8Array.of(TO.key, ...publicOf(secret))
+  assert.equal((await ended(await other.page(who)))[0], RELAY_CLOSE.nobody)
+  const agent = await one.agent(secret)
+  const page = await other.page(who)
+  await nextMessage(page)
+  agent.terminate()
+  assert.equal((await ended(page))[0], 1012)
+  // Now the agent's replica becomes unreachable.
+  await one.agent(secret)
+  const next = await other.page(who)
+  await nextMessage(next)
+  other.sockets.calls.reached([])
+  assert.equal((await ended(next))[0], 1012)
+})
+
+test('rejects an agent that cannot prove its key or is not authorized', async (t) => {
+  const [one] = await cluster(t)
+  const impostor = await one.agent(newSecret(), publicOf(newSecret()))
+  assert.equal(impostor.readyState === impostor.OPEN, false)
+  assert.equal(one.sockets.agentsNow, 0)
+  one.refusal = 'no passkey'
+  const refused = one.dial(AGENT_PROTOCOL)
+  assert.deepEqual(await ended(refused), [CLOSE.unauthorized, 'no passkey'])
+  assert.equal(one.counts.agentsRefused, 1)
+})
+
+test('closes web UI connections that are cross-origin, malformed or idle', async (t) => {
+  const [one] = await cluster(t)
+  const who = Uint8Array.of(TO.key, ...publicOf(newSecret()))
+  assert.equal((await ended(await one.page(who, { origin: 'http://evil.example' })))[0], CLOSE.unauthorized)
+  assert.equal((await ended(await one.page(Uint8Array.of(9))))[0], CLOSE.malformed)
+  const silent = one.dial(WEB_UI_PROTOCOL)
+  await once(silent, 'open')
+  one.nowMs = 11_000
+  one.sockets.sweep(one.nowMs)
+  await once(silent, 'close')
+  assert.equal(one.counts.closedSilent, 1)
+})

@@ -1,0 +1,193 @@
+// The WebSocket front end. It connects the WebTorrent tracker and the agent relay to their sockets, to the
+// replica thread, and to commit outcomes and timers. It does not listen itself: the HTTP front end owns the
+// port and hands over upgraded connections.
+
+import type { Duplex } from 'node:stream'
+import type { MessagePort } from 'node:worker_threads'
+import { RELAY_PATH } from '@skep/wire/agent/control-socket.ts'
+import { MAX_WEB_MESSAGE_BYTES } from '@skep/wire/tracker/web-tracker.ts'
+import type { StoreBuffers } from '../../swarm/table/layout.ts'
+import { Store } from '../../swarm/table/store.ts'
+import type { ProducerBuffers } from '../../threads/producer.ts'
+import type { FromMembers, ToMember } from '../../threads/relay.ts'
+import { Control, monotonicMs } from '../../threads/state.ts'
+import { Sweeper } from '../../threads/sweeper.ts'
+import { isCall } from './relay/forwarding.ts'
+import { AgentGate, type RelayedAgents } from './relay/admission.ts'
+import { AgentSockets } from './relay/sockets.ts'
+import { webCounts } from './counters.ts'
+import { BrowserRegistry } from './peer-registry.ts'
+import { type Handshake, type Share, WebSockets } from './server.ts'
+import { WebTracker } from './tracker.ts'
+
+/** Intervals for checking waiting requests and for refreshing connected peers, in milliseconds. */
+const SWEEP_MS = 50
+const REFRESH_MS = 1000
+/**
+ * Fraction of the flood threshold that applies to WebSocket changes, each of which costs as much as eight
+ * others.
+ */
+const JOINS_SHARE = 1 / 8
+
+export type WebOptions = {
+  readonly store: StoreBuffers
+  readonly control: SharedArrayBuffer
+  readonly producer: ProducerBuffers
+  /** Message port to the replica thread, for relaying to other members. */
+  readonly relays: MessagePort
+  readonly parkForMs: number
+  /** Maximum number of messages that wait for a leader. */
+  readonly maxWaiting: number
+  /** Which agents may connect to this replica for relaying. */
+  readonly relayAgents: RelayedAgents
+  /**
+   * Changes per second above which the busiest senders are rate-limited. 0 or absent disables rate limiting.
+   */
+  readonly floodThreshold?: number
+}
+
+export type WebFrontEnd = {
+  /**
+   * Takes over an HTTP connection that requests a WebSocket. `rest` holds the bytes read after the request.
+   */
+  take(socket: Duplex, handshake: Handshake, rest: Buffer, share: Share): void
+  counters(): Record<string, number>
+  /** Closes all clients and removes their peers from the cluster. */
+  stop(): Promise<void>
+}
+
+/** Starts the front end once the replica thread has sent its member ID and incarnation. */
+export async function startWebFrontEnd(options: WebOptions): Promise<WebFrontEnd> {
+  const { relays } = options
+  const self = await new Promise<Extract<FromMembers, { kind: 'self' }>>((resolve) => {
+    relays.once('message', resolve)
+  })
+  return new FrontEnd(options, self)
+}
+
+class FrontEnd implements WebFrontEnd {
+  private readonly counts = webCounts()
+  private readonly roll = new BrowserRegistry()
+  private readonly control: Control
+  private readonly tracker: WebTracker
+  private readonly sockets: WebSockets
+  private readonly gate: AgentGate
+  private readonly agents: AgentSockets
+  private readonly relays: MessagePort
+  private readonly parkForMs: number
+  private readonly sweeper: Sweeper
+  private readonly refreshTimer: NodeJS.Timeout
+  private working = false
+
+  constructor(options: WebOptions, self: { readonly id: number; readonly incarnation: number }) {
+    const { relays } = options
+    const { counts, roll } = this
+    this.control = new Control(options.control)
+    this.relays = relays
+    this.parkForMs = options.parkForMs
+    this.tracker = new WebTracker({
+      ...{ ...options, self, counts, roll, control: this.control },
+      store: new Store(options.store),
+      // A client could announce the info_hash that marks agent relay messages, so never forward that one.
+      relay: (to, body) => {
+        if (!isCall(body)) relays.postMessage({ to, body } satisfies ToMember)
+      },
+      joinsPerSecond: (options.floodThreshold ?? 0) * JOINS_SHARE,
+      seed: (Math.random() * 2 ** 31) | 1,
+    })
+    this.sockets = new WebSockets({
+      counts,
+      messageMostBytes: MAX_WEB_MESSAGE_BYTES,
+      now: monotonicMs,
+      message: (client, text, nowMs) => {
+        this.tracker.message(client, text, nowMs)
+        this.worked()
+      },
+      closed: (client) => this.tracker.closed(client),
+    })
+    this.gate = new AgentGate(new Store(options.store), options.relayAgents)
+    this.agents = new AgentSockets({
+      ...{ counts, now: monotonicMs },
+      refusal: (request) => this.gate.refusal(request),
+      standing: () => this.gate.standing(),
+      relay: (to, body) => relays.postMessage({ to, body } satisfies ToMember),
+    })
+    relays.on('message', (message: FromMembers) => {
+      if (message.kind === 'reach') {
+        this.tracker.reached(message.members)
+        this.agents.calls.reached(message.members)
+      } else if (message.kind === 'relay' && isCall(message.body))
+        this.agents.calls.relayed(message.from, message.body)
+      else if (message.kind === 'relay') this.tracker.relayed(message.body)
+    })
+    this.sweeper = new Sweeper(SWEEP_MS, () => this.sweep())
+    this.refreshTimer = setInterval(() => {
+      this.tracker.tend(monotonicMs())
+      this.worked()
+    }, REFRESH_MS)
+  }
+
+  readonly take: WebFrontEnd['take'] = (socket, handshake, rest, share) => {
+    const { sockets, agents } = this
+    this.sweeper.wake()
+    const handler = handshake.path.endsWith(RELAY_PATH) ? agents : sockets
+    handler.take(socket, handshake, rest, share)
+  }
+
+  private sweep(): boolean {
+    const nowMs = monotonicMs()
+    this.sockets.sweep(nowMs)
+    this.agents.sweep(nowMs)
+    this.tracker.sweep(nowMs)
+    this.worked()
+    return this.sockets.size + this.agents.size + this.roll.size + this.tracker.pending.size > 0
+  }
+
+  /** Schedules publishing, so that the changes of one event loop iteration form one batch. */
+  private worked(): void {
+    if (this.working || !this.tracker.pending.unpublished) return
+    this.working = true
+    setImmediate(this.publish)
+  }
+
+  private readonly publish = (): void => {
+    this.working = false
+    this.tracker.pending.publish(this.control)
+    this.tracker.pending.await(this.drain)
+  }
+
+  private readonly drain = (): boolean => {
+    const again = this.tracker.drain()
+    this.worked()
+    return again
+  }
+
+  counters(): Record<string, number> {
+    return {
+      ...this.counts,
+      socketsNow: this.sockets.size,
+      browsersNow: this.roll.size,
+      agentsNow: this.agents.agentsNow,
+      agentPagesNow: this.agents.pagesNow,
+      pendingNow: this.tracker.pending.size,
+      waitingNow: this.tracker.waitingNow,
+    }
+  }
+
+  async stop(): Promise<void> {
+    const nowMs = monotonicMs()
+    // Without a leader the departure cannot be committed, so do not wait. The other members will time this
+    // one out.
+    const until = this.control.mayAnswer(nowMs) ? nowMs + this.parkForMs : nowMs
+    this.tracker.stop(nowMs)
+    this.agents.stop('this replica stops; others go on')
+    this.publish()
+    await this.sockets.stop('this replica of the tracker stops; others go on')
+    while (this.tracker.pending.size > 0 && monotonicMs() < until)
+      await new Promise((resolve) => setTimeout(resolve, SWEEP_MS / 5))
+    this.sweeper.stop()
+    clearInterval(this.refreshTimer)
+    this.agents.end()
+    this.relays.close()
+  }
+}

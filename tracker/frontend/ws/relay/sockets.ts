@@ -1,0 +1,265 @@
+// WebSocket connections of the agent relay: agents that have connected to this cluster, and the web UI
+// clients that call them. Rejects agents that are not authorized or cannot prove their key. Disconnects
+// clients that are idle, send oversized messages or do not read.
+
+import type { IncomingMessage } from 'node:http'
+import type { Duplex } from 'node:stream'
+import {
+  AGENT_PROTOCOL,
+  decodeFrame,
+  encodeFrame,
+  FRAME,
+  MAX_RELAYED_BYTES,
+  REGISTER_PROLOGUE,
+  RELAY_CLOSE,
+  RELAY_HEARTBEAT_MS,
+  WEB_UI_PROTOCOL,
+} from '@skep/wire/agent/agent-relay.ts'
+import { CLOSE, reasonOf } from '@skep/wire/agent/control-socket.ts'
+import { KEY_BYTES, noiseInitiate } from '@skep/wire/crypto/noise.ts'
+import { type RawData, type WebSocket, WebSocketServer } from 'ws'
+import { AgentCalls } from './forwarding.ts'
+import { type Callee, type ConnectedAgent, ConnectedAgents, parseCallTarget } from './connections.ts'
+import type { WebCounts } from '../counters.ts'
+import type { Handshake, Share } from '../server.ts'
+
+/** Maximum numbers of agents and of web UI clients per replica. */
+const MAX_AGENTS = 1000
+const MAX_UI_CLIENTS = 1000
+/**
+ * Maximum number of unread bytes per connection. End-to-end flow control normally stops both sides much
+ * earlier (wire/crypto/secure-channel.ts).
+ */
+const UI_UNREAD_BYTES = 512 * 1024
+const AGENT_UNREAD_BYTES = 8 * 1024 * 1024
+/** Time limit for an agent to identify itself, or for a web UI client to name an agent, in milliseconds. */
+const IDENTIFY_TIMEOUT_MS = 10_000
+/** WebSocket close codes for an internal error and for a service restart. */
+const INTERNAL_ERROR = 1011
+const SERVICE_RESTART = 1012
+const EMPTY = new Uint8Array(0)
+
+export type AgentSocketsOptions = {
+  readonly counts: WebCounts
+  readonly now: () => number
+  /** Returns the reason for rejecting an agent, or '' if it is admitted. */
+  readonly refusal: (request: Handshake) => string
+  /** Returns a function that is true as long as the most recently admitted credential is valid. */
+  readonly standing: () => () => boolean
+  /** Sends a message to another replica. */
+  readonly relay: (to: number, body: Uint8Array) => void
+}
+
+type RelayClient = {
+  readonly webSocket: WebSocket
+  readonly sinceMs: number
+  answered: boolean
+  stands: () => boolean
+  /** True once the agent has identified itself or the web UI client has named an agent. */
+  known: boolean
+}
+
+export class AgentSockets {
+  private readonly o: AgentSocketsOptions
+  private readonly server = new WebSocketServer({
+    noServer: true,
+    clientTracking: false,
+    perMessageDeflate: false,
+    allowSynchronousEvents: false,
+    maxPayload: MAX_RELAYED_BYTES,
+    handleProtocols: (protocols) => (protocols.has(AGENT_PROTOCOL) ? AGENT_PROTOCOL : WEB_UI_PROTOCOL),
+  })
+  private readonly lines = new ConnectedAgents()
+  readonly calls: AgentCalls
+  private readonly clients = new Set<RelayClient>()
+  private pages = 0
+  private beatMs = 0
+
+  constructor(options: AgentSocketsOptions) {
+    this.o = options
+    this.calls = new AgentCalls(this.lines, options.relay)
+    this.server.on('wsClientError', (_error, socket) => socket.destroy())
+  }
+
+  get agentsNow(): number {
+    return this.lines.size
+  }
+
+  /** Number of sockets, including those that have not identified themselves yet. */
+  get size(): number {
+    return this.clients.size
+  }
+
+  get pagesNow(): number {
+    return this.pages
+  }
+
+  take(socket: Duplex, handshake: Handshake, rest: Buffer, share: Share): void {
+    const headers = Object.fromEntries(handshake.fields)
+    const request = { method: handshake.method, url: handshake.path, headers } as unknown as IncomingMessage
+    this.server.handleUpgrade(request, socket, rest, (webSocket) => {
+      const client = { webSocket, sinceMs: this.o.now(), answered: true, known: false, stands: () => true }
+      this.clients.add(client)
+      webSocket.on('error', () => webSocket.terminate())
+      webSocket.on('pong', () => {
+        client.answered = true
+      })
+      webSocket.once('close', () => this.clients.delete(client))
+      if (webSocket.protocol === AGENT_PROTOCOL) this.agent(client, handshake, share)
+      else this.page(client, headers, share)
+      // The socket was paused when it was handed over.
+      webSocket.resume()
+    })
+  }
+
+  private agent(client: RelayClient, handshake: Handshake, share: Share): void {
+    const { counts } = this.o
+    const { webSocket } = client
+    const refusal = this.o.refusal(handshake)
+    if (refusal !== '' || this.lines.size >= MAX_AGENTS) {
+      counts.agentsRefused++
+      if (refusal === '') webSocket.close(CLOSE.busy, `${MAX_AGENTS} agents are connected here`)
+      else close(webSocket, CLOSE.unauthorized, refusal)
+      return
+    }
+    client.stands = this.o.standing()
+    const send = (frame: Uint8Array): void => this.send(webSocket, frame, AGENT_UNREAD_BYTES)
+    let proof: { readonly key: Uint8Array; readonly finish: (answer: Uint8Array) => object | null } | null =
+      null
+    let connected: ConnectedAgent | null = null
+    this.listen(webSocket, share, (bytes) => {
+      const frame = connected === null ? null : decodeFrame(bytes)
+      if (connected !== null) {
+        if (frame === null || !connected.heard(frame))
+          webSocket.close(CLOSE.malformed, 'no frame of an agent')
+      } else if (proof === null) {
+        const called = bytes.length === KEY_BYTES ? challengeKey(bytes) : null
+        if (called === null) return webSocket.close(CLOSE.malformed, 'this is no key')
+        proof = { key: bytes, finish: called.finish }
+        send(called.message)
+      } else if (proof.finish(bytes) === null) webSocket.close(CLOSE.malformed, 'this is not your key')
+      else {
+        counts.agents++
+        client.known = true
+        connected = this.lines.hold(proof.key, send, () => webSocket.terminate())
+        send(encodeFrame(FRAME.beat, 0, EMPTY))
+      }
+    })
+    webSocket.once('close', () => {
+      if (connected !== null) this.lines.leave(connected)
+    })
+  }
+
+  private page(client: RelayClient, headers: Record<string, string>, share: Share): void {
+    const { webSocket } = client
+    const { counts, now } = this.o
+    const { origin, host } = headers
+    if (origin !== undefined && URL.parse(origin)?.host !== host) {
+      webSocket.close(CLOSE.unauthorized, 'pages of other origins may not call from here')
+      return
+    }
+    if (this.pages >= MAX_UI_CLIENTS) {
+      webSocket.close(CLOSE.busy, `${MAX_UI_CLIENTS} pages are connected here`)
+      return
+    }
+    this.pages++
+    const caller = {
+      hear: (bytes: Uint8Array) => this.send(webSocket, bytes, UI_UNREAD_BYTES),
+      ended: (code: number, reason: string) => {
+        if (code === RELAY_CLOSE.nobody) counts.agentCallsLost++
+        close(webSocket, code, reason)
+      },
+    }
+    let callee: Callee | null = null
+    this.listen(webSocket, share, (bytes) => {
+      if (callee !== null) return callee.hear(bytes)
+      const called = parseCallTarget(bytes)
+      if (called === null) return webSocket.close(CLOSE.malformed, 'whom do you mean?')
+      client.known = true
+      counts.agentCalls++
+      callee = this.lines.call(called.who, called.first, caller) ?? this.calls.call(bytes, caller, now())
+    })
+    webSocket.once('close', () => {
+      this.pages--
+      callee?.ended()
+    })
+  }
+
+  /**
+   * Passes messages to `onMessage`. Pauses the socket until the next iteration once its address has used up
+   * its work budget.
+   */
+  private listen(webSocket: WebSocket, share: Share, onMessage: (bytes: Uint8Array) => void): void {
+    webSocket.on('message', (data: RawData, isBinary) => {
+      if (webSocket.readyState !== webSocket.OPEN) return
+      if (!isBinary) return webSocket.close(CLOSE.malformed, 'messages are bytes')
+      const bytes = Uint8Array.from(data as Buffer)
+      this.o.counts.agentBytes += bytes.length
+      onMessage(bytes)
+      share.use(bytes.length, bytes.length)
+      if (share.room()) return
+      webSocket.pause()
+      share.later({ turn: () => webSocket.resume() })
+    })
+  }
+
+  private send(webSocket: WebSocket, bytes: Uint8Array, maxUnreadBytes: number): void {
+    if (webSocket.bufferedAmount > maxUnreadBytes) {
+      this.o.counts.closedUnread++
+      webSocket.terminate()
+    } else webSocket.send(bytes)
+  }
+
+  /** Sends heartbeats and enforces timeouts. Call several times per second. */
+  sweep(nowMs: number): void {
+    this.calls.sweep(nowMs)
+    if (nowMs - this.beatMs < RELAY_HEARTBEAT_MS) return
+    this.beatMs = nowMs
+    for (const client of this.clients) {
+      const { webSocket, known, answered, sinceMs } = client
+      if (!answered || (!known && nowMs - sinceMs > IDENTIFY_TIMEOUT_MS)) {
+        this.o.counts.closedSilent++
+        webSocket.terminate()
+        continue
+      }
+      if (!client.stands()) close(webSocket, CLOSE.unauthorized, 'its passkey or key was revoked')
+      client.answered = false
+      webSocket.ping()
+      if (known && webSocket.protocol === AGENT_PROTOCOL)
+        this.send(webSocket, encodeFrame(FRAME.beat, 0, EMPTY), AGENT_UNREAD_BYTES)
+    }
+  }
+
+  /** Closes all connections with a code that makes clients reconnect to another replica at once. */
+  stop(reason: string): void {
+    for (const { webSocket } of this.clients) close(webSocket, CLOSE.stopping, reason)
+  }
+
+  end(): void {
+    for (const { webSocket } of this.clients) webSocket.terminate()
+  }
+}
+
+/**
+ * Closes a socket with a code and reason from a remote party. They are sanitized first, because `ws` throws
+ * on values that a close frame cannot carry.
+ */
+function close(webSocket: WebSocket, code: number, reason: string): void {
+  const allowed =
+    code === CLOSE.stopping ||
+    code === INTERNAL_ERROR ||
+    code === SERVICE_RESTART ||
+    (code >= 4000 && code < 5000)
+  webSocket.close(allowed ? code : INTERNAL_ERROR, Buffer.from(reasonOf(reason)))
+}
+
+/**
+ * Starts the Noise handshake that challenges an agent to prove its key. Returns null if the key is invalid.
+ */
+function challengeKey(key: Uint8Array): ReturnType<typeof noiseInitiate> | null {
+  try {
+    return noiseInitiate(key, REGISTER_PROLOGUE)
+  } catch {
+    return null
+  }
+}

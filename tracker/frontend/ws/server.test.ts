@@ -1,0 +1,179 @@
+// Tests the WebSocket server with real clients on loopback and a manual clock.
+
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { type TestContext, test } from 'node:test'
+import { WebSocket } from 'ws'
+import { webCounts } from './counters.ts'
+import type { Client } from './peer-registry.ts'
+import { WebSockets } from './server.ts'
+
+const EMPTY_STATE = { seeder: false, downloadedBytes: 0, uploadedBytes: 0 }
+
+class World {
+  nowMs = 0
+  readonly counts = webCounts()
+  readonly heard: string[] = []
+  readonly clients: Client[] = []
+  gone = 0
+  /** Number of messages that may still be processed in this iteration. */
+  left = Number.POSITIVE_INFINITY
+  private tasks: { turn(): void }[] = []
+  readonly sockets = new WebSockets({
+    counts: this.counts,
+    messageMostBytes: 1024,
+    now: () => this.nowMs,
+    message: (client, text) => {
+      if (!this.clients.includes(client)) this.clients.push(client)
+      this.heard.push(text)
+    },
+    closed: () => this.gone++,
+  })
+  private readonly server = createServer()
+
+  async open(t: TestContext): Promise<void> {
+    this.server.on('upgrade', ({ method = '', url = '', headers }, socket, rest) => {
+      const fields = Object.entries(headers).map(([name, value]) => [name, String(value)] as const)
+      this.sockets.take(socket, { method, path: url, query: '', passkey: null, fields }, rest, {
+        from: { v6: false, words: new Int32Array(4) },
+        room: () => this.left > 0,
+        use: () => this.left--,
+        later: (task) => this.tasks.push(task),
+      })
+    })
+    await once(this.server.listen(0, '127.0.0.1'), 'listening')
+    t.after(() => {
+      this.server.closeAllConnections()
+      this.server.close()
+      return this.sockets.stop('the test is over')
+    })
+  }
+
+  /** Connects a client and waits until its first message has been processed. */
+  async client(options: object = {}): Promise<WebSocket> {
+    const { port } = this.server.address() as AddressInfo
+    const socket = new WebSocket(`ws://127.0.0.1:${port}/announce`, options)
+    await once(socket, 'open')
+    const before = this.heard.length
+    socket.send('hello')
+    await this.until(() => this.heard.length > before)
+    return socket
+  }
+
+  /** Starts the next iteration with a budget of `left` messages. */
+  turn(left: number): void {
+    this.left = left
+    for (const task of this.tasks.splice(0)) task.turn()
+  }
+
+  /** Advances the clock, with one sweep per second. */
+  pass(seconds: number): void {
+    for (let i = 0; i < seconds; i++) this.sockets.sweep((this.nowMs += 1000))
+  }
+
+  async until(condition: () => boolean): Promise<void> {
+    while (!condition()) await new Promise((done) => setImmediate(done))
+  }
+}
+
+test('accepts text and binary messages, and closes with 1009 on an oversized one', async (t) => {
+  const w = new World()
+  await w.open(t)
+  const socket = await w.client()
+  socket.send(Buffer.from('é'))
+  socket.send('x'.repeat(1025))
+  const [code] = await once(socket, 'close')
+  await w.until(() => w.gone === 1)
+  assert.deepEqual([code, w.heard, w.counts.closedProtocolError], [1009, ['hello', 'é'], 1])
+})
+
+test('keeps clients that respond to pings, and closes unresponsive ones and those without torrents', async (t) => {
+  const w = new World()
+  await w.open(t)
+  const [alive, dead] = [await w.client(), await w.client({ autoPong: false })]
+  for (const client of w.clients)
+    client.browsers.add({ key: '', clients: [], speaker: client, said: EMPTY_STATE, heard: [] })
+  const pinged = once(alive, 'ping')
+  w.pass(31)
+  await pinged
+  // The pong arrives before this message.
+  alive.send('still here')
+  await w.until(() => w.heard.includes('still here'))
+  w.pass(31)
+  await w.until(() => w.gone === 1)
+  assert.deepEqual([w.sockets.size, w.counts.closedSilent, alive.readyState], [1, 1, alive.OPEN])
+  w.clients[0]!.browsers.clear()
+  w.pass(61)
+  await w.until(() => w.gone === 2)
+  assert.equal(w.counts.closedSilent, 2)
+  dead.terminate()
+})
+
+test('stops sending to a client that does not read, and closes it after a timeout', async (t) => {
+  const w = new World()
+  await w.open(t)
+  const socket = await w.client()
+  socket.pause()
+  const client = w.clients[0]!
+  let sent = 0
+  // On loopback the kernel buffers several megabytes before any backpressure.
+  while (client.send('x'.repeat(65_536))) {
+    if (++sent % 16 === 0) await new Promise((done) => setImmediate(done))
+    assert(sent < 1000, 'it is never enough')
+  }
+  w.pass(32)
+  await w.until(() => w.gone === 1)
+  assert.deepEqual([w.counts.closedUnread, client.gone, client.send('more')], [1, true, false])
+  socket.terminate()
+})
+
+test('throttles a burst of messages without losing any', async (t) => {
+  const w = new World()
+  await w.open(t)
+  const socket = await w.client()
+  for (let i = 0; i < 5000; i++) socket.send(`${i}`.padStart(200))
+  let [before, maxPerIteration] = [w.heard.length, 0]
+  while (w.heard.length < 5001) {
+    const { paused } = w.counts
+    await w.until(() => {
+      maxPerIteration = Math.max(maxPerIteration, w.heard.length - before)
+      before = w.heard.length
+      return w.counts.paused > paused || before === 5001
+    })
+    w.sockets.sweep(0)
+  }
+  assert.equal(maxPerIteration, 1)
+  assert.equal(Number(w.heard.at(-1)), 4999)
+  assert(w.counts.paused > 0)
+  socket.terminate()
+})
+
+test("defers messages beyond the iteration's work budget and keeps their order", async (t) => {
+  const w = new World()
+  await w.open(t)
+  const socket = await w.client()
+  w.left = 2
+  for (let i = 0; i < 10; i++) socket.send(`${i}`)
+  await w.until(() => w.counts.paused > 0)
+  assert.deepEqual(w.heard, ['hello', '0', '1'])
+  while (w.heard.length < 11) {
+    const before = w.heard.length
+    w.turn(3)
+    assert(w.heard.length <= before + 3)
+    await new Promise((done) => setImmediate(done))
+  }
+  assert.deepEqual(w.heard.slice(1).map(Number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9])
+  socket.terminate()
+})
+
+test('closes all clients with 1001 and the reason on shutdown', async (t) => {
+  const w = new World()
+  await w.open(t)
+  const socket = await w.client()
+  const closed = once(socket, 'close')
+  await w.sockets.stop('it stops')
+  const [code, reason] = await closed
+  assert.deepEqual([code, String(reason)], [1001, 'it stops'])
+})

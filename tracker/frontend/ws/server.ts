@@ -1,0 +1,301 @@
+// WebSocket server (RFC 6455) for the sockets that the HTTP front end hands over. It completes the handshake
+// and enforces per-client limits on message rate, unread output and idle time. Messages share the port's
+// per-iteration work budget with other requests. Compression is disabled, because it costs a window of memory
+// per client.
+
+import type { IncomingMessage } from 'node:http'
+import type { Duplex } from 'node:stream'
+import { type RawData, type WebSocket, WebSocketServer } from 'ws'
+import { PresentedCredential } from '../auth/presented-credential.ts'
+import type { WebCounts } from './counters.ts'
+import type { Browser, Client, Origin } from './peer-registry.ts'
+
+/** Maximum number of unread bytes per client. Further messages to it are dropped. */
+const MAX_UNREAD_BYTES = 128 * 1024
+/** Maximum number of unread bytes over all clients. */
+const MAX_TOTAL_UNREAD_BYTES = 64 * 1024 * 1024
+/** A client that reads nothing for this long is disconnected, in milliseconds. */
+const UNREAD_MS = 30_000
+/**
+ * Interval between pings, in milliseconds. A client that has not responded by the next one is disconnected.
+ */
+const PING_MS = 30_000
+/** Idle timeout for a client without torrents, in milliseconds. */
+const IDLE_MS = 60_000
+/** Maximum number of messages per client between two sweeps. Reading then pauses until the next sweep. */
+const MAX_MESSAGES_PER_SWEEP = 64
+/**
+ * Maximum number of bytes of unprocessed messages over all clients. A client that exceeds it is disconnected.
+ */
+const MAX_QUEUED_BYTES = 64 * 1024 * 1024
+/** Estimated memory overhead per queued message, in bytes. */
+const MESSAGE_OVERHEAD_BYTES = 128
+/** How long clients have to close their side at shutdown, in milliseconds. */
+const CLOSE_MS = 1000
+/** Close code 1001, Going Away (RFC 6455, section 7.4.1). */
+const GOING_AWAY = 1001
+
+export type Handshake = {
+  readonly method: string
+  readonly path: string
+  readonly query: string
+  /** The passkey from the URL, or null if there is none. */
+  readonly passkey: string | null
+  /** Header fields, with lowercase names. */
+  readonly fields: readonly (readonly [string, string])[]
+}
+
+/** The work budget of a client address per event loop iteration. */
+export type Share = {
+  readonly from: Origin
+  /** True if some budget is left in this iteration. */
+  room(): boolean
+  /** Charges the size of a message and of the responses to it. */
+  use(requestBytes: number, responseBytes: number): void
+  /** Schedules a call of `turn` in the next iteration. */
+  later(task: { turn(): void }): void
+}
+
+export type WebSocketsOptions = {
+  readonly counts: WebCounts
+  /** Maximum message size in bytes. */
+  readonly messageMostBytes: number
+  readonly now: () => number
+  readonly message: (client: Client, text: string, nowMs: number) => void
+  readonly closed: (client: Client) => void
+}
+
+/**
+ * Bytes buffered over all clients. `unread` is output that they have not read, and `unheard` is input that
+ * has not been processed.
+ */
+type BufferTotals = { unread: number; unheard: number }
+
+export class WebSockets {
+  private readonly o: WebSocketsOptions
+  private readonly server: WebSocketServer
+  private readonly clients = new Set<WebSocketClient>()
+  private readonly held: BufferTotals = { unread: 0, unheard: 0 }
+  private stopping = false
+
+  constructor(options: WebSocketsOptions) {
+    this.o = options
+    this.server = new WebSocketServer({
+      noServer: true,
+      clientTracking: false,
+      perMessageDeflate: false,
+      // Emit at most one message per client and event loop iteration. The rest stays unparsed in the buffer.
+      allowSynchronousEvents: false,
+      maxPayload: options.messageMostBytes,
+    })
+    // Drop the connection if the handshake is invalid.
+    this.server.on('wsClientError', (_error, socket) => socket.destroy())
+  }
+
+  get size(): number {
+    return this.clients.size
+  }
+
+  /** Completes the WebSocket handshake. `rest` holds the bytes read after the request. */
+  take(socket: Duplex, { method, path, passkey, fields }: Handshake, rest: Buffer, share: Share): void {
+    const headers: Record<string, string> = {}
+    for (const [name, value] of fields)
+      headers[name] = headers[name] === undefined ? value : `${headers[name]}, ${value}`
+    const request = { method, url: path, headers } as unknown as IncomingMessage
+    if (this.stopping) socket.destroy()
+    else
+      this.server.handleUpgrade(request, socket, rest, (webSocket) => this.opened(webSocket, passkey, share))
+  }
+
+  private opened(webSocket: WebSocket, passkey: string | null, share: Share): void {
+    const { counts, now } = this.o
+    counts.sockets++
+    const client = new WebSocketClient(webSocket, this.o, share, this.held, now())
+    if (passkey !== null) {
+      client.shown = new PresentedCredential()
+      client.shown.passkeyIn(passkey, 0, passkey.length)
+    }
+    this.clients.add(client)
+    webSocket.once('close', () => {
+      this.clients.delete(client)
+      client.ended()
+      this.o.closed(client)
+    })
+    // The socket was paused when it was handed over.
+    webSocket.resume()
+  }
+
+  /** Sends pings, enforces timeouts and resets the message rate limits. Call several times per second. */
+  sweep(nowMs: number): void {
+    for (const client of this.clients) client.sweep(nowMs)
+  }
+
+  /**
+   * Closes all clients with Going Away and the reason. Resolves when they have closed or the grace period is
+   * over.
+   */
+  async stop(reason: string): Promise<void> {
+    this.stopping = true
+    for (const client of this.clients) client.close(GOING_AWAY, reason)
+    const until = this.o.now() + CLOSE_MS
+    while (this.clients.size > 0 && this.o.now() < until) await new Promise((done) => setTimeout(done, 10))
+    for (const client of this.clients) client.end()
+  }
+}
+
+/** The credential shared by all clients without a passkey. */
+const NO_PASSKEY = new PresentedCredential()
+
+class WebSocketClient implements Client {
+  gone = false
+  shown = NO_PASSKEY
+  readonly browsers = new Set<Browser>()
+  private readonly webSocket: WebSocket
+  private readonly o: WebSocketsOptions
+  readonly from: Origin
+  private readonly share: Share
+  private readonly all: BufferTotals
+  /** Messages that wait for the client's time slice. */
+  private held: Buffer[] = []
+  /** Bytes that the client has not read yet, and the time of its last progress. */
+  private unread = 0
+  private unreadMs = 0
+  private receivedMs: number
+  private pingedMs: number
+  private messages = 0
+  /** Total number of bytes sent to the client. */
+  private sentBytes = 0
+  private paused = false
+  private ending = false
+
+  constructor(
+    webSocket: WebSocket,
+    options: WebSocketsOptions,
+    share: Share,
+    all: BufferTotals,
+    nowMs: number,
+  ) {
+    this.webSocket = webSocket
+    this.o = options
+    this.from = share.from
+    this.share = share
+    this.all = all
+    this.receivedMs = this.pingedMs = nowMs
+    webSocket.on('message', (data: RawData) => this.onMessage(data))
+    webSocket.on('pong', () => {
+      this.receivedMs = options.now()
+    })
+    webSocket.on('error', () => {
+      options.counts.closedProtocolError++
+    })
+  }
+
+  private onMessage(data: RawData): void {
+    if (this.ending) return
+    this.receivedMs = this.o.now()
+    this.messages++
+    this.held.push(data as Buffer)
+    this.all.unheard += sizeOf(data as Buffer)
+    if (this.held.length === 1) this.turn()
+    else if (this.all.unheard > MAX_QUEUED_BYTES) {
+      this.o.counts.closedProtocolError++
+      this.end()
+    }
+  }
+
+  /**
+   * Processes as many queued messages as the budget allows. Binary messages are treated as text, because some
+   * clients send text that way.
+   */
+  turn(): void {
+    const { held, share, o } = this
+    let processed = 0
+    while (processed < held.length && !this.gone && share.room()) {
+      const data = held[processed++]!
+      this.all.unheard -= sizeOf(data)
+      const text = data.toString('utf8')
+      const before = this.sentBytes
+      o.message(this, text, o.now())
+      share.use(text.length, this.sentBytes - before)
+    }
+    this.held = held.slice(processed)
+    if (this.held.length > 0) share.later(this)
+    this.updateFlow()
+  }
+
+  /** Pauses or resumes reading, depending on whether the client has used up its share. */
+  private updateFlow(): void {
+    const pause = this.messages >= MAX_MESSAGES_PER_SWEEP || this.held.length > 0
+    if (pause === this.paused) return
+    this.paused = pause
+    if (pause) {
+      this.o.counts.paused++
+      this.webSocket.pause()
+    } else this.webSocket.resume()
+  }
+
+  send(text: string): boolean {
+    if (this.gone || this.ending || this.unread > MAX_UNREAD_BYTES) return false
+    if (this.unread > 0 && this.all.unread > MAX_TOTAL_UNREAD_BYTES) {
+      this.closeUnread()
+      return false
+    }
+    const bytes = text.length
+    if (this.unread === 0) this.unreadMs = this.o.now()
+    this.unread += bytes
+    this.all.unread += bytes
+    this.sentBytes += bytes
+    this.webSocket.send(text, () => {
+      if (this.gone) return
+      this.unread -= bytes
+      this.all.unread -= bytes
+      this.unreadMs = this.o.now()
+    })
+    return true
+  }
+
+  sweep(nowMs: number): void {
+    if (this.ending) return
+    this.messages = 0
+    this.updateFlow()
+    const { counts } = this.o
+    if (this.unread > 0 && nowMs - this.unreadMs > UNREAD_MS) this.closeUnread()
+    else if (this.browsers.size === 0 && nowMs - this.receivedMs > IDLE_MS) {
+      counts.closedSilent++
+      this.end()
+    } else if (nowMs - this.pingedMs > PING_MS) {
+      if (this.receivedMs < this.pingedMs) {
+        counts.closedSilent++
+        this.end()
+        return
+      }
+      this.pingedMs = nowMs
+      this.webSocket.ping()
+    }
+  }
+
+  private closeUnread(): void {
+    this.o.counts.closedUnread++
+    this.end()
+  }
+
+  /** Releases the client's buffers after its socket has closed. */
+  ended(): void {
+    this.gone = true
+    this.all.unread -= this.unread
+    this.unread = 0
+    for (const data of this.held) this.all.unheard -= sizeOf(data)
+    this.held = []
+  }
+
+  close(code: number, reason: string): void {
+    this.webSocket.close(code, reason)
+  }
+
+  end(): void {
+    this.ending = true
+    this.webSocket.terminate()
+  }
+}
+
+const sizeOf = (message: Buffer): number => message.length + MESSAGE_OVERHEAD_BYTES

@@ -1,0 +1,538 @@
+// The WebTorrent tracker protocol: announces, offers, answers and scrapes, from message to response. A change
+// to the swarm table gets its response once its outcome is known. Offers go to other peers of the swarm,
+// either on this replica or through a relay to another. This module has no sockets or timers; the front end
+// calls `drain`, `sweep` and `tend`.
+
+import {
+  announceReply,
+  failureReply,
+  forwardedSignal,
+  type Offer,
+  readWebRequest,
+  scrapeReply,
+  type WebRequest,
+} from '@skep/wire/tracker/web-tracker.ts'
+import { BUSY, CHANGE, DENIED } from '../../swarm/announce.ts'
+import { AWAY, COMPLETED, LEAVE, PUT, SEEDER, STARTED } from '../../swarm/table/change.ts'
+import { memberAt, WEB_FROM } from '../../swarm/peers/socket-owners.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import { WebAnnouncer, webRecord } from '../../swarm/web-announce.ts'
+import { APPLIED, REFUSED } from '../../threads/outcome.ts'
+import { PendingChanges, type PendingCommit } from '../../threads/pending.ts'
+import type { ProducerBuffers } from '../../threads/producer.ts'
+import { RECORD_WORDS, WordRing } from '../../threads/ring.ts'
+import { type Control, STOPPING } from '../../threads/state.ts'
+import type { WebCounts } from './counters.ts'
+import { JoinLimiter } from './change-limit.ts'
+import { NO_OFFERS, offersOf, WaitingOffers } from './offers.ts'
+import { WebPasskeys } from './passkeys.ts'
+import {
+  type AnnouncedState,
+  type Browser,
+  type BrowserRegistry,
+  type Client,
+  hasRecentSignalFrom,
+  noteSignalFrom,
+} from './peer-registry.ts'
+import { CANNOT_STORE, COMMIT_TIMED_OUT, clusterVersionMessage, RATE_LIMITED_MESSAGE } from './failure-messages.ts'
+
+/**
+ * Maximum announce interval in seconds. It is short because a browser meets other peers only through
+ * announces.
+ */
+const MAX_INTERVAL_SECONDS = 120
+/** Number of extra peers selected beyond the number of offers, because some may be unreachable. */
+const SPARE_PEERS = 4
+/**
+ * Fraction of the change ring that leaves of closed sockets may use. The rest is reserved for connected
+ * clients.
+ */
+const LEAVES_SHARE = 0.5
+/** Number of `tend` calls, one per second, that it takes to visit all local peers. */
+const REFRESH_ROUND = 16
+/** Maximum number of attempts to read a consistent response after a commit while the swarm keeps changing. */
+const MAX_RESPONSE_TRIES = 16
+
+export type WebTrackerOptions = {
+  readonly store: Store
+  readonly control: Control
+  readonly producer: ProducerBuffers
+  readonly counts: WebCounts
+  readonly roll: BrowserRegistry
+  /** The member incarnation that owns these sockets. */
+  readonly self: { readonly id: number; readonly incarnation: number }
+  /** Sends a message for a peer on another member. Delivery is not guaranteed. */
+  readonly relay: (to: number, body: Uint8Array) => void
+  /** Maximum time that a message waits for a leader or for its commit, in milliseconds. */
+  readonly parkForMs: number
+  /** Maximum number of messages that wait for a leader. */
+  readonly maxWaiting: number
+  readonly seed: number
+  /**
+   * Changes per second above which the busiest senders are rate-limited. 0 or absent disables rate limiting.
+   */
+  readonly joinsPerSecond?: number
+}
+
+type Announce = Extract<WebRequest, { kind: 'announce' }>
+/** A departed peer. Only its key may be known. */
+type DepartedPeer = Pick<Browser, 'key'> & Partial<Pick<Browser, 'speaker' | 'said'>>
+type Waiting = { readonly client: Client; readonly request: WebRequest; readonly sinceMs: number }
+/** A pending change. `client` is null if no response is needed. */
+type Change = PendingCommit & {
+  readonly client: Client | null
+  readonly key: string
+  readonly leaves: boolean
+  offers: readonly Offer[]
+  tries: number
+}
+
+export class WebTracker {
+  readonly pending: PendingChanges<Change>
+  private readonly o: WebTrackerOptions
+  private readonly announcer: WebAnnouncer
+  private readonly passkeys: WebPasskeys
+  private readonly refreshes: WordRing
+  private readonly joins: JoinLimiter
+  /** The current change record, and the bytes of its peer's key. */
+  private readonly record = new Int32Array(RECORD_WORDS)
+  private readonly keyBytes = Buffer.alloc(40)
+  private waiting: Waiting[] = []
+  /** Peers whose sockets have closed and that may still be in the table. */
+  private leaving: DepartedPeer[] = []
+  private retries: number[] = []
+  private reachable: ReadonlySet<number> = new Set()
+  private heartbeatMs = Number.NEGATIVE_INFINITY
+  private readonly waitingOffers = new WaitingOffers()
+  private nowMs = 0
+  private stopping = false
+
+  constructor(options: WebTrackerOptions) {
+    this.o = options
+    this.announcer = new WebAnnouncer(options.store, options.seed, options.self)
+    this.passkeys = new WebPasskeys(options.store)
+    this.pending = new PendingChanges<Change>(options.producer)
+    this.refreshes = new WordRing(options.producer.touches)
+    this.joins = new JoinLimiter(options.store, options.joinsPerSecond ?? 0, options.seed)
+  }
+
+  get waitingNow(): number {
+    return this.waiting.length
+  }
+
+  message(client: Client, text: string, nowMs: number): void {
+    const { counts } = this.o
+    this.nowMs = nowMs
+    counts.messages++
+    const request = readWebRequest(text)
+    if (request.kind === 'fault') {
+      counts.refusedMessages++
+      client.send(failureReply(request.sentence, request.action, request.infoHash))
+      return
+    }
+    if (request.kind === 'announce') counts.announces++
+    else if (request.kind === 'scrape') counts.scrapes++
+    else counts.answers++
+    this.take(client, request, nowMs)
+  }
+
+  private take(client: Client, request: WebRequest, nowMs: number): void {
+    const { control, counts, maxWaiting } = this.o
+    if (this.stopping || control.state === STOPPING) this.fail(client, request, 'tracker is stopping')
+    else if (control.mayAnswer(nowMs)) this.serve(client, request, nowMs)
+    else if (this.waiting.length >= maxWaiting || !this.waitingOffers.add(offersOf(request))) {
+      counts.waitingFull++
+      this.fail(client, request, 'tracker has no leader now')
+    } else {
+      counts.waited++
+      this.waiting.push({ client, request, sinceMs: nowMs })
+    }
+  }
+
+  private serve(client: Client, request: WebRequest, nowMs: number): void {
+    const about = request.kind === 'scrape' ? request.infoHashes : [request.infoHash]
+    const refusal = this.passkeys.refusal(client.shown, about)
+    if (refusal !== '') {
+      this.rejectClient(client, request.kind === 'announce' ? request.infoHash + request.peerId : '')
+      this.fail(client, request, refusal)
+    } else if (request.kind === 'announce') this.announce(client, request, nowMs)
+    else if (request.kind === 'scrape') this.scrape(client, request.infoHashes)
+    else {
+      const { infoHash, peerId, to, offer } = request
+      this.deliverToAll(infoHash + to, peerId, forwardedSignal('answer', infoHash, peerId, offer))
+    }
+  }
+
+  /**
+   * Counts an authentication failure and unregisters the client's peer, whose passkey may have been revoked.
+   */
+  private rejectClient(client: Client, key: string): void {
+    const { counts, roll } = this.o
+    counts.refusedPasskey++
+    const browser = roll.get(key)
+    if (browser !== undefined && roll.leave(browser, client)) this.leaving.push(browser)
+  }
+
+  private scrape(client: Client, infoHashes: readonly string[]): void {
+    const { announcer, record, keyBytes } = this
+    const files = new Map<string, { seeders: number; leechers: number; completed: number }>()
+    for (const infoHash of infoHashes) {
+      keyBytes.write(infoHash, 0, 'latin1')
+      new Uint8Array(record.buffer).set(keyBytes.subarray(0, 20))
+      announcer.scrape(record, 0)
+      const { seeders, leechers, completed } = announcer
+      files.set(infoHash, { seeders, leechers, completed })
+    }
+    this.o.counts.responses++
+    client.send(scrapeReply(files, this.intervalSeconds))
+  }
+
+  private announce(client: Client, request: Announce, nowMs: number): void {
+    const { store, roll, counts } = this.o
+    const { infoHash, peerId, event, seeder, offers } = request
+    const key = infoHash + peerId
+    counts.offers += offers.length
+    if (store.level < WEB_FROM) {
+      counts.refusedClusterVersion++
+      this.fail(client, request, clusterVersionMessage(store.level))
+      return
+    }
+    if (event === 'stopped') {
+      const browser = roll.get(key)
+      // The peer stays if it has another connection.
+      const stays = browser !== undefined && !roll.leave(browser, client)
+      this.write(LEAVE, seeder ? SEEDER : 0, key, request)
+      if (!stays) this.awaitCommit(client, key, true, NO_OFFERS, nowMs)
+      else if (this.announcer.tell(this.record, 0, 0)) this.reply(client, key, NO_OFFERS)
+      return
+    }
+    const flags = event === 'completed' ? COMPLETED : event === 'started' ? STARTED : 0
+    this.write(PUT, flags | (seeder ? SEEDER : 0), key, request)
+    const decision = this.announcer.ask(this.record, offers.length === 0 ? 0 : offers.length + SPARE_PEERS)
+    if (decision === DENIED) {
+      this.deny(client, request)
+      return
+    }
+    const changes = decision === CHANGE || decision === BUSY
+    if (changes && !this.joins.allows(client, this.record, this.pending.size, nowMs)) {
+      counts.refusedFlood++
+      this.fail(client, request, RATE_LIMITED_MESSAGE)
+      return
+    }
+    if (!roll.enter(key, client, request)) {
+      counts.refusedPeerLimit++
+      this.fail(client, request, 'as many browsers as may be are here')
+      return
+    }
+    if (changes) this.awaitCommit(client, key, false, offers, nowMs)
+    else this.reply(client, key, offers)
+  }
+
+  private deny(client: Client, request: Announce): void {
+    const { roll, counts } = this.o
+    counts.refusedAccess++
+    const browser = roll.get(request.infoHash + request.peerId)
+    if (browser !== undefined) roll.drop(browser)
+    this.fail(client, request, 'info_hash not allowed')
+  }
+
+  /**
+   * Writes a peer's change record. If `said` is given, its totals are accounted to the most recently
+   * authenticated passkey.
+   */
+  private write(
+    kind: typeof PUT | typeof LEAVE,
+    flags: number,
+    key: string,
+    said: AnnouncedState | null = null,
+  ): void {
+    const { keyBytes, record } = this
+    keyBytes.write(key, 0, 'latin1')
+    webRecord(record, kind, flags, keyBytes.subarray(20), keyBytes.subarray(0, 20))
+    if (said !== null) this.passkeys.sign(record, keyBytes.subarray(20), said)
+  }
+
+  private awaitCommit(
+    client: Client | null,
+    key: string,
+    leaves: boolean,
+    offers: readonly Offer[],
+    nowMs: number,
+  ): boolean {
+    const { control, counts } = this.o
+    const change: Change = { client, key, leaves, offers, sinceMs: nowMs, late: false, tries: 0 }
+    if (!control.diskFull && this.pending.add(this.record, change)) {
+      counts.pending++
+      // Drop the offers if there is no space. The client's next announce brings new ones.
+      if (!this.waitingOffers.add(offers)) {
+        counts.undelivered += offers.length
+        change.offers = NO_OFFERS
+      }
+      return true
+    }
+    if (client === null) return false
+    if (control.diskFull) counts.refusedFullDisk++
+    else counts.pendingFull++
+    this.failKey(client, key, control.diskFull ? CANNOT_STORE : 'tracker is busy')
+    if (leaves) this.leaving.push({ key })
+    return false
+  }
+
+  /** Sends the announce response and forwards the offers, using the announcer's last result. */
+  private reply(client: Client, key: string, offers: readonly Offer[]): void {
+    this.o.counts.responses++
+    const [infoHash, peerId] = [key.slice(0, 20), key.slice(20)]
+    client.send(announceReply(infoHash, this.announcer, this.intervalSeconds))
+    const { announcer, nowMs } = this
+    const { found, homes } = announcer
+    const browser = this.o.roll.get(key)
+    const ids = Buffer.from(announcer.peerIds.subarray(0, found * 20)).toString('latin1')
+    let next = 0
+    for (let i = 0; i < found && next < offers.length; i++) {
+      const to = ids.slice(i * 20, i * 20 + 20)
+      if (browser !== undefined && hasRecentSignalFrom(browser, to, nowMs)) continue
+      const text = forwardedSignal('offer', infoHash, peerId, offers[next]!)
+      if (this.deliver(infoHash + to, peerId, homes[i]!, text)) next++
+    }
+  }
+
+  /** Delivers an offer to a peer through one of the replicas that it is connected to. */
+  private deliver(key: string, from: string, homes: number, text: string): boolean {
+    const { home } = this.announcer
+    if ((homes & home) !== 0 && this.deliverLocally(key, from, text, false)) return true
+    for (let rest = homes & ~home; rest !== 0; rest &= rest - 1)
+      if (this.deliverRemotely(rest & -rest, key, from, text)) return true
+    this.o.counts.undelivered++
+    return false
+  }
+
+  /**
+   * Delivers an answer to all connections of a peer, because only the peer knows which one sent the offer.
+   */
+  private deliverToAll(key: string, from: string, text: string): void {
+    this.write(PUT, 0, key)
+    const { home } = this.announcer
+    const homes = this.announcer.whereIs(this.record)
+    let delivered = this.deliverLocally(key, from, text, true)
+    for (let rest = homes & ~home; rest !== 0; rest &= rest - 1)
+      delivered = this.deliverRemotely(rest & -rest, key, from, text) || delivered
+    if (!delivered) this.o.counts.undelivered++
+  }
+
+  private deliverLocally(key: string, from: string, text: string, toAll: boolean): boolean {
+    const browser = this.o.roll.get(key)
+    if (browser === undefined) return false
+    let delivered = false
+    for (const client of toAll ? browser.clients : [browser.speaker])
+      delivered = client.send(text) || delivered
+    if (!delivered) return false
+    noteSignalFrom(browser, from, this.nowMs)
+    this.o.counts.passedHere++
+    return true
+  }
+
+  private deliverRemotely(home: number, key: string, from: string, text: string): boolean {
+    const member = memberAt(this.o.store, home)
+    if (!this.reachable.has(member)) return false
+    const body = new Uint8Array(RELAY_HEAD + Buffer.byteLength(text))
+    const bytes = Buffer.from(body.buffer)
+    bytes.write(key + from, 0, 'latin1')
+    bytes.write(text, RELAY_HEAD)
+    this.o.counts.relayed++
+    this.o.relay(member, body)
+    return true
+  }
+
+  /** Delivers a message that another replica relayed for a local peer. */
+  relayed(body: Uint8Array): void {
+    if (body.length <= RELAY_HEAD) return
+    const bytes = Buffer.from(body.buffer, body.byteOffset, body.length)
+    const key = bytes.toString('latin1', 0, 40)
+    this.o.counts.relaysReceived++
+    const from = bytes.toString('latin1', 40, RELAY_HEAD)
+    if (this.deliverLocally(key, from, bytes.toString('utf8', RELAY_HEAD), true)) return
+    this.o.counts.undelivered++
+    // The table lists a peer that is not connected here, so remove it.
+    if (this.o.roll.get(key) === undefined) this.leaving.push({ key })
+  }
+
+  reached(members: readonly number[]): void {
+    this.reachable = new Set(members)
+  }
+
+  closed(client: Client): void {
+    for (const browser of [...client.browsers])
+      if (this.o.roll.leave(browser, client)) this.leaving.push(browser)
+  }
+
+  /** Proposes leaves for closed sockets, as far as their share of the ring allows. */
+  private proposeLeaves(nowMs: number): void {
+    const { pending } = this
+    const room = Math.floor(pending.changes.slots * LEAVES_SHARE) - pending.size
+    if (this.leaving.length === 0 || room <= 0) return
+    const left: DepartedPeer[] = []
+    for (const [i, gone] of this.leaving.entries()) {
+      const { key, speaker, said = null } = gone
+      if (i >= room) left.push(gone)
+      else if (this.o.roll.get(key) === undefined) {
+        if (speaker !== undefined) this.passkeys.refusal(speaker.shown, [key.slice(0, 20)])
+        this.write(LEAVE, 0, key, said)
+        if (!this.awaitCommit(null, key, true, NO_OFFERS, nowMs)) left.push(gone)
+      }
+    }
+    this.leaving = left
+  }
+
+  /**
+   * Responds to every change whose outcome has arrived. Returns true if some must be retried in the next
+   * iteration.
+   */
+  drain(): boolean {
+    const retries = this.retries
+    this.retries = []
+    for (const sequence of retries) this.onOutcome(sequence, APPLIED)
+    this.pending.drain(this.onOutcome)
+    return this.retries.length > 0
+  }
+
+  private readonly onOutcome = (sequence: number, outcome: number): void => {
+    const change = this.pending.get(sequence)
+    if (change === null) return
+    const { client, key, leaves, late } = change
+    const { counts } = this.o
+    if (outcome !== APPLIED && leaves) this.leaving.push({ key })
+    if (outcome === APPLIED && client !== null && !client.gone && !late) {
+      if (!this.respondAfterCommit(sequence, change, client)) return
+    } else if (client !== null && !late) {
+      if (outcome === REFUSED) counts.refusedFullDisk++
+      else if (outcome !== APPLIED) counts.pendingUnknown++
+      this.failKey(client, key, outcome === REFUSED ? CANNOT_STORE : COMMIT_TIMED_OUT)
+    }
+    this.waitingOffers.remove(change.offers)
+    this.pending.take(sequence)
+  }
+
+  private respondAfterCommit(sequence: number, change: Change, client: Client): boolean {
+    const { announcer, pending } = this
+    const { changes } = pending
+    const { offers, key } = change
+    const want = offers.length === 0 ? 0 : offers.length + SPARE_PEERS
+    if (!change.leaves && announcer.denied(changes.words, changes.at(sequence))) {
+      this.o.counts.refusedAccess++
+      this.failKey(client, key, 'info_hash not allowed')
+    } else if (announcer.tell(changes.words, changes.at(sequence), want)) {
+      const why = this.passkeys.afterwards(changes.words, changes.at(sequence), announcer.known)
+      if (why === '') this.reply(client, key, offers)
+      else {
+        this.rejectClient(client, key)
+        this.failKey(client, key, why)
+      }
+    } else if (++change.tries < MAX_RESPONSE_TRIES) {
+      this.retries.push(sequence)
+      return false
+    } else this.failKey(client, key, 'tracker is busy')
+    return true
+  }
+
+  /**
+   * Processes waiting messages once a lease is held again, and times out those that waited too long. Call
+   * several times per second.
+   */
+  sweep(nowMs: number): void {
+    this.nowMs = nowMs
+    this.passkeys.refresh()
+    this.joins.refresh()
+    const { control, counts, parkForMs } = this.o
+    if (this.waiting.length > 0 && control.mayAnswer(nowMs))
+      for (const { client, request } of this.waiting.splice(0)) {
+        this.waitingOffers.remove(offersOf(request))
+        if (!client.gone) this.serve(client, request, nowMs)
+      }
+    while (this.waiting[0] !== undefined && nowMs - this.waiting[0].sinceMs > parkForMs) {
+      const { client, request } = this.waiting.shift()!
+      this.waitingOffers.remove(offersOf(request))
+      counts.waitingTimedOut++
+      this.fail(client, request, 'tracker has no leader now')
+    }
+    this.pending.late(nowMs, parkForMs, (change) => {
+      const { client, key } = change
+      this.waitingOffers.remove(change.offers)
+      change.offers = NO_OFFERS
+      if (client === null) return
+      counts.pendingTimedOut++
+      this.failKey(client, key, COMMIT_TIMED_OUT)
+    })
+    this.proposeLeaves(nowMs)
+  }
+
+  /**
+   * Keeps connected peers in the table for as long as their sockets are open. Call once per second. It
+   * refreshes peers that are due, and at least one per round so that this replica's owner slot stays alive
+   * (homes.ts). Peers that are missing from the table are stored again.
+   */
+  tend(nowMs: number): void {
+    const { control, roll, store } = this.o
+    if (roll.size === 0 || this.stopping || !control.mayAnswer(nowMs)) return
+    const refreshAfterMs = store.settings.intervalMaxSeconds * 500
+    for (const browser of roll.next(Math.ceil(roll.size / REFRESH_ROUND))) {
+      const { key, said, speaker } = browser
+      if (this.passkeys.refusal(speaker.shown, [key.slice(0, 20)]) !== '') {
+        roll.drop(browser)
+        this.leaving.push(browser)
+        continue
+      }
+      this.write(PUT, said.seeder ? SEEDER : 0, key, said)
+      const heartbeatDue = nowMs - this.heartbeatMs >= REFRESH_ROUND * 500
+      const touch = this.announcer.touchOf(this.record, heartbeatDue ? 0 : refreshAfterMs)
+      if (touch === null) this.restore(browser, nowMs)
+      else if (touch !== 0) this.touch(touch, nowMs)
+    }
+    this.refreshes.publish()
+    control.wakeReplica()
+  }
+
+  private restore(browser: Browser, nowMs: number): void {
+    if (this.announcer.denied(this.record, 0)) this.o.roll.drop(browser)
+    else if (this.awaitCommit(null, browser.key, false, NO_OFFERS, nowMs)) this.o.counts.restored++
+  }
+
+  private touch(word: number, nowMs: number): void {
+    if (this.refreshes.room(1) < 1) {
+      this.o.counts.refreshesDropped++
+      return
+    }
+    this.refreshes.push(word)
+    this.heartbeatMs = nowMs
+  }
+
+  /** Rejects new messages from now on, and removes all local peers with a single change. */
+  stop(nowMs: number): void {
+    this.stopping = true
+    for (const { client, request } of this.waiting.splice(0))
+      this.fail(client, request, 'tracker is stopping')
+    this.leaving = []
+    if (this.o.roll.size === 0) return
+    this.record.fill(0)
+    this.record[0] = AWAY
+    this.awaitCommit(null, '', false, NO_OFFERS, nowMs)
+  }
+
+  private get intervalSeconds(): number {
+    return Math.min(this.o.control.intervalSeconds, MAX_INTERVAL_SECONDS)
+  }
+
+  private fail(client: Client, request: WebRequest, reason: string): void {
+    const infoHash = request.kind === 'scrape' ? '' : request.infoHash
+    client.send(failureReply(reason, request.kind === 'scrape' ? 'scrape' : 'announce', infoHash))
+  }
+
+  private failKey(client: Client, key: string, reason: string): void {
+    client.send(failureReply(reason, 'announce', key.slice(0, 20)))
+  }
+}
+
+/**
+ * Size of a relay header: the recipient's key (40 bytes) and the sender's peer_id (20). The message text
+ * follows.
+ */
+const RELAY_HEAD = 60

@@ -1,0 +1,55 @@
+// Opens a node:dgram socket for a low-volume multicast group, bound to one interface by sockets.ts. Datagrams
+// from off-link senders are dropped. The receive rate is limited, because parsing a message costs more than
+// sending one.
+
+import { createSocket, type Socket } from 'node:dgram'
+import type { Endpoint } from '@skep/cli/options/values.ts'
+import { mappedAddress } from '@skep/wire/net/proxy-header.ts'
+import { Networks } from '../../frontend/udp/filter/networks.ts'
+import type { Counts } from './counters.ts'
+import type { Link } from './links.ts'
+import { openGroupFile } from './sockets.ts'
+
+/** Maximum bytes processed per socket and second. This is many times the traffic of a busy link. */
+const MAX_BYTES_PER_SECOND = 128 << 10
+const SECOND_MS = 1000
+
+/** Datagram handler. `from.address` has no zone suffix. */
+export type DatagramHandler = (
+  bytes: Uint8Array,
+  from: { readonly address: string; readonly port: number },
+) => void
+
+/** Joins a group on a link. `hops` is the TTL of outgoing datagrams. Throws `SocketError`. */
+export function openLocal(
+  link: Link,
+  group: Endpoint,
+  hops: number,
+  counts: Counts,
+  onDatagram: DatagramHandler,
+): Socket {
+  const onLink = new Networks([...link.addresses.map((one) => `${one.address}/${one.prefix}`), 'fe80::/10'])
+  const socket = createSocket(group.host.includes(':') ? 'udp6' : 'udp4')
+  let sinceMs = 0
+  let read = 0
+  socket.on('message', (bytes, from) => {
+    const now = performance.now()
+    if (now - sinceMs >= SECOND_MS) {
+      sinceMs = now
+      read = 0
+    }
+    read += bytes.length
+    if (read > MAX_BYTES_PER_SECOND) {
+      counts.localUnread++
+      return
+    }
+    const address = from.address.split('%')[0]!
+    const words = new Int32Array(mappedAddress(address)!.buffer)
+    if (onLink.has(words[0]!, words[1]!, words[2]!, words[3]!))
+      onDatagram(bytes, { address, port: from.port })
+  })
+  socket.bind({ fd: openGroupFile(link, group, hops) })
+  // If the link disappears, the link watcher notices and closes this socket.
+  socket.on('error', () => {})
+  return socket
+}

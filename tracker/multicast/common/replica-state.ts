@@ -1,0 +1,134 @@
+// Polls the local replica's control API for the state that the sidecar needs, authenticating with the network
+// key. The state is discarded if the replica rejects the key or stops responding.
+
+import { Code, ConnectError } from '@connectrpc/connect'
+import { type Endpoint, endpointText } from '@skep/cli/options/values.ts'
+import { Role, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { type ClusterClient, clusterClient } from '../../commands/ctl/common/client.ts'
+import { controlToken } from '../../admin/keys/network-key.ts'
+
+export type Facts = {
+  readonly name: string
+  readonly clusterId: string
+  readonly leads: boolean
+  /** Name of the leader, or '' if none is known. */
+  readonly leader: string
+  /** Member names, sorted. */
+  readonly members: readonly string[]
+  /** The replica's `--id`, or 0 if it is not known yet. */
+  readonly number: number
+  /** The replica's announce ports. */
+  readonly udpPort: number
+  readonly httpPort: number
+  /** Listen addresses. 0.0.0.0 and :: mean all addresses of that family. */
+  readonly hosts: readonly string[]
+  /** True if the cluster accepts peers from Local Service Discovery (BEP 14). */
+  readonly lsd: boolean
+}
+
+/** Polling intervals while the state is known, and while it is not. */
+const POLL_MS = 5000
+const POLL_UNKNOWN_MS = 1000
+/**
+ * Polling interval after an authentication failure, slow enough to stay under the invalid token rate limit.
+ */
+const POLL_REJECTED_MS = 15_000
+const TIMEOUT_MS = 2000
+/** The replica counts as down after this long without a response. */
+const DOWN_AFTER_MS = 12_000
+
+export class ReplicaFacts {
+  /** The replica's state, or null if it is unknown. */
+  facts: Facts | null = null
+  /** Why the state is unknown, or '' if it is known. */
+  fault = 'the replica has not been asked yet'
+  private readonly url: string
+  private readonly keys: () => readonly string[]
+  private readonly onChange: () => void
+  private client: { readonly of: readonly string[]; readonly client: ClusterClient } | null = null
+  private heardMs = Number.NEGATIVE_INFINITY
+  private refused = false
+  private timer: NodeJS.Timeout | undefined
+  private readonly stopping = new AbortController()
+
+  /** `onChange` is called whenever the state or the error changes. */
+  constructor(control: Endpoint, keys: () => readonly string[], onChange: () => void) {
+    this.url = `http://${endpointText(control)}`
+    this.keys = keys
+    this.onChange = onChange
+  }
+
+  /** Polls now and keeps polling until `stop` is called. */
+  async run(): Promise<void> {
+    const before = JSON.stringify([this.facts, this.fault])
+    await this.poll()
+    if (this.stopping.signal.aborted) return
+    const pauseMs = this.refused ? POLL_REJECTED_MS : this.facts === null ? POLL_UNKNOWN_MS : POLL_MS
+    this.timer = setTimeout(() => void this.run(), pauseMs)
+    if (JSON.stringify([this.facts, this.fault]) !== before) this.onChange()
+  }
+
+  stop(): void {
+    this.stopping.abort()
+    clearTimeout(this.timer)
+  }
+
+  private async poll(): Promise<void> {
+    const keys = this.keys()
+    if (this.client?.of !== keys)
+      this.client = { of: keys, client: clusterClient(this.url, keys.map(controlToken)) }
+    this.refused = false
+    const options = { timeoutMs: TIMEOUT_MS, signal: this.stopping.signal }
+    const found =
+      keys.length === 0
+        ? 'the network key is not there yet'
+        : await this.client.client
+            .status({}, options)
+            .then(factsOf, (error: unknown) => this.describeFailure(error))
+    if (found === null) return
+    this.facts = typeof found === 'string' ? null : found
+    this.fault = typeof found === 'string' ? found : ''
+    if (typeof found !== 'string') this.heardMs = performance.now()
+  }
+
+  /** Describes a failed poll. Returns null within the grace period, since the replica may just be busy. */
+  private describeFailure(error: unknown): string | null {
+    this.refused = ConnectError.from(error).code === Code.Unauthenticated
+    if (this.refused)
+      return `the replica at ${this.url} has another network key: --network-key-file names its own`
+    return performance.now() - this.heardMs < DOWN_AFTER_MS
+      ? null
+      : `the replica's control API does not answer at ${this.url}`
+  }
+}
+
+/**
+ * Extracts the state from a status response. Returns an error message if the replica is not a cluster member.
+ */
+function factsOf({
+  name,
+  raft,
+  bootstrapPendingReason,
+  udpPort,
+  httpPort,
+  hosts,
+  lsd,
+}: StatusResponse): Facts | string {
+  if (raft === undefined) return `the replica is no member of a cluster yet: ${bootstrapPendingReason}`
+  if (raft.removed !== '') return `the replica was removed from its cluster: ${raft.removed}`
+  const { clusterId, role, leaderName: leader } = raft
+  const members = raft.members.map((member) => member.name).sort()
+  const number = raft.members.find(({ id }) => id === raft.memberId)?.number ?? 0
+  return {
+    name,
+    clusterId,
+    leads: role === Role.LEADER,
+    leader,
+    members,
+    number,
+    udpPort,
+    httpPort,
+    hosts,
+    lsd,
+  }
+}

@@ -1,0 +1,178 @@
+// Creates the sidecar's sockets with system calls, for features that node:dgram lacks: binding to one
+// interface, kernel receive timestamps, and batched I/O as in tracker/frontend/udp. Requires Linux 5.7 or newer,
+// because older kernels need a capability for SO_BINDTODEVICE.
+
+import type { Endpoint } from '@skep/cli/options/values.ts'
+import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
+import { bind, clockGettime, close, errorName, getsockname, pin, setsockopt, socket } from '../../native/libc.ts'
+import { BatchSocket } from '../../frontend/udp/socket/mmsg.ts'
+import { ADDRESS_WORDS, AF_INET, AF_INET6 } from '../../frontend/udp/socket/slots.ts'
+import type { Link } from './links.ts'
+
+const SOCK_DGRAM = 2
+const SOCK_CLOEXEC = 0o2000000
+const SOL_SOCKET = 1
+const SO_REUSEADDR = 2
+const SO_RCVBUF = 8
+const SO_BINDTODEVICE = 25
+const SO_TIMESTAMPNS = 35
+const IPPROTO_IP = 0
+const IP_TTL = 2
+const IP_MULTICAST_IF = 32
+const IP_MULTICAST_TTL = 33
+const IP_ADD_MEMBERSHIP = 35
+const IP_MULTICAST_ALL = 49
+const IPPROTO_IPV6 = 41
+const IPV6_UNICAST_HOPS = 16
+const IPV6_MULTICAST_IF = 17
+const IPV6_MULTICAST_HOPS = 18
+const IPV6_JOIN_GROUP = 20
+const IPV6_V6ONLY = 26
+const IPV6_MULTICAST_ALL = 29
+
+/** Requested receive buffer size for each socket. */
+const BUFFER_BYTES = 1 << 20
+/** Datagrams per system call. */
+export const BATCH = 32
+
+const { words: scratch, address: scratchAddress } = pin()
+const scratchBytes = new Uint8Array(scratch.buffer)
+
+/** A socket could not be opened. The message names the failed step and the errno. */
+export class SocketError extends Error {}
+
+class SocketBuilder {
+  readonly fd: number
+  readonly what: string
+
+  constructor(family: 4 | 6, what: string) {
+    this.what = what
+    this.fd = socket(family === 4 ? AF_INET : AF_INET6, SOCK_DGRAM | SOCK_CLOEXEC, 0) as number
+    if (this.fd < 0) this.fail('socket')
+  }
+
+  /** Sets a socket option whose value is one or more 32-bit words. */
+  set(level: number, option: number, name: string, ...words: readonly number[]): void {
+    scratch.set(words)
+    if (setsockopt(this.fd, level, option, scratchAddress, words.length * 4) !== 0) this.fail(name)
+  }
+
+  setText(level: number, option: number, name: string, text: string): void {
+    const bytes = new TextEncoder().encode(text)
+    scratchBytes.set(bytes)
+    if (setsockopt(this.fd, level, option, scratchAddress, bytes.length) !== 0) this.fail(name)
+  }
+
+  /** Binds the socket and returns its port. */
+  bind(family: 4 | 6, { host, port }: Endpoint): number {
+    scratch.fill(0, 0, ADDRESS_WORDS)
+    putEndpoint(scratch, 0, { host, port })
+    if (bind(this.fd, scratchAddress, family === 4 ? 16 : 28) !== 0)
+      this.fail(`bind to ${host}, port ${port},`)
+    scratch[16] = 28
+    getsockname(this.fd, scratchAddress, scratchAddress + 64)
+    return (scratchBytes[2]! << 8) | scratchBytes[3]!
+  }
+
+  fail(step: string): never {
+    const error = new SocketError(`${this.what}: ${step} says ${errorName()}`)
+    if (this.fd >= 0) close(this.fd)
+    throw error
+  }
+}
+
+/** Writes an address slot (udp/slots.ts) of 8 words at `at`. */
+export function putEndpoint(words: Int32Array, at: number, { host, port }: Endpoint, scope = 0): void {
+  const raw4 = parseIPv4(host)
+  const bytes = new Uint8Array(words.buffer, words.byteOffset + at * 4, ADDRESS_WORDS * 4)
+  words[at] = raw4 === null ? AF_INET6 : AF_INET
+  bytes[2] = port >>> 8
+  bytes[3] = port & 0xff
+  bytes.set(raw4 ?? parseIPv6(host)!, raw4 === null ? 8 : 4)
+  if (raw4 === null) words[at + 6] = scope
+}
+
+/** Opens a batch socket that has joined a group on one link, with receive timestamps and a TTL of 1. */
+export function openGroup(link: Link, group: Endpoint, answerBytes: number): BatchSocket {
+  const fd = openGroupFile(link, group, 1)
+  const family = group.host.includes(':') ? 6 : 4
+  const boxes = { batch: BATCH, answerBytes }
+  return new BatchSocket(fd, family, group.port, { received: true, sent: false }, boxes)
+}
+
+/**
+ * Opens a socket that has joined a group on one link, and returns its file descriptor. `hops` is the TTL of
+ * outgoing datagrams.
+ */
+export function openGroupFile(link: Link, group: Endpoint, hops: number): number {
+  const family = group.host.includes(':') ? 6 : 4
+  const builder = new SocketBuilder(family, `group ${group.host} on ${link.name}`)
+  // Other processes on this machine may join the group too. Each gets every datagram.
+  builder.set(SOL_SOCKET, SO_REUSEADDR, 'SO_REUSEADDR', 1)
+  builder.setText(SOL_SOCKET, SO_BINDTODEVICE, 'SO_BINDTODEVICE', link.name)
+  builder.set(SOL_SOCKET, SO_TIMESTAMPNS, 'SO_TIMESTAMPNS', 1)
+  builder.set(SOL_SOCKET, SO_RCVBUF, 'SO_RCVBUF', BUFFER_BYTES)
+  if (family === 4) {
+    // struct ip_mreqn: group, address, interface.
+    const address = new Int32Array(parseIPv4(group.host)!.buffer)[0]!
+    builder.set(IPPROTO_IP, IP_MULTICAST_ALL, 'IP_MULTICAST_ALL', 0)
+    builder.set(IPPROTO_IP, IP_TTL, 'IP_TTL', hops)
+    builder.set(IPPROTO_IP, IP_MULTICAST_TTL, 'IP_MULTICAST_TTL', hops)
+    builder.set(IPPROTO_IP, IP_MULTICAST_IF, 'IP_MULTICAST_IF', 0, 0, link.index)
+    builder.set(IPPROTO_IP, IP_ADD_MEMBERSHIP, 'IP_ADD_MEMBERSHIP', address, 0, link.index)
+  } else {
+    // struct ipv6_mreq: group, interface.
+    const address = new Int32Array(parseIPv6(group.host)!.buffer)
+    builder.set(IPPROTO_IPV6, IPV6_V6ONLY, 'IPV6_V6ONLY', 1)
+    builder.set(IPPROTO_IPV6, IPV6_MULTICAST_ALL, 'IPV6_MULTICAST_ALL', 0)
+    builder.set(IPPROTO_IPV6, IPV6_UNICAST_HOPS, 'IPV6_UNICAST_HOPS', hops)
+    builder.set(IPPROTO_IPV6, IPV6_MULTICAST_HOPS, 'IPV6_MULTICAST_HOPS', hops)
+    builder.set(IPPROTO_IPV6, IPV6_MULTICAST_IF, 'IPV6_MULTICAST_IF', link.index)
+    builder.set(IPPROTO_IPV6, IPV6_JOIN_GROUP, 'IPV6_JOIN_GROUP', ...address, link.index)
+  }
+  builder.bind(family, group)
+  return builder.fd
+}
+
+/** Opens a socket whose outgoing datagrams all go to the replica's proxy port. */
+export function openToReplica(replica: Endpoint, requestBytes: number, receiveBytes: number): BatchSocket {
+  const family = replica.host.includes(':') ? 6 : 4
+  const builder = new SocketBuilder(family, 'socket to the replica')
+  builder.set(SOL_SOCKET, SO_RCVBUF, 'SO_RCVBUF', BUFFER_BYTES)
+  const port = builder.bind(family, { host: family === 4 ? '0.0.0.0' : '::', port: 0 })
+  const boxes = { batch: BATCH, answerBytes: requestBytes, receiveBytes }
+  const made = new BatchSocket(builder.fd, family, port, { received: false, sent: false }, boxes)
+  for (let o = 0; o < BATCH; o++) putEndpoint(made.outbox.to, o * ADDRESS_WORDS, replica)
+  return made
+}
+
+/** Scratch memory for one struct timespec (four 32-bit words) per clock. */
+const clocks = pin()
+const CLOCK_REALTIME = 0
+const CLOCK_MONOTONIC = 1
+
+/**
+ * Reads the real-time and monotonic clocks in milliseconds. Receive timestamps use the former, and the
+ * replica uses the latter.
+ */
+export class Clocks {
+  realMs = 0
+  monotonicMs = 0
+
+  read(): void {
+    const { words, address } = clocks
+    clockGettime(CLOCK_REALTIME, address)
+    clockGettime(CLOCK_MONOTONIC, address + 16)
+    this.realMs = secondsAt(words, 0) * 1000 + words[2]! / 1e6
+    this.monotonicMs = secondsAt(words, 4) * 1000 + words[6]! / 1e6
+  }
+}
+
+/** Reads a 64-bit seconds value. Its upper half is nonzero from 2106 on. */
+const secondsAt = (words: Int32Array, at: number): number => (words[at]! >>> 0) + words[at + 1]! * 2 ** 32
+
+/** Returns the milliseconds since datagram `i` arrived, by the real-time clock. */
+export function ageMs({ inbox }: BatchSocket, i: number, { realMs }: Clocks): number {
+  const at = i * inbox.controlWords + 4
+  return realMs - (secondsAt(inbox.control, at) * 1000 + inbox.control[at + 2]! / 1e6)
+}

@@ -1,0 +1,91 @@
+// Assembles multicast DNS records into resolved services and determines which records still have to be
+// queried. The number of records is bounded, since any host on the link can send them.
+
+import {
+  type DnsMessage,
+  type DnsRecord,
+  labelsOf,
+  type Question,
+  type RecordData,
+  sameName,
+} from '@skep/wire/net/dns.ts'
+import { sameRecord } from './records.ts'
+
+export type NamedService = {
+  /** Service type, such as _skep._tcp.local. */
+  readonly type: string
+  readonly instance: string
+  readonly port: number
+  readonly addresses: readonly string[]
+  /** TXT attributes by key. If a key repeats, the first value wins. */
+  readonly texts: ReadonlyMap<string, string>
+}
+
+const MAX_RECORDS = 1024
+
+export class Findings {
+  private readonly types: readonly string[]
+  private readonly records: DnsRecord[] = []
+
+  constructor(types: readonly string[]) {
+    this.types = types
+  }
+
+  /** Stores a response's records. Returns true if any of them was new. */
+  take({ response, answers, additionals }: DnsMessage): boolean {
+    if (!response) return false
+    const before = this.records.length
+    for (const record of [...answers, ...additionals])
+      if (
+        ['PTR', 'SRV', 'TXT', 'A', 'AAAA'].includes(record.type) &&
+        record.ttlSeconds > 0 &&
+        this.records.length < MAX_RECORDS &&
+        !this.records.some((known) => sameRecord(known, record))
+      )
+        this.records.push(record)
+    return this.records.length > before
+  }
+
+  /** Returns the questions needed to resolve the known service instances. */
+  missing(): Question[] {
+    const question = (name: string, type: string): Question => ({ name, type, unicast: false })
+    return this.instances().flatMap(({ target }) => {
+      const [srv] = this.of('SRV', target)
+      if (srv === undefined) return [question(target, 'SRV'), question(target, 'TXT')]
+      return this.addressesOf(srv.target).length > 0
+        ? []
+        : [question(srv.target, 'A'), question(srv.target, 'AAAA')]
+    })
+  }
+
+  /** Returns the services whose port and address are known. */
+  services(): NamedService[] {
+    return this.instances().flatMap(({ name: type, target }) => {
+      const [srv] = this.of('SRV', target)
+      const addresses = srv === undefined ? [] : this.addressesOf(srv.target)
+      if (addresses.length === 0) return []
+      const strings = this.of('TXT', target).flatMap((record) => record.strings)
+      const texts = strings.map((text) => text.split(/=(.*)/s) as [string, string?])
+      return {
+        ...{ type, port: srv!.port, addresses },
+        instance: labelsOf(target)[0] ?? '',
+        texts: new Map(texts.toReversed().map(([key, value]) => [key.toLowerCase(), value ?? ''])),
+      }
+    })
+  }
+
+  private instances(): (DnsRecord & { readonly type: 'PTR' })[] {
+    return this.types.flatMap((type) => this.of('PTR', type))
+  }
+
+  private of<T extends RecordData['type']>(type: T, name: string): (DnsRecord & { readonly type: T })[] {
+    return this.records.filter(
+      (record): record is DnsRecord & { readonly type: T } =>
+        record.type === type && sameName(record.name, name),
+    )
+  }
+
+  private addressesOf(host: string): string[] {
+    return [...this.of('A', host), ...this.of('AAAA', host)].map(({ address }) => address)
+  }
+}

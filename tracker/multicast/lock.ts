@@ -1,0 +1,36 @@
+// Single-instance lock that allows one sidecar per replica. Two sidecars would forward every request twice,
+// so the second waits and takes over when the first exits. The lock is an abstract Unix socket (see unix(7))
+// named after the replica's proxy address, which the kernel releases however the process ends.
+
+import { createServer, type Server } from 'node:net'
+import { type Endpoint, endpointText } from '@skep/cli/options/values.ts'
+
+export class SidecarLock {
+  private readonly path: string
+  private server: Server | null = null
+  /** True if this process holds the lock. */
+  passed = false
+
+  constructor(replica: Endpoint) {
+    this.path = `\0skep multicast ${endpointText(replica)}`
+  }
+
+  /** Tries to acquire the lock if it is not held yet. Resolves with whether it is held. */
+  async try(): Promise<boolean> {
+    if (this.server !== null) return this.passed
+    const server = createServer((socket) => socket.destroy())
+    this.server = server
+    this.passed = await new Promise<boolean>((resolve) => {
+      server.once('error', () => resolve(false))
+      server.listen(this.path, () => resolve(true))
+    })
+    if (!this.passed) this.server = null
+    return this.passed
+  }
+
+  leave(): void {
+    this.server?.close()
+    this.server = null
+    this.passed = false
+  }
+}

@@ -1,0 +1,56 @@
+// Tests the expiry and rate limiting of peers heard by BEP 14.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { HeardPeers } from './peer-cache.ts'
+
+const MINUTE = 60_000
+const peer = { address: '192.168.1.5', port: 6881 }
+const [A, B] = ['a'.repeat(40), 'b'.repeat(40)]
+
+test('a peer silent for two intervals is reported as gone once per swarm', () => {
+  const heard = new HeardPeers()
+  heard.tookIn(peer, A, 0)
+  heard.tookIn(peer, B, 0)
+  heard.hear({ ...peer, infoHashes: [B, 'c'.repeat(40)] }, 5 * MINUTE)
+  assert.deepEqual(heard.gone(10 * MINUTE, 9), [])
+  assert.deepEqual(heard.gone(11 * MINUTE, 9), [{ ...peer, infoHashes: [A] }])
+  assert.deepEqual(heard.gone(15 * MINUTE, 9), [])
+  assert.deepEqual(heard.gone(16 * MINUTE, 9), [{ ...peer, infoHashes: [B] }])
+  assert.deepEqual(heard.gone(99 * MINUTE, 9), [], 'what the tracker never took is nothing to take back')
+})
+
+test('departures are returned in limited batches, each peer with all its swarms', () => {
+  const heard = new HeardPeers()
+  for (let port = 1; port <= 5; port++)
+    for (const infoHash of [A, B]) heard.tookIn({ ...peer, port }, infoHash, port)
+  const batches = [1, 2, 3, 4].map(() => heard.gone(20 * MINUTE, 2))
+  assert.deepEqual(
+    batches.map((some) => some.map(({ port, infoHashes }) => [port, infoHashes.length])),
+    [
+      [
+        [1, 2],
+        [2, 2],
+      ],
+      [
+        [3, 2],
+        [4, 2],
+      ],
+      [[5, 2]],
+      [],
+    ],
+  )
+})
+
+test('messages are rate-limited per address and in total', () => {
+  const heard = new HeardPeers()
+  const count = (address: (i: number) => string): number =>
+    Array.from({ length: 1000 }, (_, i) => heard.mayTell({ address: address(i), port: 1 }, 0)).filter(Boolean)
+      .length
+  assert.equal(
+    count(() => '10.0.0.1'),
+    32,
+  )
+  assert.ok(count((i) => `10.0.${i >> 8}.${i & 255}`) <= 96)
+  assert.ok(heard.mayTell({ address: '10.0.0.1', port: 1 }, 1000))
+})

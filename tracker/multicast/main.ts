@@ -1,0 +1,59 @@
+// Implements `skep multicast`, a sidecar that connects a replica to its local network. Clients send requests
+// to a well-known multicast group, and the cluster's leader responds.
+
+import { newCommand } from '@skep/cli/command.ts'
+import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
+import { addFlags, configOf } from '@skep/cli/options/flags.ts'
+import { openLogger } from '@skep/cli/log.ts'
+import { catchSignals } from '@skep/cli/signals.ts'
+import { Listening } from './proxy/main.ts'
+import { inheritReplicaEnvironment, TABLE } from './options.ts'
+import { exitIfReadsHang } from '../server/startup/exit.ts'
+
+export async function multicastCommand(args: string[]): Promise<number> {
+  const command = addFlags(
+    newCommand('skep multicast', 'Run the sidecar that serves the local network by multicast.'),
+    TABLE,
+  )
+  await command.parseAsync(args, { from: 'user' })
+  const { config, print } = configOf(command, TABLE, inheritReplicaEnvironment(process.env))
+  if (print !== null) {
+    process.stdout.write(print)
+    return OK
+  }
+  process.title = 'skep multicast'
+  const log = openLogger({ level: config.logLevel, format: config.logFormat, name: 'multicast' })
+  const signals = catchSignals()
+  if (config.listen.length > 0) {
+    const listening = new Listening(config, log)
+    try {
+      await listening.open()
+    } catch (error) {
+      log.fatal(`--listen: ${(error as Error).message}; perhaps a replica runs here, or another port is free`)
+      listening.stop()
+      return await exitIfReadsHang(UNAVAILABLE)
+    }
+    log.info({ why: await signals.first }, 'stopped')
+    listening.stop()
+    return await exitIfReadsHang(OK)
+  }
+  const native = await import('./sidecar.ts').catch((error: Error) => error)
+  if (native instanceof Error) {
+    log.fatal(`the sidecar needs Linux: ${native.message}`)
+    return UNAVAILABLE
+  }
+  const sidecar = new native.Sidecar(config, log)
+  try {
+    await sidecar.listen()
+  } catch (error) {
+    log.fatal(
+      `port ${config.healthPort} of ${config.healthHost} cannot be opened: ${(error as Error).message}; --health-port and --health-host move it`,
+    )
+    await sidecar.stop()
+    return await exitIfReadsHang(UNAVAILABLE)
+  }
+  log.info({ why: await signals.first }, 'stopping')
+  await Promise.race([sidecar.stop(), signals.second])
+  log.info('stopped')
+  return await exitIfReadsHang(OK)
+}

@@ -1,0 +1,41 @@
+// Tests that freed memory is returned to the OS even if memory above it is in use.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { setTimeout } from 'node:timers/promises'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
+
+const libc = await import('./libc.ts').catch(() => null)
+const skip = libc?.mallocTrim == null && 'glibc: needs malloc_trim'
+/** Small enough for malloc to use the heap instead of a separate mapping. */
+const PIECE_BYTES = 32 * 1024
+const PIECES = 4096
+const MAX_POLLS = 3000
+
+test('returns memory freed between live allocations to the OS', { skip }, async (t) => {
+  setFlagsFromString('--expose-gc')
+  const collect = runInNewContext('gc') as () => void
+  const pieces = Array.from({ length: PIECES }, () => Buffer.allocUnsafeSlow(PIECE_BYTES).fill(1))
+  const targetRss = process.memoryUsage.rss() - (PIECES * PIECE_BYTES) / 2
+  const kept = pieces.filter((_, i) => i % 64 === 0)
+  pieces.length = 0
+  // The second collection waits until the first has freed the buffers.
+  collect()
+  collect()
+  assert.ok(process.memoryUsage.rss() > targetRss, 'the C library keeps it by itself')
+  t.after((await import('./release-memory.ts')).startMemoryTrimming(1))
+  for (let i = 0; i < MAX_POLLS && process.memoryUsage.rss() > targetRss; i++) await setTimeout(10)
+  assert.ok(process.memoryUsage.rss() <= targetRss)
+  assert.equal(kept.length, PIECES / 64)
+})
+
+test('releases zero-filled pages and preserves the adjacent bytes', { skip }, async () => {
+  const { giveBackZeros } = await import('./release-memory.ts')
+  const bytes = new Uint8Array(new SharedArrayBuffer(64 << 20)).fill(1)
+  const zeros = bytes.subarray(100, -100).fill(0)
+  const before = process.memoryUsage.rss()
+  giveBackZeros(zeros)
+  assert.ok(process.memoryUsage.rss() < before - bytes.length / 2)
+  assert.deepEqual([bytes.indexOf(0), bytes.lastIndexOf(0)], [100, bytes.length - 101])
+})

@@ -1,0 +1,45 @@
+// Produces the warning that names the busiest networks while UDP datagrams are being dropped. The warning
+// stays for one minute after the last loss.
+
+import { networkOf, type Talker } from './top-talkers.ts'
+
+/** Minimum share of all traffic for a network to be named. */
+const MIN_REPORTED_SHARE = 0.02
+/** How long the warning stays after the last loss, in milliseconds. */
+const WARNING_DURATION_MS = 60_000
+/**
+ * How long after a loss to keep looking for senders if none was found, in milliseconds. A process that was
+ * paused has no samples from the time of the loss.
+ */
+const SAMPLE_GRACE_MS = 10_000
+
+export class Losses {
+  private lost = 0
+  private lostMs = Number.NEGATIVE_INFINITY
+  private reported: readonly Talker[] = []
+
+  /**
+   * Updates the warning. Call once per second. `lost` is the total of dropped datagrams since startup.
+   * `networks` returns the current top senders, busiest first.
+   */
+  look(lost: number, networks: () => readonly Talker[], nowMs: number): void {
+    if (lost > this.lost) this.lostMs = nowMs
+    const since = nowMs - this.lostMs
+    if (lost > this.lost || (this.reported.length === 0 && since < SAMPLE_GRACE_MS))
+      this.reported = networks().filter(({ share }) => share >= MIN_REPORTED_SHARE)
+    else if (since >= WARNING_DURATION_MS) this.reported = []
+    this.lost = lost
+  }
+
+  /** Returns the warnings for `skep ctl status`. */
+  warnings(): string[] {
+    const descriptions = this.reported.map(
+      (talker) => `${networkOf(talker)} (${Math.round(talker.share * 100)} %)`,
+    )
+    return descriptions.length === 0
+      ? []
+      : [
+          `more datagrams come than are read, and some are lost; of a sample most came from ${descriptions.join(', ')}`,
+        ]
+  }
+}

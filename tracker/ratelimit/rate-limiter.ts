@@ -1,0 +1,233 @@
+// Adaptive rate limiter. Under overload it rejects the addresses, networks and torrents with the most recent
+// requests. Without overload, only the caps on peers per address apply.
+//
+// Each sender has a "level": a decaying count of its requests (decaying-counters.ts). The limiter keeps a histogram of
+// recent demand by level. When demand exceeds capacity, it finds the highest level up to which demand still
+// fits and sets the allowed level to half of that. Light users are therefore unaffected by any number of
+// heavy ones, and a flood is rejected for as long as it lasts. The caller supplies the time and the hash
+// seed.
+
+import { addressClass4, addressClass6, PUBLIC } from '../swarm/table/address.ts'
+import { EPOCH_MS, Levels } from './decaying-counters.ts'
+import { Senders } from './senders.ts'
+
+/** Maximum announce interval, in seconds, for a client whose announce was rate-limited and not stored. */
+export const RATE_LIMITED_INTERVAL_SECONDS = 300
+/** Interval between recalculations of the limit, in milliseconds. */
+export const LIMIT_UPDATE_MS = 20
+/** A longer gap between two recalculations means that the limiter was idle, in milliseconds. */
+const IDLE_MS = 1000
+/** Lowest possible allowance. An allowance of `UNLIMITED` means that no sender is limited. */
+const MIN_ALLOWANCE = 16
+const UNLIMITED = 2 ** 30
+/**
+ * At the onset of a flood its addresses still have low levels. During the first ONSET_MS of an overload, the
+ * limiter therefore also detects addresses that send more than BURST requests within about BURST_MS. An
+ * overload counts as new only after CALM_MS without one. Times are in milliseconds.
+ */
+const ONSET_MS = 1000
+const CALM_MS = 2000
+const BURST = 3
+const BURST_MS = 200
+/** Growth of the capacity estimate per recalculation without a backlog. The estimate doubles in 1.4 s. */
+const CAPACITY_GROWTH = 1.01
+/**
+ * Fraction of the demand history kept at each recalculation. It is low so that a flood is detected in the
+ * first interval.
+ */
+const DEMAND_DECAY = 1 / 2
+/** Number of buckets in the demand histogram: four per power of two. */
+const BUCKETS = 32 * 4
+/** A torrent gets the allowance of 128 addresses, because it may be very popular. */
+const TORRENT_SHIFT = 7
+
+/** A backlog of more requests than this indicates overload, whatever the admitted rate was. */
+const MAX_BACKLOG = 2048
+
+/** Approximate time until a peer that stops announcing expires, in milliseconds. */
+const PEER_LIFETIME_MS = 3_600_000
+
+/**
+ * Maximum number of changes from one address for one torrent within a peer lifetime. It lets 500 users behind
+ * a NAT each start, complete, stop and start again. It also bounds the address's peers in the swarm, so one
+ * address cannot dominate a large swarm. Non-public addresses are exempt, because test setups run many
+ * clients on them.
+ */
+const MAX_CHANGES_PER_SWARM = 4096
+
+const ADDRESSES = 1 << 15
+const BURSTS = 1 << 12
+const TORRENTS = 1 << 12
+
+/** Creates a rate limiter. Returns null if `perSecond` is 0, which disables rate limiting. */
+export const budgetOf = (perSecond: number, seed: number): Budget | null =>
+  perSecond === 0 ? null : new Budget(perSecond, seed)
+
+export class Budget {
+  /** Highest sender level that is admitted, or UNLIMITED. */
+  private allowance = UNLIMITED
+  /** True if the senders with levels up to about MIN_ALLOWANCE exceed the capacity by themselves. */
+  private saturated = false
+  private readonly senders: Senders
+  /** Very recent request counts per address, for burst detection. */
+  private readonly bursts: Levels
+  /** Changes per address within a peer lifetime. This is an upper bound on the address's peers. */
+  private readonly owners: Levels
+  /**
+   * Maximum number of changes per address within a peer lifetime. Infinity while the peer table has enough
+   * space.
+   */
+  ownedMost = Number.POSITIVE_INFINITY
+  /** Changes per (address, torrent) pair within a peer lifetime. */
+  private readonly inSwarms: Levels
+  private readonly torrents: Levels
+  /** Time at which the current overload began, and time at which overload was last seen. */
+  private onsetMs = Number.NEGATIVE_INFINITY
+  private overloadedMs = Number.NEGATIVE_INFINITY
+  private updatedMs = -LIMIT_UPDATE_MS
+  /** Estimated capacity, as cost per recalculation interval. `maxCapacity` is its configured upper bound. */
+  private capacity: number
+  private readonly maxCapacity: number
+  /** Total cost admitted since the last recalculation. */
+  private granted = 0
+  /**
+   * Histogram of recently requested cost by sender level. `looks` is the decayed number of intervals that it
+   * covers.
+   */
+  private readonly demand = new Float64Array(BUCKETS)
+  private looks = 0
+  private epoch = 0
+  /** Total number of rejected requests. */
+  refused = 0
+
+  /** `perSecond` is the maximum total cost per second over all senders. */
+  constructor(perSecond: number, seed: number) {
+    this.maxCapacity = (perSecond * LIMIT_UPDATE_MS) / 1000
+    this.capacity = this.maxCapacity
+    this.senders = new Senders(seed, EPOCH_MS)
+    this.bursts = new Levels(BURSTS, seed, BURST_MS)
+    this.owners = new Levels(ADDRESSES, seed, PEER_LIFETIME_MS)
+    this.inSwarms = new Levels(ADDRESSES, seed, PEER_LIFETIME_MS)
+    this.torrents = new Levels(TORRENTS, seed)
+  }
+
+  /** True if a rate limit is currently in effect. */
+  get scarce(): boolean {
+    return this.allowance !== UNLIMITED
+  }
+
+  /**
+   * Recalculates the limit if it is due. Call once per batch. `waiting` is the number of admitted requests
+   * that have not been served yet.
+   */
+  look(nowMs: number, waiting: number): void {
+    const elapsedMs = nowMs - this.updatedMs
+    if (elapsedMs < LIMIT_UPDATE_MS) return
+    this.updatedMs = nowMs
+    this.senders.at(nowMs)
+    this.bursts.at(nowMs)
+    this.owners.at(nowMs)
+    this.inSwarms.at(nowMs)
+    this.torrents.at(nowMs)
+    // The count from an idle period says nothing about capacity. Measuring resumes with the next interval.
+    if (elapsedMs > IDLE_MS) this.granted = 0
+    // A recalculation may be late, so scale by the number of intervals that actually passed.
+    const looks = Math.min(elapsedMs, IDLE_MS) / LIMIT_UPDATE_MS
+    if (waiting <= MAX_BACKLOG) this.capacity = Math.min(this.maxCapacity, this.capacity * CAPACITY_GROWTH)
+    else if (this.granted > 0)
+      this.capacity = Math.min(this.maxCapacity, Math.max(MIN_ALLOWANCE, this.granted / looks / 2))
+    this.granted = 0
+    this.age(nowMs)
+    this.looks += looks
+    const fitting = this.fitting(this.capacity * this.looks)
+    this.saturated = fitting < MIN_ALLOWANCE
+    // The levels of a flood's addresses scatter around the cutoff. Half the cutoff is below all of them.
+    this.allowance = fitting === UNLIMITED ? UNLIMITED : Math.max(fitting >> 1, MIN_ALLOWANCE)
+    if (this.scarce) {
+      if (nowMs - this.overloadedMs > CALM_MS) this.onsetMs = nowMs
+      this.overloadedMs = nowMs
+    }
+    this.looks *= DEMAND_DECAY
+    for (let bucket = 0; bucket < BUCKETS; bucket++) this.demand[bucket]! *= DEMAND_DECAY
+  }
+
+  /**
+   * Shifts the histogram down when the levels are halved at a new epoch. Otherwise a flood would be admitted
+   * for one interval.
+   */
+  private age(nowMs: number): void {
+    const epoch = Math.floor(nowMs / EPOCH_MS)
+    if (epoch === this.epoch + 1) {
+      this.demand.copyWithin(0, 4)
+      this.demand.fill(0, BUCKETS - 4)
+    }
+    this.epoch = epoch
+  }
+
+  /**
+   * Returns the highest level up to which recent demand fits into `capacity`, or UNLIMITED if all of it fits.
+   */
+  private fitting(capacity: number): number {
+    let sum = 0
+    for (let bucket = 0; bucket < BUCKETS; bucket++) {
+      sum += this.demand[bucket]!
+      if (sum > capacity) return floorOf(bucket) - 1
+    }
+    return UNLIMITED
+  }
+
+  /** True if the address is currently rate-limited. Used for reporting. */
+  holds(a0: number, a1: number, v6: boolean): boolean {
+    return this.scarce && this.senders.charge(a0, a1, v6, 0) > this.allowance
+  }
+
+  /**
+   * Charges `cost` to the sender and returns true if the request is admitted. The address is given as words
+   * in network order; IPv4 uses only `a0`. `torrent` is a word derived from the info_hash that other clients
+   * cannot choose, or 0 for no torrent.
+   */
+  grants(a0: number, a1: number, v6: boolean, torrent: number, cost: number): boolean {
+    const addressKey = v6 ? this.senders.mix(a0, a1) : a0
+    const sender = this.senders.charge(a0, a1, v6, cost)
+    const bursts = this.bursts.charge(addressKey, cost) > BURST && this.updatedMs - this.onsetMs < ONSET_MS
+    const swarm = torrent === 0 ? 0 : this.torrents.charge(torrent, cost)
+    if (torrent !== 0 && this.exceedsPeerCaps(addressKey, torrent, a0, v6)) {
+      this.refused++
+      return false
+    }
+    const level = Math.max(sender, swarm >> TORRENT_SHIFT)
+    this.demand[bucketOf(level)]! += cost
+    if (level > this.allowance || (bursts && this.saturated)) {
+      this.refused++
+      return false
+    }
+    this.granted += cost
+    return true
+  }
+
+  private exceedsPeerCaps(addressKey: number, torrent: number, a0: number, v6: boolean): boolean {
+    const pairKey = this.senders.mix(addressKey, torrent)
+    if (this.owners.of(addressKey) >= this.ownedMost) return true
+    const full = this.inSwarms.of(pairKey) >= MAX_CHANGES_PER_SWARM
+    if (full && (v6 ? addressClass6(a0, 0, 0, 1) : addressClass4(a0)) === PUBLIC) return true
+    // Count only requests within the caps. Rejected clients retry, so counting them would lock the address
+    // out forever.
+    this.owners.charge(addressKey, 1)
+    this.inSwarms.charge(pairKey, 1)
+    return false
+  }
+}
+
+/**
+ * Returns the histogram bucket of a level. Levels below 4 have one bucket each, and higher ones four per
+ * power of two.
+ */
+const bucketOf = (level: number): number => {
+  if (level < 4) return level
+  const octave = 31 - Math.clz32(level)
+  return octave * 4 + ((level >> (octave - 2)) & 3)
+}
+
+/** Returns the lowest level in a histogram bucket. */
+const floorOf = (bucket: number): number =>
+  bucket < 4 ? bucket : (4 + (bucket & 3)) * 2 ** ((bucket >> 2) - 2)

@@ -1,0 +1,45 @@
+// Tracks a decaying request count ("level") per sender. A sender's level is the count of its address (IPv4
+// /32, IPv6 /64) or the scaled count of its network (/24, /48), whichever is higher. Addresses are words in
+// network order; IPv4 uses only `a0`.
+
+import { Levels } from './decaying-counters.ts'
+
+const ADDRESSES = 1 << 15
+const NETWORKS = 1 << 12
+/** A network has many users, so it gets the allowance of 8 addresses. */
+const NETWORK_SHIFT = 3
+
+export class Senders {
+  private readonly addresses: Levels
+  private readonly networks: Levels
+  private readonly seed: number
+
+  /** `epochMs` is the interval at which levels are halved. */
+  constructor(seed: number, epochMs: number) {
+    this.seed = seed
+    this.addresses = new Levels(ADDRESSES, seed, epochMs)
+    this.networks = new Levels(NETWORKS, seed, epochMs)
+  }
+
+  /** Sets the current time. */
+  at(nowMs: number): void {
+    this.addresses.at(nowMs)
+    this.networks.at(nowMs)
+  }
+
+  /** Adds `cost` to a sender and returns its level. */
+  charge(a0: number, a1: number, v6: boolean, cost: number): number {
+    const address = this.addresses.charge(v6 ? this.mix(a0, a1) : a0, cost)
+    // In a network-order word, the first bytes of the address are the low bits.
+    const network = this.networks.charge(v6 ? this.mix(a0, a1 & 0xffff) : a0 & 0xffffff, cost)
+    return Math.max(address, network >> NETWORK_SHIFT)
+  }
+
+  /** Hashes two words into one. The seed keeps clients from choosing the result. */
+  mix(a: number, b: number): number {
+    let h = Math.imul(a ^ this.seed, 0x85ebca6b)
+    h ^= h >>> 13
+    h = Math.imul(h ^ b, 0xc2b2ae35)
+    return h ^ (h >>> 16)
+  }
+}

@@ -1,0 +1,166 @@
+// The replicated member directory: the name and address of every member, and the names of removed ones.
+// Configuration changes carry updates in their context, and snapshots carry the whole directory (see
+// members-machine.ts). Raft's ConfState remains the source of truth for membership and voting.
+
+import type { ConfState, Entry } from '@skep/raft'
+import { confChangeOf } from '@skep/raft/message.ts'
+import type { Rejection } from '../transport/frames/frame-body.ts'
+import type { Address, Peer } from '../transport/transport.ts'
+
+export type Member = {
+  readonly id: number
+  readonly name: string
+  /** `host:port` of the replica port, or '' for a standalone replica. */
+  readonly address: string
+  /** True for a permanent learner, which is never promoted automatically. */
+  readonly learner?: boolean
+  /** The member number shown to users, if it differs from the one derived from the name (see numbers.ts). */
+  readonly number?: number
+}
+
+/** A removed member. Its ID is never reused. */
+export type Removed = {
+  readonly id: number
+  readonly name: string
+  /** Index of the entry that removed it, or 0 if unknown. */
+  readonly index: number
+}
+
+export type Directory = {
+  /** Sorted by ID. */
+  readonly members: readonly Member[]
+  /** Oldest first. */
+  readonly removed: readonly Removed[]
+}
+
+/**
+ * Maximum number of removed members to remember. They are told of their removal if they reconnect; older ones
+ * are treated as unknown.
+ */
+const MAX_REMOVED = 256
+/** Maximum number of members, including learners. */
+export const MAX_MEMBERS = 32
+
+export const EMPTY_DIRECTORY: Directory = { members: [], removed: [] }
+
+export const directoryOf = (members: readonly Member[]): Directory => ({
+  members: byId(members),
+  removed: [],
+})
+
+/** Returns the IDs of all members, including the outgoing ones of a joint configuration. */
+export const idsOf = (c: ConfState): number[] => [
+  ...new Set([...c.voters, ...c.learners, ...c.votersOutgoing, ...c.learnersNext]),
+]
+
+/** Encodes the context of a configuration change: the records of new or updated members. */
+export const encodeContext = (members: readonly Member[]): Uint8Array =>
+  new TextEncoder().encode(JSON.stringify({ version: 1, members }))
+
+/** Decodes the member records in a context. An empty context, as in a leave-joint entry, has none. */
+const decodeContext = (context: Uint8Array): readonly Member[] => {
+  if (context.length === 0) return []
+  try {
+    const value = JSON.parse(new TextDecoder().decode(context)) as { members?: unknown }
+    return Array.isArray(value.members) ? value.members.flatMap(memberOf) : []
+  } catch {
+    // The entry is committed and every member must apply it the same way, so do not throw.
+    return []
+  }
+}
+
+const memberOf = (value: unknown): Member[] => {
+  const { id, name, address, learner, number } = (value ?? {}) as Record<string, unknown>
+  if (!Number.isSafeInteger(id) || typeof name !== 'string' || typeof address !== 'string') return []
+  const called = Number.isSafeInteger(number) && (number as number) > 0 ? { number: number as number } : {}
+  return [{ id: id as number, name, address, ...(learner === true ? { learner } : {}), ...called }]
+}
+
+/**
+ * Returns the directory after a configuration change. `entry` is null for a restored snapshot. Members
+ * missing from `confState` move to `removed`. The result is deterministic.
+ */
+export const configured = (before: Directory, confState: ConfState, entry: Entry | null): Directory => {
+  const change = entry === null ? null : confChangeOf(entry)
+  const updated = new Map(decodeContext(change?.context ?? new Uint8Array()).map((m) => [m.id, m]))
+  const known = new Map(before.members.map((m) => [m.id, m]))
+  const ids = new Set(idsOf(confState))
+  const members = [...ids].map((id) => updated.get(id) ?? known.get(id) ?? { id, name: '', address: '' })
+  const gone = before.members.filter((m) => !ids.has(m.id))
+  const removed = [...before.removed, ...gone.map(({ id, name }) => ({ id, name, index: entry?.index ?? 0 }))]
+  return { members: byId(members), removed: removed.slice(-MAX_REMOVED) }
+}
+
+const byId = (members: readonly Member[]): Member[] => [...members].sort((a, b) => a.id - b.id)
+
+/**
+ * Returns a member's display name: `r1`, or `r1 (member 17)` if the name is ambiguous, or `member 17` if it
+ * has none.
+ */
+export const nameOf = (directory: Directory, id: number): string => {
+  const name = [...directory.members, ...directory.removed].find((m) => m.id === id)?.name ?? ''
+  if (name === '') return `member ${id}`
+  const same = directory.members.filter((m) => m.name === name).length
+  return same > 1 ? `${name} (member ${id})` : name
+}
+
+/** Parses `host:port` or `[v6]:port`. Returns null if the text is neither. */
+export const addressOf = (text: string): Address | null => {
+  const found = /^(?:\[([0-9a-fA-F:.]+)\]|([^:[\]\s]+)):(\d{1,5})$/.exec(text)
+  const port = Number(found?.[3])
+  if (found === null || port < 1 || port > 65535) return null
+  return { host: (found[1] ?? found[2])!, port }
+}
+
+/** Returns all other members that have an address, for `ClusterTransport.setPeers`. */
+export const peersOf = (directory: Directory, self: number): Peer[] =>
+  directory.members.flatMap(({ id, name, address }) => {
+    const at = addressOf(address)
+    return id === self || at === null ? [] : [{ id, name, address: at }]
+  })
+
+export type MemberRole = 'voter' | 'learner' | 'removed' | 'unknown'
+
+/** Returns a member's role. A voter in either half of a joint configuration counts as a voter. */
+export const memberRoleOf = (directory: Directory, confState: ConfState, id: number): MemberRole => {
+  if (confState.voters.includes(id) || confState.votersOutgoing.includes(id)) return 'voter'
+  if (confState.learners.includes(id) || confState.learnersNext.includes(id)) return 'learner'
+  return directory.removed.some((m) => m.id === id) ? 'removed' : 'unknown'
+}
+
+/** The message that a removed replica shows to its administrator. */
+export const REMOVED_MESSAGE =
+  'this replica was removed from its cluster, so it neither votes nor serves. To let it in again, stop it, delete its ' +
+  'data directory and start it with --join: it comes back as a new member.'
+
+/**
+ * Admission check for `Receiver.admit`. Returns the rejection, or null to accept the connection. A new member
+ * (`applied` 0) accepts every authenticated replica of its cluster. Otherwise an unknown member is accepted
+ * only if it advertises an address (see tracker/replica/membership/unknown-members.ts).
+ */
+export const admission = (
+  directory: Directory,
+  confState: ConfState,
+  applied: number,
+  hello: { readonly from: number; readonly name: string; readonly address?: string },
+): Rejection | null => {
+  if (applied === 0) return null
+  const role = memberRoleOf(directory, confState, hello.from)
+  if (role === 'voter' || role === 'learner') return null
+  const who = `"${hello.name}" (member ${hello.from})`
+  const removed = directory.removed.find((m) => m.id === hello.from)
+  if (removed !== undefined)
+    return {
+      code: 'removed member',
+      sentence:
+        `${who} was removed from this cluster by entry ${removed.index}, and an ID is never used again. To let it in as ` +
+        'a new member, stop it, delete its data directory and start it with --join.',
+    }
+  // It may have joined while this member was down and be the leader now. Rejecting it would keep this member
+  // from catching up.
+  if (addressOf(hello.address ?? '') !== null) return null
+  return {
+    code: 'unknown member',
+    sentence: `${who} is not in the configuration as of entry ${applied}: it has not been added yet, or this member lags`,
+  }
+}

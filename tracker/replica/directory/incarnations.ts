@@ -1,0 +1,323 @@
+// Detects stale and duplicate copies of a member's data directory. An incarnation (`life`) is one start of a
+// replica, which describes itself when it connects. Each member persists, for every other member, the current
+// incarnation and the number of log batches that it has reported as synced. A rolled-back directory, or a
+// copy started alongside the original, contradicts that record and is rejected.
+//
+// The leader decides which incarnation is current. A rejection is final only if it comes from the leader or
+// concerns a copy of the leader. Version 0.1.0 sends no incarnation details and is not checked.
+
+import { crc32 } from 'node:zlib'
+import { messageInfo } from '@skep/raft/message.ts'
+import type { LogStore } from '../log/log.ts'
+import type { Replica } from '../replica.ts'
+import { type Hello, type IncarnationInfo, isCount, type Rejection } from '../transport/frames/frame-body.ts'
+import type { AdvertisedAddress, IncarnationState } from '../membership/advertised-addresses.ts'
+
+/** The recorded incarnation of a member. */
+export type KnownIncarnation = {
+  readonly id: number
+  readonly nonce: string
+  readonly incarnation: number
+  /** Number of log batches that it has reported as synced. */
+  readonly batch: number
+}
+
+/** Context for the admission check, in addition to the recorded incarnations. */
+export type IncarnationContext = {
+  readonly name: string
+  /** True if this member is the leader, so that its rejections are final. */
+  readonly leads: boolean
+  /**
+   * True if the connecting member's ID is the leader's. Rejecting a second incarnation of the leader is final
+   * too.
+   */
+  readonly leader: boolean
+  /** The connecting member's match index, or 0 if it has none or this member is not the leader. */
+  readonly match: number
+  /**
+   * Another connected incarnation of the same member, or null. `alive` is true if it has responded since the
+   * new one connected.
+   */
+  readonly other: { readonly alive: boolean } | null
+}
+
+/**
+ * Maximum number of recorded members. It exceeds the maximum cluster size and keeps connection attempts from
+ * filling the disk.
+ */
+const MAX_KNOWN = 64
+const CRC_BYTES = 4
+
+/**
+ * The cluster has rejected this incarnation, because it knows a newer one or another one is still running.
+ */
+export class IncarnationRejected extends Error {
+  override readonly name = 'IncarnationRejected'
+}
+
+const REMEDY =
+  'It neither votes nor answers. If it is a copy beside the original, stop it, and the original goes on. If its data ' +
+  'folder was set back, stop it, delete the folder and start it with --join: it takes its place as a new member ' +
+  '(skep ctl remove NAME, at any other replica, gives the place up instead).'
+
+const staleCopyMessage = (who: string, why: string): string =>
+  `${who} runs from an older copy of its data folder: ${why}. What it has acknowledged since then is missing in it. ${REMEDY}`
+
+const duplicateMessage = (who: string): string =>
+  `${who} runs twice: another start of the same data folder is connected and answers. ${REMEDY}`
+
+/**
+ * Returns an error message if a heartbeat shows that this replica runs from a stale copy, otherwise ''. A
+ * leader never sends a commit index beyond what the follower has acknowledged, and the core would panic on
+ * it.
+ */
+export const checkHeartbeatCommit = (
+  heartbeat: Uint8Array,
+  at: { readonly term: number; readonly lastIndex: number },
+): string => {
+  const { term = 0, commit = 0 } = messageInfo(heartbeat) ?? {}
+  if (term < at.term || commit <= at.lastIndex) return ''
+  return staleCopyMessage(
+    'this replica',
+    `its log ends at entry ${at.lastIndex}, and it has acknowledged entry ${commit}`,
+  )
+}
+
+/**
+ * Returns the error message for a batch in the log that this incarnation should have created but did not.
+ * Incarnation numbers are unique per directory, so another process must have run from a copy of it.
+ */
+export const foreignBatchMessage = (incarnation: number, number: number): string =>
+  staleCopyMessage(
+    'this replica',
+    `batch ${number} of its start ${incarnation} is in the log, and this start did not make it`,
+  )
+
+export class IncarnationRegistry {
+  private readonly self: number
+  readonly life: IncarnationInfo
+  private readonly known = new Map<number, KnownIncarnation>()
+  /** The incarnation of each member that was admitted last, possibly not yet confirmed by a leader. */
+  private readonly present = new Map<number, IncarnationInfo>()
+  /** ID, term and incarnation nonce of the leader whose report was accepted last. */
+  private lastLeader = { id: 0, term: 0, nonce: '' }
+  /** The reason why this data directory must not be used again, or ''. */
+  private verdict = ''
+  /** Urgency of unsaved changes. 'now', used for a new incarnation, needs a synced write. */
+  unsaved: '' | 'soon' | 'now' = ''
+  /** Number of rejected connections. `refusedBecause` is the last reason. */
+  refused = 0
+  refusedBecause = ''
+
+  /**
+   * `stored` is the persisted output of `encode`. Throws if it marks this directory as permanently rejected.
+   */
+  constructor(self: number, life: IncarnationInfo, stored: Uint8Array | null) {
+    this.self = self
+    this.life = life
+    const { known, verdict } = decode(stored)
+    if (verdict !== '') throw new IncarnationRejected(verdict)
+    for (const k of known) this.known.set(k.id, k)
+  }
+
+  /** Returns a member's recorded incarnation, or null if there is none. */
+  of(id: number): KnownIncarnation | null {
+    return this.known.get(id) ?? null
+  }
+
+  /** Classifies an incarnation as current ('counts'), superseded ('past') or not yet decided ('open'). */
+  standing({
+    id,
+    nonce,
+    incarnation,
+  }: Pick<AdvertisedAddress, 'id' | 'nonce' | 'incarnation'>): IncarnationState {
+    const current = id === this.self ? this.life : this.known.get(id)
+    if (current !== undefined && current.nonce === nonce) return 'counts'
+    if (current !== undefined && incarnation <= current.incarnation) return 'past'
+    return nonce === undefined ? 'counts' : 'open'
+  }
+
+  /**
+   * Checks a connecting incarnation. Returns the rejection, or null to admit it. The caller must then close
+   * the connections of the member's other incarnations.
+   */
+  judge(id: number, life: IncarnationInfo | null, facts: IncarnationContext): Rejection | null {
+    if (life === null) return null
+    const rejection = this.contradiction(id, life, facts)
+    if (rejection !== null) {
+      if (rejection.code === 'held') return rejection
+      this.refused++
+      this.refusedBecause = rejection.sentence
+      return rejection
+    }
+    this.present.set(id, life)
+    if (facts.leads) this.adopt(id, life)
+    return null
+  }
+
+  private contradiction(id: number, life: IncarnationInfo, facts: IncarnationContext): Rejection | null {
+    const known = this.known.get(id)
+    if (known?.nonce === life.nonce) return null
+    const who = `"${facts.name}" (member ${id})`
+    const older = (why: string): Rejection => ({
+      code: 'older life',
+      sentence: staleCopyMessage(who, why),
+      final: facts.leads || (facts.leader && facts.other !== null),
+    })
+    if (known !== undefined && life.began < known.batch)
+      return older(
+        `its log had written ${life.began} batches when it was opened, and batch ${known.batch} was on its disk`,
+      )
+    if (facts.match > life.lastIndex)
+      return older(`its log ended at entry ${life.lastIndex}, and it has acknowledged entry ${facts.match}`)
+    if (known !== undefined && life.incarnation <= known.incarnation)
+      return older(`this is its start ${life.incarnation}, and another start ${known.incarnation} was here`)
+    if (facts.other === null) return null
+    if (!facts.other.alive)
+      return {
+        code: 'held',
+        sentence: `another start of ${who} was here a moment ago: it is asked whether it still is`,
+      }
+    return { code: 'doubled', sentence: duplicateMessage(who), final: facts.leads || facts.leader }
+  }
+
+  private adopt(id: number, life: IncarnationInfo): void {
+    const known = this.known.get(id)
+    if (known?.nonce === life.nonce) return
+    this.put({ id, nonce: life.nonce, incarnation: life.incarnation, batch: life.began })
+    this.unsaved = 'now'
+  }
+
+  private put(known: KnownIncarnation): void {
+    this.known.set(known.id, known)
+    for (const id of this.known.keys()) if (this.known.size > MAX_KNOWN) this.known.delete(id)
+  }
+
+  /**
+   * On becoming leader, adopts the provisionally admitted incarnations that are still connected. A
+   * disconnected one may be a copy that the last leader rejected, so it is checked again if it returns.
+   */
+  leads(leads: boolean, isHere: (id: number, nonce: string) => boolean): void {
+    if (leads) for (const [id, life] of this.present) if (isHere(id, life.nonce)) this.adopt(id, life)
+  }
+
+  /**
+   * Returns the incarnations for this member's status report, its own first. `synced` is the number of its
+   * durable log batches.
+   */
+  tell(synced: number): KnownIncarnation[] {
+    const { nonce, incarnation } = this.life
+    return [{ id: this.self, nonce, incarnation, batch: synced }, ...this.known.values()]
+  }
+
+  /**
+   * Merges the incarnations in another member's report. `leader` is set if the sender is the current leader.
+   * Returns the IDs of members that are connected with a superseded incarnation.
+   */
+  told(
+    reported: readonly KnownIncarnation[],
+    leader: { readonly id: number; readonly term: number } | null,
+  ): number[] {
+    const out: number[] = []
+    const byLeader = leader !== null && this.isFromLeader(reported, leader)
+    for (const k of reported) {
+      if (k.id === this.self) continue
+      const mine = this.known.get(k.id)
+      if (mine?.nonce === k.nonce) {
+        if (k.batch <= mine.batch) continue
+        this.put({ ...mine, batch: k.batch })
+        this.unsaved ||= 'soon'
+      } else if (byLeader) {
+        this.put(k)
+        this.unsaved = 'now'
+        const here = this.present.get(k.id)
+        if (here === undefined || here.nonce === k.nonce) continue
+        this.present.delete(k.id)
+        out.push(k.id)
+      }
+    }
+    return out
+  }
+
+  /**
+   * Returns true if the report comes from the real leader. A term has one leader incarnation, so a different
+   * nonce in the same term is a copy.
+   */
+  private isFromLeader(
+    reported: readonly KnownIncarnation[],
+    { id, term }: { id: number; term: number },
+  ): boolean {
+    const nonce = reported.find((k) => k.id === id)?.nonce ?? ''
+    const { lastLeader: ruler } = this
+    if (ruler.id === id && ruler.term === term) return ruler.nonce === nonce
+    this.lastLeader = { id, term, nonce }
+    return true
+  }
+
+  /** Drops the record of a removed member, whose ID is never reused. */
+  forget(id: number): void {
+    this.present.delete(id)
+    if (this.known.delete(id)) this.unsaved ||= 'soon'
+  }
+
+  /** Marks this data directory as permanently rejected. `encode` includes the reason from now on. */
+  condemn(sentence: string): void {
+    this.verdict = sentence
+    this.unsaved = 'now'
+  }
+
+  /** Persists unsaved changes, unless the log is currently failing. */
+  async save(log: Pick<LogStore, 'setLives' | 'failed'>): Promise<void> {
+    const { unsaved } = this
+    if (unsaved === '' || log.failed !== null) return
+    this.unsaved = ''
+    // A failed write stays pending in the log until it recovers.
+    await log.setLives(this.encode(), unsaved === 'now').catch(() => {})
+  }
+
+  /** Encodes the registry for storage: a little-endian CRC-32 of the rest, then JSON. */
+  encode(): Uint8Array {
+    const { verdict } = this
+    const text = Buffer.from(JSON.stringify({ v: 1, verdict, known: [...this.known.values()] }))
+    const out = Buffer.alloc(CRC_BYTES + text.length)
+    out.writeUInt32LE(crc32(text))
+    out.set(text, CRC_BYTES)
+    return out
+  }
+}
+
+/** Checks a connecting member's incarnation. Returns the rejection, or null to admit it. */
+export const admitIncarnation = (
+  registry: IncarnationRegistry,
+  replica: Pick<Replica, 'leads' | 'status' | 'progress'>,
+  hello: Pick<Hello, 'from' | 'name' | 'life'>,
+  other: IncarnationContext['other'],
+): Rejection | null => {
+  const { from, name, life = null } = hello
+  const acked = replica.status.role === 'leader' && life !== null ? replica.progress() : []
+  const match = acked.find((p) => p.id === from)?.match ?? 0
+  return registry.judge(from, life, {
+    ...{ name, match, other, leads: replica.leads },
+    leader: replica.status.leader === from,
+  })
+}
+
+const decode = (stored: Uint8Array | null): { known: KnownIncarnation[]; verdict: string } => {
+  const bytes = Buffer.from(stored ?? [])
+  const text = bytes.subarray(CRC_BYTES)
+  // A lost or corrupt record need not prevent startup, because the other members have theirs.
+  if (text.length === 0 || crc32(text) !== bytes.readUInt32LE()) return { known: [], verdict: '' }
+  const value = JSON.parse(text.toString()) as Record<string, unknown>
+  return {
+    known: parseIncarnations(value.known),
+    verdict: typeof value.verdict === 'string' ? value.verdict : '',
+  }
+}
+
+/** Parses received or stored incarnation records and drops malformed ones. */
+export const parseIncarnations = (value: unknown): KnownIncarnation[] =>
+  (Array.isArray(value) ? value : []).slice(0, MAX_KNOWN).flatMap((one): KnownIncarnation[] => {
+    const { id, nonce, incarnation, batch } = (one ?? {}) as Record<string, unknown>
+    if (!isCount(id) || !isCount(incarnation) || !isCount(batch) || typeof nonce !== 'string') return []
+    return [{ id, nonce: nonce.slice(0, 64), incarnation, batch }]
+  })

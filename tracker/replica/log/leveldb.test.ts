@@ -1,0 +1,156 @@
+// Tests the log on classic-level with real files: the shared cases, torn writes and bit flips.
+
+import assert from 'node:assert/strict'
+import { existsSync } from 'node:fs'
+import { cp, mkdtemp, readdir, readFile, rm, stat, truncate, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { levelDisk } from './leveldb.ts'
+import { CONF, describeLog, entries, logCases, OPTIONS } from './log.case.ts'
+import type { LogStore } from './log.ts'
+import { LogDamaged, LogFormat } from './log.ts'
+import { openLog } from './store.ts'
+
+/** Prefer tmpfs for speed. The tests simulate crashes and corruption, so they need no real disk. */
+const TEMP_ROOT = existsSync('/dev/shm') ? '/dev/shm' : tmpdir()
+
+logCases('classic-level', async () => {
+  const dir = await mkdtemp(join(TEMP_ROOT, 'skep-log-'))
+  return { disk: () => levelDisk(join(dir, 'log')), remove: () => rm(dir, { recursive: true, force: true }) }
+})
+
+const withDir = async (body: (dir: string) => Promise<void>): Promise<void> => {
+  const dir = await mkdtemp(join(TEMP_ROOT, 'skep-log-'))
+  try {
+    await body(dir)
+  } finally {
+    await rm(dir, { recursive: true, force: true })
+  }
+}
+
+/**
+ * Writes a log with every kind of record, and copies its files as `kill -9` would leave them, `before` and
+ * `after` the last batch.
+ */
+const crashImages = async (
+  dir: string,
+): Promise<{ before: unknown; after: unknown; wal: string; walBytes: number }> => {
+  const log = await openLog(levelDisk(join(dir, 'live')), OPTIONS)
+  await log.setIdentity(Buffer.from('member'))
+  await log.append({
+    hardState: { term: 1, vote: 1, commit: 0 },
+    entries: entries(1, 40, 1, 500),
+    sync: true,
+  })
+  const w = await log.createSnapshot({ index: 10, term: 1, confState: CONF }, true)
+  await w.write(Buffer.alloc(3000, 7))
+  await w.commit()
+  for (let i = 41; i < 60; i++)
+    await log.append({
+      hardState: { term: 1, vote: 1, commit: i - 1 },
+      entries: entries(i, i, 1, 900),
+      sync: true,
+    })
+  await cp(join(dir, 'live'), join(dir, 'before'), { recursive: true })
+  const before = describeLog(log)
+  const files = (await readdir(join(dir, 'live', 'store'))).filter((f) => f.endsWith('.log')).sort()
+  const wal = join('store', files.at(-1)!)
+  const walBytes = (await stat(join(dir, 'before', wal))).size
+  await log.append({
+    hardState: { term: 1, vote: 1, commit: 59 },
+    entries: entries(60, 64, 1, 700),
+    sync: true,
+  })
+  await cp(join(dir, 'live'), join(dir, 'after'), { recursive: true })
+  const after = describeLog(log)
+  await log.close()
+  return { before, after, wal, walBytes }
+}
+
+test('a torn tail is truncated if it was not synced, and reported as corruption if it was', () =>
+  withDir(async (dir) => {
+    const { before, after, wal, walBytes } = await crashImages(dir)
+    const whole = (await stat(join(dir, 'after', wal))).size
+    const at = join(dir, 'try')
+    let cut = 0
+    for (let size = walBytes; size <= whole; size += Math.max(1, Math.floor((whole - walBytes) / 12))) {
+      // Use the earlier mark, as if the last batch's sync had not returned.
+      await cp(join(dir, 'after'), at, { recursive: true })
+      await cp(join(dir, 'before', 'mark'), join(at, 'mark'))
+      await truncate(join(at, wal), size)
+      const log = await openLog(levelDisk(at), OPTIONS)
+      assert.deepEqual(describeLog(log), log.lastIndex === 64 ? after : before)
+      if (log.lastIndex === 59) cut++
+      await log.close()
+      await rm(at, { recursive: true })
+      if (size === whole) continue
+      await cp(join(dir, 'after'), at, { recursive: true })
+      await truncate(join(at, wal), size)
+      await assert.rejects(openLog(levelDisk(at), OPTIONS), LogDamaged)
+      await rm(at, { recursive: true })
+    }
+    assert.ok(cut >= 10)
+  }))
+
+test('a bit flip in any file is either harmless or detected', () =>
+  withDir(async (dir) => {
+    const { after } = await crashImages(dir)
+    const at = join(dir, 'try')
+    let detected = 0
+    let same = 0
+    for (const name of await readdir(join(dir, 'after'), { recursive: true })) {
+      const path = join(dir, 'after', name)
+      // LOG, LOCK and owner hold no log data.
+      if (!(await stat(path)).isFile() || /LOG(\.old)?$|LOCK$|owner$/.test(name)) continue
+      const bytes = await readFile(path)
+      const step = Math.max(1, Math.floor(bytes.length / 25))
+      for (let offset = 0; offset < bytes.length; offset += step) {
+        await cp(join(dir, 'after'), at, { recursive: true })
+        const flipped = Buffer.from(bytes)
+        flipped[offset]! ^= 1 << (offset % 8)
+        await writeFile(join(at, name), flipped)
+        let log: LogStore | undefined
+        try {
+          log = await openLog(levelDisk(at), OPTIONS)
+          assert.deepEqual(describeLog(log), after, `${name} byte ${offset}`)
+          assert.equal(Buffer.from(log.identity!).toString(), 'member')
+          for await (const _ of log.readSnapshot(log.snapshot!));
+          same++
+        } catch (error) {
+          assert.ok(error instanceof LogDamaged || error instanceof LogFormat, `${name} ${offset}: ${error}`)
+          detected++
+        } finally {
+          await log?.close()
+        }
+        await rm(at, { recursive: true })
+      }
+    }
+    assert.ok(detected > 40, `${detected} refused, ${same} without consequence`)
+  }))
+
+test('a missing file is either harmless or detected', () =>
+  withDir(async (dir) => {
+    const { after } = await crashImages(dir)
+    const at = join(dir, 'try')
+    for (const name of await readdir(join(dir, 'after'), { recursive: true })) {
+      if (!(await stat(join(dir, 'after', name))).isFile() || /LOG(\.old)?$|LOCK$|owner$/.test(name)) continue
+      await cp(join(dir, 'after'), at, { recursive: true })
+      await rm(join(at, name))
+      // LevelDB recreates CURRENT and still finds its write-ahead log.
+      if (name === 'store/CURRENT') {
+        const log = await openLog(levelDisk(at), OPTIONS)
+        assert.deepEqual(describeLog(log), after)
+        await log.close()
+      } else await assert.rejects(openLog(levelDisk(at), OPTIONS), LogDamaged, name)
+      await rm(at, { recursive: true })
+    }
+  }))
+
+test('a directory with another format is rejected', () =>
+  withDir(async (dir) => {
+    const log = await openLog(levelDisk(dir), OPTIONS)
+    await log.close()
+    await writeFile(join(dir, 'FORMAT'), 'skep log 9 classic-level\n')
+    await assert.rejects(openLog(levelDisk(dir), OPTIONS), LogFormat)
+  }))

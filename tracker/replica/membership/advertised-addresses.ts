@@ -1,0 +1,87 @@
+// Tracks advertised addresses that differ from the directory. A replica that restarts at a new address
+// advertises it when it connects, its peers pass it on, and the leader updates the directory (see plan.ts).
+// Until then both addresses are dialed. Each address belongs to one incarnation and is trusted once the
+// leader confirms that incarnation (see tracker/replica/directory/incarnations.ts), because it might come from a copy.
+
+import { addressOf, type Directory, MAX_MEMBERS } from '../directory/directory.ts'
+
+export type AdvertisedAddress = {
+  readonly id: number
+  /** `host:port`. */
+  readonly address: string
+  /** The incarnation that advertised the address. */
+  readonly incarnation: number
+  /** The incarnation's unique nonce. Absent from version 0.1.0. */
+  readonly nonce?: string
+  /** True if that incarnation connected to this member directly. */
+  readonly seen?: boolean
+}
+
+/**
+ * State of an incarnation: current (`counts`), not yet confirmed by a leader (`open`), or superseded
+ * (`past`).
+ */
+export type IncarnationState = 'counts' | 'open' | 'past'
+
+/** Maximum number of incarnations kept per member. */
+const MAX_INCARNATIONS = 3
+
+export class AdvertisedAddresses {
+  private readonly stateOf: (advertised: AdvertisedAddress) => IncarnationState
+  private readonly advertised = new Map<number, AdvertisedAddress[]>()
+
+  constructor(stateOf: (advertised: AdvertisedAddress) => IncarnationState) {
+    this.stateOf = stateOf
+  }
+
+  /** Records an advertised address. An incarnation's first address is kept; only `seen` can be set later. */
+  hear(directory: Directory, advertised: AdvertisedAddress): void {
+    const member = directory.members.find((m) => m.id === advertised.id)
+    if (member === undefined || addressOf(advertised.address) === null) return
+    const before = this.advertised.get(advertised.id) ?? []
+    const same = before.find((w) => w.nonce === advertised.nonce)
+    const stays = same !== undefined && same.incarnation >= advertised.incarnation
+    if (stays && (same.seen === advertised.seen || same.address !== advertised.address)) return
+    const record = stays ? { ...same, seen: true } : advertised
+    const others = before.filter((w) => w !== same)
+    this.advertised.set(advertised.id, this.inOrder([record, ...others]).slice(0, MAX_INCARNATIONS))
+    for (const id of this.advertised.keys())
+      if (this.advertised.size > MAX_MEMBERS) this.advertised.delete(id)
+  }
+
+  /** Sorts by incarnation state, the current one first, then by descending incarnation. */
+  private inOrder(starts: readonly AdvertisedAddress[]): AdvertisedAddress[] {
+    const rank = (w: AdvertisedAddress): number => ['past', 'open', 'counts'].indexOf(this.stateOf(w))
+    return starts.toSorted((a, b) => rank(b) - rank(a) || b.incarnation - a.incarnation)
+  }
+
+  /**
+   * Returns the addresses that differ from the directory and may be passed on. Unconfirmed incarnations are
+   * included if there is no leader (`leader` is 0) or they belong to the leader, because members could not
+   * find each other otherwise.
+   */
+  moved(directory: Directory, leader: number): AdvertisedAddress[] {
+    return this.elsewhere(directory, leader, false)
+  }
+
+  /**
+   * Returns the extra addresses to dial. Unlike `moved`, it includes unconfirmed incarnations that connected
+   * directly.
+   */
+  dialled(directory: Directory, leader: number): AdvertisedAddress[] {
+    return this.elsewhere(directory, leader, true)
+  }
+
+  /** Returns, per member, the address of the current incarnation, then that of a usable unconfirmed one. */
+  private elsewhere(directory: Directory, leader: number, seen: boolean): AdvertisedAddress[] {
+    return directory.members.flatMap(({ id, address }) => {
+      const starts = this.inOrder(this.advertised.get(id) ?? [])
+      const current = starts.find((w) => this.stateOf(w) === 'counts')
+      const allowUnconfirmed = leader === 0 || leader === id
+      const open = starts.find(
+        (w) => this.stateOf(w) === 'open' && (allowUnconfirmed || (seen && w.seen === true)),
+      )
+      return [current, open].filter((w) => w !== undefined && w.address !== address) as AdvertisedAddress[]
+    })
+  }
+}

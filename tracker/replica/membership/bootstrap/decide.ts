@@ -1,0 +1,305 @@
+// Pure decision logic for bootstrap, and the replica's persisted identity. flow.ts supplies network,
+// randomness and disk. A cluster is created once, by one member, and only when no initial member can belong
+// to another one.
+//
+// Bootstrap has two phases, so that a crash at any step is harmless:
+// - Phase 1: the member with the lowest name finds all initial members reachable and empty. It persists the
+//   cluster record (member IDs, settings, keys) as `forming` and sends it to the others, which persist it as
+//   `forming` too.
+// - Phase 2: once all have the record, it clears the phase and initializes its log. The others see that and
+//   do the same.
+//
+// No member votes before it has started, and none starts before all have persisted their IDs. A member that
+// loses its disk before the start can therefore get its ID again. After the start, it must join as a new
+// member with a new ID.
+
+import type { Member } from '../../directory/directory.ts'
+import { MAX_VOTERS, oddUpTo } from '../view.ts'
+
+/**
+ * A replica's identity, stored in the log's identity record. Its IDs and name are fixed once it is a member.
+ */
+export type Identity = {
+  /**
+   * The latest cluster version that this replica has seen. Programs that do not support it reject the data
+   * directory.
+   */
+  readonly version: number
+  /** 32 hexadecimal digits. */
+  readonly clusterId: string
+  /** A random 52-bit ID that is never reused. */
+  readonly memberId: number
+  readonly name: string
+  /** The members at bootstrap. Empty for a replica that joined later. */
+  readonly initialMembers: readonly InitialMember[]
+  /** The state machine's bootstrap record (capacity, keys, settings), which is opaque to this module. */
+  readonly birth: unknown
+  /**
+   * Absent once the replica is a member and may start. Otherwise:
+   * - `forming`: not all initial members have the record yet.
+   * - `joining`: the replica has not been added yet.
+   * - `restoring`: a backup is being restored.
+   */
+  readonly phase?: 'forming' | 'joining' | 'restoring'
+  /** The members reported to a joining replica, which it dials until it has the replicated directory. */
+  readonly known?: readonly Member[]
+}
+export type InitialMember = {
+  readonly name: string
+  readonly id: number
+  /** `host:port` of the replica port. Absent for a standalone replica. */
+  readonly address?: string
+  /** True if the member starts as a learner, to keep the number of voters odd and within the maximum. */
+  readonly learner?: boolean
+}
+
+/** The result of querying another replica for its bootstrap state. */
+export type ProbeResult =
+  | { readonly kind: 'silent'; readonly reason?: string }
+  | { readonly kind: 'wrong key' }
+  /** The replica is reachable, but one side rejected the other's certificate. */
+  | { readonly kind: 'certificate'; readonly reason: string }
+  /** `initialMembers` is the list that the replica was started with. */
+  | {
+      readonly kind: 'empty'
+      readonly name?: string
+      readonly initialMembers?: readonly string[]
+      readonly level?: number
+    }
+  | {
+      readonly kind: 'forming'
+      readonly clusterId: string
+      readonly name?: string
+      readonly initialMembers?: readonly string[]
+    }
+  | { readonly kind: 'member'; readonly clusterId: string; readonly name?: string }
+
+export type BootstrapInput = {
+  readonly identity: Identity | null
+  readonly name: string
+  /** The names in `--initial-members`, including this replica's. Empty for a standalone replica. */
+  readonly initialMembers: readonly string[]
+  /** If true (`--join`), the replica never creates a cluster. */
+  readonly joinOnly: boolean
+  /** The highest cluster version that this replica supports. */
+  readonly level: number
+  /** The results of querying the other replicas, keyed by name, or by address with `--join`. */
+  readonly answers: ReadonlyMap<string, ProbeResult>
+}
+
+export type BootstrapStep =
+  | { readonly kind: 'resume'; readonly identity: Identity }
+  /** `level` is the highest cluster version that all initial members support. */
+  | { readonly kind: 'create'; readonly members: readonly string[]; readonly level: number }
+  /** Send the record to the members in `to`. `reason` says what else bootstrap is waiting for. */
+  | { readonly kind: 'pledge'; readonly to: readonly string[]; readonly reason: string }
+  /** All members have the record, so the `forming` phase ends. */
+  | { readonly kind: 'start'; readonly identity: Identity }
+  | { readonly kind: 'join'; readonly clusterId: string; readonly through: string }
+  /** The identity is persisted. Request to join. */
+  | { readonly kind: 'ask'; readonly identity: Identity }
+  | { readonly kind: 'wait'; readonly reason: string }
+  | { readonly kind: 'refuse'; readonly reason: string }
+
+/** Returns the next bootstrap step. After `wait`, query the other replicas again shortly. */
+export const nextBootstrapStep = (facts: BootstrapInput): BootstrapStep => {
+  const { identity, name, initialMembers, answers } = facts
+  if (identity !== null) return stepWithIdentity(facts, identity)
+  if (initialMembers.length > 0 && !initialMembers.includes(name))
+    return refuse(`--initial-members does not name this replica ("${name}")`)
+  const clusters = [...answers].flatMap(([who, a]) => (a.kind === 'member' ? [{ who, id: a.clusterId }] : []))
+  const first = clusters[0]
+  if (first !== undefined) {
+    const other = clusters.find((c) => c.id !== first.id)
+    if (other !== undefined)
+      return refuse(
+        `"${first.who}" belongs to cluster ${first.id}, "${other.who}" to ${other.id}: name members of one cluster`,
+      )
+    return { kind: 'join', clusterId: first.id, through: first.who }
+  }
+  const wrongKey = [...answers].filter(([, a]) => a.kind === 'wrong key').map(([who]) => `"${who}"`)
+  if (wrongKey.length > 0)
+    return wait(
+      `${wrongKey.join(', ')}: another network key. The same --network-key-file is needed everywhere`,
+    )
+  const certificateErrors = [...answers].flatMap(([who, a]) =>
+    a.kind === 'certificate' ? [`"${who}": ${a.reason}`] : [],
+  )
+  if (certificateErrors.length > 0) return wait(certificateErrors.join('; '))
+  if (facts.joinOnly) return wait('no member of a cluster answers yet')
+  return create(facts)
+}
+
+const create = ({ name, initialMembers, level: own, answers }: BootstrapInput): BootstrapStep => {
+  const others = initialMembers.filter((n) => n !== name)
+  const silent = others.filter((n) => (answers.get(n)?.kind ?? 'silent') === 'silent')
+  if (silent.length > 0)
+    return wait(`a new cluster needs every initial member; no answer from ${silent.join(', ')}`)
+  const mismatch = others.map((n) => disagreement(n, initialMembers, answers.get(n))).find((f) => f !== null)
+  if (mismatch !== undefined) return wait(mismatch)
+  const lowest = [...initialMembers, name].sort()[0]!
+  // The lowest name creates even if others hold a record that it wrote and lost, because no member has
+  // started with that record.
+  if (lowest !== name) return wait(`"${lowest}" will create the cluster`)
+  const members = initialMembers.length === 0 ? [name] : [...initialMembers].sort()
+  const level = Math.min(own, ...others.map((n) => levelOf(answers.get(n))))
+  return { kind: 'create', members, level }
+}
+
+/**
+ * Returns the highest cluster version that a replica supports. The first release reports none, which means 1.
+ */
+const levelOf = (a: ProbeResult | undefined): number => (a?.kind === 'empty' ? (a.level ?? 1) : 1)
+
+/**
+ * Returns an error if a replica has an unexpected name or member list, or null. Different lists could create
+ * two clusters.
+ */
+const disagreement = (who: string, mine: readonly string[], a: ProbeResult | undefined): string | null => {
+  if (a === undefined || (a.kind !== 'empty' && a.kind !== 'forming')) return null
+  if (a.name !== undefined && a.name !== who)
+    return `at the address of "${who}" answers "${a.name}": correct --initial-members or --name`
+  if (a.initialMembers === undefined) return null
+  const theirs = [...a.initialMembers].sort().join(', ')
+  if (theirs === [...mine].sort().join(', ')) return null
+  return (
+    `"${who}" was started with other --initial-members (${theirs || 'none'}) than this replica ` +
+    `(${[...mine].sort().join(', ')}): all of them have to name the same`
+  )
+}
+
+const stepWithIdentity = (facts: BootstrapInput, identity: Identity): BootstrapStep => {
+  const { name, answers } = facts
+  if (identity.name !== name)
+    return refuse(
+      `this data directory belongs to "${identity.name}", not to "${name}": start with --name ${identity.name}, ` +
+        'or with an empty directory',
+    )
+  if (identity.phase === undefined) return { kind: 'resume', identity }
+  if (identity.phase === 'joining') return { kind: 'ask', identity }
+  if (identity.phase === 'restoring')
+    return refuse(
+      'a snapshot was being restored here and was not done: run skep ctl snapshot restore again, or delete this data directory',
+    )
+  const others = identity.initialMembers.map((m) => m.name).filter((n) => n !== name)
+  const started = others.flatMap((n) => {
+    const a = answers.get(n)
+    return a?.kind === 'member' ? [{ n, clusterId: a.clusterId }] : []
+  })
+  const foreign = started.find((s) => s.clusterId !== identity.clusterId)
+  if (foreign !== undefined)
+    return refuse(
+      `"${foreign.n}" belongs to cluster ${foreign.clusterId}, this replica was to form ${identity.clusterId} with it and ` +
+        'never did: delete this data directory and start again, then it joins the other',
+    )
+  if (started.length > 0) return start(identity)
+  const creator = creatorOf(identity)
+  if (creator !== name)
+    return wait(`"${creator}" starts the cluster once every initial member has its record`)
+  const lacking = others.filter((n) => {
+    const a = answers.get(n)
+    return !(a?.kind === 'forming' && a.clusterId === identity.clusterId)
+  })
+  if (lacking.length === 0) return start(identity)
+  const to = lacking.filter((n) => ['empty', 'forming'].includes(answers.get(n)?.kind ?? ''))
+  const unreachable = lacking.filter((n) => !to.includes(n))
+  const reason = `every initial member needs the record of the new cluster; no answer from ${unreachable.join(', ')}`
+  return { kind: 'pledge', to, reason: unreachable.length === 0 ? '' : reason }
+}
+
+const start = ({ phase, ...identity }: Identity): BootstrapStep => ({ kind: 'start', identity })
+
+/** Returns the name of the member that distributes the record, which is the lowest. */
+const creatorOf = (identity: Pick<Identity, 'initialMembers'>): string =>
+  identity.initialMembers.map((m) => m.name).sort()[0] ?? ''
+
+/** The record of a cluster that is being formed, as sent to an initial member. */
+export type ClusterProposal = Pick<Identity, 'clusterId' | 'initialMembers' | 'birth'> & {
+  /** Version of the new cluster. Absent from the first release, which means 1. */
+  readonly level?: number
+}
+
+/**
+ * Handles a received cluster record. Returns this member's new identity, or the reason for rejecting the
+ * record.
+ */
+export const acceptClusterProposal = (
+  facts: Omit<BootstrapInput, 'answers' | 'level'>,
+  p: ClusterProposal,
+): Identity | string => {
+  const { identity, name, initialMembers, joinOnly } = facts
+  const me = p.initialMembers.find((m) => m.name === name)
+  if (me === undefined)
+    return `"${name}" is not among the members of the cluster that "${creatorOf(p)}" forms`
+  if (identity !== null && identity.clusterId === p.clusterId) return identity
+  if (identity !== null && identity.phase !== 'forming')
+    return `"${name}" belongs to cluster ${identity.clusterId} already`
+  // Only the same creator may replace a record, because it may have lost its disk before any member started.
+  if (identity !== null && creatorOf(identity) !== creatorOf(p))
+    return `"${name}" has the record of another new cluster, made by "${creatorOf(identity)}": all replicas have to name the same --initial-members`
+  if (joinOnly) return `"${name}" was started with --join: it forms no new cluster`
+  const theirs = p.initialMembers.map((m) => m.name).sort()
+  if (theirs.join() !== [...initialMembers].sort().join())
+    return `"${name}" was started with other --initial-members (${initialMembers.join(', ')}) than "${creatorOf(p)}" (${theirs.join(', ')})`
+  const { clusterId, birth } = p
+  return {
+    version: p.level ?? 1,
+    clusterId,
+    memberId: me.id,
+    name,
+    initialMembers: p.initialMembers,
+    birth,
+    phase: 'forming',
+  }
+}
+
+/**
+ * Assigns IDs to the initial members. The largest allowed odd number of them become voters, in name order.
+ * The rest become learners.
+ */
+export const assignInitialMembers = (
+  names: readonly string[],
+  addressOf: (name: string) => string | undefined,
+  idOf: () => number,
+): InitialMember[] => {
+  const voters = oddUpTo(Math.min(names.length, MAX_VOTERS))
+  return [...names].sort().map((name, i) => {
+    const address = addressOf(name)
+    return {
+      name,
+      id: idOf(),
+      ...(address === undefined ? {} : { address }),
+      ...(i < voters ? {} : { learner: true }),
+    }
+  })
+}
+
+/** Builds a member ID in [1, 2^52 - 1] from two random 32-bit words. */
+export const memberIdOf = (high: number, low: number): number => {
+  const id = ((high >>> 0) % 2 ** 20) * 2 ** 32 + (low >>> 0)
+  return id === 0 ? 1 : id
+}
+
+/** The data directory belongs to a cluster version that this program does not support. */
+export class IdentityTooNew extends Error {
+  override readonly name = 'IdentityTooNew'
+}
+
+export const encodeIdentity = (identity: Identity): Uint8Array => Buffer.from(JSON.stringify(identity))
+
+/**
+ * Decodes an identity. Throws IdentityTooNew if its version is above `level`, the highest that this program
+ * supports.
+ */
+export const decodeIdentity = (bytes: Uint8Array, level: number): Identity => {
+  const identity = JSON.parse(Buffer.from(bytes).toString()) as Identity
+  if (!(identity.version >= 1 && identity.version <= level))
+    throw new IdentityTooNew(
+      `the cluster of this data directory works at level ${identity.version}, and this version knows levels up to ` +
+        `${level}: install a version at least as new as that of the other replicas`,
+    )
+  return identity
+}
+
+const refuse = (reason: string): BootstrapStep => ({ kind: 'refuse', reason })
+const wait = (reason: string): BootstrapStep => ({ kind: 'wait', reason })

@@ -1,0 +1,453 @@
+// Tests bootstrap and joining with a crash injected at every step. At most one cluster forms, every member
+// gets a unique ID, and no member starts before all IDs are on disk.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Random } from '@skep/testing/sim/random.ts'
+import { OPTIONS } from '../../log/log.case.ts'
+import type { LogStore } from '../../log/log.ts'
+import { type MemoryDisk, memoryDisk } from '../../log/memory.ts'
+import { openLog } from '../../log/store.ts'
+import { decodeIdentity, type Identity } from './decide.ts'
+import { Bootstrap, BootstrapError, firstDirectory } from './flow.ts'
+import {
+  decodeMembershipQuery,
+  decodeMembershipResponse,
+  encodeMembershipQuery,
+  encodeMembershipResponse,
+  type MembershipResponse,
+} from './messages.ts'
+
+class Unreachable extends Error {
+  readonly wrongKey: boolean
+  constructor(wrongKey = false) {
+    super('nobody there')
+    this.wrongKey = wrongKey
+  }
+}
+
+type Replica = {
+  readonly name: string
+  disk: MemoryDisk
+  log: LogStore | null
+  birth: Bootstrap | null
+  life: number
+  born: Identity | null
+  refused: string
+  said: string[]
+  settled: Promise<void>
+  /** Resolves with null when this incarnation is killed. */
+  gone: PromiseWithResolvers<null>
+}
+
+/**
+ * A set of replicas whose requests and disk writes are counted as steps, so that a crash can be injected
+ * before step n.
+ */
+class TestCluster {
+  readonly replicas = new Map<string, Replica>()
+  readonly random: Random
+  steps = 0
+  crash: { readonly at: number; readonly who: string; readonly lost: boolean } | null = null
+  crashed: Promise<void> | null = null
+  /** Request handlers of an already running cluster, by address. */
+  readonly others = new Map<string, (question: Uint8Array) => Promise<Uint8Array>>()
+  wrongKeys = new Set<string>()
+  fit: (name: string) => string | null = () => null
+  supports: (name: string) => number = () => 2
+  lists = new Map<string, string[]>()
+  join: readonly string[] | null = null
+  names: readonly string[]
+
+  constructor(names: readonly string[], seed = 1) {
+    this.names = names
+    this.random = new Random(seed)
+    for (const name of names) this.add(name)
+  }
+
+  add(name: string): Replica {
+    const r: Replica = {
+      name,
+      disk: memoryDisk(name),
+      log: null,
+      birth: null,
+      life: 0,
+      born: null,
+      refused: '',
+      said: [],
+      settled: Promise.resolve(),
+      gone: Promise.withResolvers(),
+    }
+    this.replicas.set(name, r)
+    return r
+  }
+
+  async start(name: string): Promise<void> {
+    const r = this.replicas.get(name)!
+    const life = ++r.life
+    r.born = null
+    r.refused = ''
+    const log = await Promise.race([openLog(r.disk, OPTIONS), r.gone.promise])
+    if (log === null) return
+    r.log = log
+    const alive = (): boolean => r.life === life
+    // Calls made by a killed process never return.
+    const step = async (): Promise<void> => {
+      if (!alive()) return new Promise(() => {})
+      this.steps++
+      if (this.crash !== null && this.steps === this.crash.at && this.crashed === null) {
+        this.crashed = this.kill(this.crash.who, this.crash.lost)
+        await this.crashed
+      }
+      if (!alive()) return new Promise(() => {})
+    }
+    const list = this.lists.get(name) ?? this.names
+    r.birth = new Bootstrap({
+      log: {
+        get identity() {
+          return log.identity
+        },
+        get snapshot() {
+          return log.snapshot
+        },
+        setIdentity: async (bytes) => {
+          await step()
+          await log.setIdentity(bytes)
+        },
+        createSnapshot: (at, adopt) => log.createSnapshot(at, adopt),
+        append: async (batch) => {
+          await step()
+          await log.append(batch)
+        },
+      },
+      name,
+      address: `${name}:1`,
+      initialMembers: this.join === null ? list.map((n) => ({ name: n, address: `${n}:1` })) : [],
+      join: this.join,
+      learner: false,
+      ask: async (address, question) => {
+        await step()
+        const response = await this.deliver(address, question)
+        await step()
+        return response
+      },
+      randomWord: () => this.random.word(),
+      level: this.supports(name),
+      birth: (clusterId, level) => ({ level, clusterId, room: 1 }),
+      refuses: () => this.fit(name),
+      pause: () => new Promise((resolve) => setImmediate(resolve)),
+      say: (message) => void r.said.push(message),
+    })
+    r.settled = r.birth.run().then(
+      (identity) => {
+        if (alive()) r.born = identity
+      },
+      (error: Error) => {
+        if (!alive()) return
+        if (!(error instanceof BootstrapError)) throw error
+        r.refused = error.message
+      },
+    )
+  }
+
+  private async deliver(address: string, question: Uint8Array): Promise<Uint8Array> {
+    const other = this.others.get(address)
+    if (other !== undefined) return other(question)
+    const name = address.split(':')[0]!
+    if (this.wrongKeys.has(name)) throw new Unreachable(true)
+    const r = this.replicas.get(name)
+    const life = r?.life
+    if (r === undefined || r.birth === null) throw new Unreachable()
+    const response = await Promise.race([r.birth.answer(question), r.gone.promise])
+    if (response === null || r.life !== life) throw new Unreachable()
+    return response
+  }
+
+  async kill(name: string, lost = false): Promise<void> {
+    const r = this.replicas.get(name)!
+    r.life++
+    r.gone.resolve(null)
+    r.gone = Promise.withResolvers()
+    r.birth = null
+    r.disk = lost ? memoryDisk(name) : r.disk.crash()
+    await new Promise((resolve) => setImmediate(resolve))
+  }
+
+  /** Runs until every replica is a member or was rejected. Returns false if some are still waiting. */
+  async settle(turns = 400): Promise<boolean> {
+    for (let i = 0; i < turns; i++) {
+      await new Promise((resolve) => setImmediate(resolve))
+      if (this.crash !== null && this.crashed !== null) {
+        await this.crashed
+        const { who } = this.crash
+        if (this.replicas.get(who)!.birth === null) await this.start(who)
+      }
+      if ([...this.replicas.values()].every((r) => r.born !== null || r.refused !== '')) return true
+    }
+    return false
+  }
+
+  stop(): void {
+    for (const r of this.replicas.values()) {
+      r.life++
+      r.birth?.stop()
+    }
+  }
+}
+
+const THREE = ['r0', 'r1', 'r2']
+
+const assertOneCluster = (cluster: TestCluster): void => {
+  const born = [...cluster.replicas.values()].map((r) => r.born!)
+  assert.equal(new Set(born.map((i) => i.clusterId)).size, 1)
+  assert.equal(new Set(born.map((i) => i.memberId)).size, born.length)
+  for (const i of born) {
+    assert.equal(i.phase, undefined)
+    assert.deepEqual(i.initialMembers, born[0]!.initialMembers)
+    assert.equal(i.initialMembers.find((m) => m.name === i.name)!.id, i.memberId)
+    assert.deepEqual(i.birth, born[0]!.birth)
+  }
+}
+
+test('three empty replicas bootstrap one cluster with identical initial logs', async () => {
+  const cluster = new TestCluster(THREE)
+  for (const name of THREE) await cluster.start(name)
+  assert.ok(await cluster.settle())
+  assertOneCluster(cluster)
+  const ids = cluster.replicas.get('r0')!.born!.initialMembers.map((m) => m.id)
+  for (const r of cluster.replicas.values()) {
+    assert.deepEqual(r.log!.snapshot?.confState.voters, ids)
+    assert.deepEqual(r.log!.hardState, { term: 1, vote: 0, commit: 1 })
+    assert.deepEqual(
+      firstDirectory(r.born!)
+        .members.map((m) => m.address)
+        .sort(),
+      ['r0:1', 'r1:1', 'r2:1'],
+    )
+  }
+})
+
+test('four initial members become three voters and a learner; a single replica bootstraps alone', async () => {
+  const cluster = new TestCluster(['r3', 'r1', 'r0', 'r2'])
+  for (const name of cluster.names) await cluster.start(name)
+  assert.ok(await cluster.settle())
+  const { confState } = cluster.replicas.get('r3')!.log!.snapshot!
+  const id = (name: string): number => cluster.replicas.get(name)!.born!.memberId
+  assert.deepEqual(confState.voters, ['r0', 'r1', 'r2'].map(id))
+  assert.deepEqual(confState.learners, [id('r3')])
+  const alone = new TestCluster([])
+  alone.add('r9')
+  await alone.start('r9')
+  assert.ok(await alone.settle())
+  assert.deepEqual(alone.replicas.get('r9')!.log!.snapshot?.confState.voters, [
+    alone.replicas.get('r9')!.born!.memberId,
+  ])
+})
+
+test('bootstrap waits for a missing initial member and names it', async () => {
+  const cluster = new TestCluster(THREE)
+  await cluster.start('r0')
+  await cluster.start('r2')
+  assert.equal(await cluster.settle(30), false)
+  for (const name of ['r0', 'r2']) {
+    assert.equal(cluster.replicas.get(name)!.log!.identity, null)
+    assert.match(
+      cluster.replicas.get(name)!.said.join('\n'),
+      /needs every initial member; no answer from .*r1/,
+    )
+  }
+  await cluster.start('r1')
+  assert.ok(await cluster.settle())
+  assertOneCluster(cluster)
+})
+
+test('a crash of any replica before any step still results in one cluster', async () => {
+  let maxSteps = 0
+  for (const who of THREE)
+    for (let at = 1; ; at++) {
+      const cluster = new TestCluster(THREE, at)
+      cluster.crash = { at, who, lost: false }
+      for (const name of THREE) await cluster.start(name)
+      assert.ok(await cluster.settle(), `crash of ${who} before step ${at} never settles`)
+      assertOneCluster(cluster)
+      cluster.stop()
+      maxSteps = Math.max(maxSteps, at)
+      if (cluster.crashed === null) break
+    }
+  assert.ok(maxSteps > 15, `only ${maxSteps} steps`)
+})
+
+test('losing a disk before any step never creates two viable clusters', async () => {
+  for (const who of THREE)
+    for (let at = 1; ; at++) {
+      const cluster = new TestCluster(THREE, at)
+      cluster.crash = { at, who, lost: true }
+      for (const name of THREE) await cluster.start(name)
+      await cluster.settle(30)
+      // At most one cluster ID may have enough started members to form a majority.
+      const started = new Map<string, Set<string>>()
+      for (const r of cluster.replicas.values()) {
+        const identity = r.log!.identity === null ? null : decodeIdentity(r.log!.identity, 2)
+        if (identity === null || identity.phase !== undefined) continue
+        started.set(identity.clusterId, (started.get(identity.clusterId) ?? new Set()).add(r.name))
+      }
+      assert.ok([...started.values()].filter((s) => s.size > 1).length <= 1, `${who} at ${at}`)
+      // An ID that may have voted is not reused for an empty disk.
+      const lost = cluster.replicas.get(who)!
+      const others = [...cluster.replicas.values()].filter((r) => r !== lost && r.born !== null)
+      if (lost.born !== null && others.length === 2 && lost.born.initialMembers.length > 0)
+        assert.equal(lost.born.clusterId, others[0]!.born!.clusterId)
+      const crashed = cluster.crashed
+      cluster.stop()
+      if (crashed === null) break
+    }
+})
+
+test('a different member list, a wrong key or too little memory blocks bootstrap with an explanation', async () => {
+  const cluster = new TestCluster(THREE)
+  cluster.lists.set('r1', ['r1', 'r2'])
+  for (const name of THREE) await cluster.start(name)
+  assert.equal(await cluster.settle(30), false)
+  assert.match(
+    cluster.replicas.get('r0')!.said.join('\n'),
+    /"r1" was started with other --initial-members \(r1, r2\)/,
+  )
+  cluster.stop()
+  const keys = new TestCluster(['r0', 'r1'])
+  keys.wrongKeys.add('r1')
+  await keys.start('r0')
+  await keys.settle(10)
+  assert.match(keys.replicas.get('r0')!.said.join('\n'), /"r1": another network key/)
+  keys.stop()
+  const small = new TestCluster(THREE)
+  small.fit = (name) => (name === 'r2' ? 'too little memory: start it with --memory 2GiB' : null)
+  for (const name of THREE) await small.start(name)
+  assert.equal(await small.settle(30), false)
+  assert.match(small.replicas.get('r0')!.said.join('\n'), /"r2": too little memory/)
+  assert.equal(small.replicas.get('r0')!.born, null)
+  small.stop()
+})
+
+test('a cluster bootstraps at the highest version that all initial members support', async () => {
+  for (const oldest of [1, 2]) {
+    const cluster = new TestCluster(THREE)
+    cluster.supports = (name) => (name === 'r1' ? oldest : 2)
+    for (const name of THREE) await cluster.start(name)
+    assert.equal(await cluster.settle(30), true)
+    for (const { born } of cluster.replicas.values()) {
+      assert.equal((born!.birth as { level: number }).level, oldest)
+      assert.equal(born!.version, oldest, 'an older version refuses the folder of a newer cluster')
+    }
+    cluster.stop()
+  }
+})
+
+/** Fakes a running single-member cluster that accepts join requests. */
+const fakeRunningCluster = (
+  cluster: TestCluster,
+  leader = 'c0:1',
+): { joined: number[]; refuse: MembershipResponse | null } => {
+  const state: { joined: number[]; refuse: MembershipResponse | null } = { joined: [], refuse: null }
+  const members = [{ id: 7, name: 'c0', address: leader }]
+  const reply = (at: string, bytes: Uint8Array): MembershipResponse => {
+    const q = decodeMembershipQuery(bytes)!
+    if (q.ask === 'record') return { is: 'record', clusterId: 'abc', birth: { room: 3 }, members }
+    if (q.ask !== 'join') return { is: 'member', name: 'c0', clusterId: 'abc', id: 7 }
+    if (at !== leader) return { is: 'elsewhere', name: 'c0', address: leader, sentence: 'ask c0' }
+    if (state.refuse !== null) return state.refuse
+    state.joined.push(q.id)
+    return {
+      is: 'done',
+      sentence: 'joined',
+      members: [...members, { id: q.id, name: q.name, address: q.address }],
+    }
+  }
+  for (const at of ['c0:1', 'c1:1'])
+    cluster.others.set(at, async (bytes) => encodeMembershipResponse(reply(at, bytes)))
+  return state
+}
+
+test('a joining replica persists its identity first and is redirected to the leader', async () => {
+  const cluster = new TestCluster([])
+  cluster.join = ['c1:1']
+  const state = fakeRunningCluster(cluster)
+  cluster.add('r5')
+  await cluster.start('r5')
+  assert.ok(await cluster.settle())
+  const identity = cluster.replicas.get('r5')!.born!
+  assert.deepEqual(state.joined, [identity.memberId])
+  assert.deepEqual([identity.clusterId, identity.birth, identity.initialMembers], ['abc', { room: 3 }, []])
+  assert.deepEqual(
+    firstDirectory(identity)
+      .members.map((m) => m.name)
+      .sort(),
+    ['c0', 'r5'],
+  )
+  // It starts with an empty log and gets the state from the leader.
+  assert.equal(cluster.replicas.get('r5')!.log!.snapshot, null)
+})
+
+test('a joining replica that crashes before any step retries with the same ID', async () => {
+  for (let at = 1; ; at++) {
+    const cluster = new TestCluster([])
+    cluster.join = ['c1:1']
+    const state = fakeRunningCluster(cluster)
+    cluster.add('r5')
+    cluster.crash = { at, who: 'r5', lost: false }
+    await cluster.start('r5')
+    assert.ok(await cluster.settle(), `step ${at}`)
+    assert.equal(new Set(state.joined).size, 1)
+    assert.equal(state.joined[0], cluster.replicas.get('r5')!.born!.memberId)
+    if (cluster.crashed === null) break
+  }
+})
+
+test('an initial member with an empty disk joins the existing cluster as a new member', async () => {
+  const cluster = new TestCluster(['c0', 'c1', 'r5'])
+  fakeRunningCluster(cluster)
+  await cluster.start('r5')
+  for (let i = 0; i < 40; i++) await new Promise((resolve) => setImmediate(resolve))
+  assert.equal(cluster.replicas.get('r5')!.born?.clusterId, 'abc')
+  cluster.stop()
+})
+
+test('a temporary rejection is logged once and retried; a final one fails startup', async () => {
+  const cluster = new TestCluster([])
+  cluster.join = ['c0:1']
+  const state = fakeRunningCluster(cluster)
+  state.refuse = { is: 'refused', sentence: 'a member called r5 is alive', final: false }
+  const r = cluster.add('r5')
+  await cluster.start('r5')
+  await cluster.settle(20)
+  assert.match(r.said.join(), /r5 asks to be added: a member called r5 is alive/)
+  assert.equal(r.said.length, 1)
+  state.refuse = { is: 'refused', sentence: 'member 3 was removed', final: true }
+  assert.ok(await cluster.settle())
+  assert.equal(r.refused, 'member 3 was removed')
+  const narrow = new TestCluster([])
+  narrow.join = ['c0:1']
+  fakeRunningCluster(narrow)
+  narrow.fit = () => 'too little memory'
+  const n = narrow.add('r6')
+  await narrow.start('r6')
+  assert.ok(await narrow.settle())
+  assert.equal(n.refused, 'too little memory')
+  assert.equal(n.log!.identity, null)
+})
+
+test('malformed requests and responses decode to null', () => {
+  for (const text of [
+    '',
+    '{',
+    '[]',
+    'null',
+    '{"v":2,"ask":"who"}',
+    '{"v":1,"ask":"toString"}',
+    '{"v":1,"ask":"pledge"}',
+  ])
+    assert.equal(decodeMembershipQuery(Buffer.from(text)), null)
+  const bad = { v: 1, ask: 'pledge', pledge: { clusterId: 'a', birth: 1, initialMembers: [{ name: 3 }] } }
+  assert.equal(decodeMembershipQuery(Buffer.from(JSON.stringify(bad))), null)
+  assert.equal(decodeMembershipResponse(Buffer.from('{"v":1,"is":"done","sentence":"x","members":{}}')), null)
+  assert.deepEqual(decodeMembershipQuery(encodeMembershipQuery({ ask: 'who' })), { v: 1, ask: 'who' })
+})

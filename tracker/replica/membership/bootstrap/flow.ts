@@ -1,0 +1,433 @@
+// Runs a replica's bootstrap: queries the other replicas, forms a new cluster with them or joins theirs, and
+// responds to their queries meanwhile. decide.ts decides each step. This module executes it, and persists each
+// result before telling any other replica. The caller opens the front ends only after the bootstrap record is
+// applied.
+
+import { begin } from '../../log/initialize.ts'
+import type { LogStore } from '../../log/log.ts'
+import {
+  acceptClusterProposal,
+  assignInitialMembers,
+  type BootstrapInput,
+  decodeIdentity,
+  encodeIdentity,
+  type Identity,
+  memberIdOf,
+  nextBootstrapStep,
+  type ProbeResult,
+} from './decide.ts'
+import {
+  decodeMembershipQuery,
+  decodeMembershipResponse,
+  encodeMembershipQuery,
+  encodeMembershipResponse,
+  type MembershipQuery,
+  type MembershipResponse,
+} from './messages.ts'
+import { type Directory, directoryOf } from '../../directory/directory.ts'
+
+/** Interval between rounds of queries. */
+const ROUND_MS = 500
+/** Maximum number of redirects to the leader. */
+const MAX_REDIRECTS = 4
+
+export type BootstrapOptions = {
+  readonly log: Pick<LogStore, 'identity' | 'setIdentity' | 'snapshot' | 'createSnapshot' | 'append'>
+  readonly name: string
+  /** The advertised `host:port` of this replica, or '' for a standalone one. */
+  readonly address: string
+  /** `--initial-members`, including this replica. Empty for a standalone replica. */
+  readonly initialMembers: readonly { readonly name: string; readonly address: string }[]
+  /** `--join`: addresses of members of a running cluster, or null if the option is not set. */
+  readonly join: readonly string[] | null
+  /**
+   * Returns the current addresses from the peers file, or null if there is none. With a peers file and no
+   * initial members, the replica only joins and never creates a cluster.
+   */
+  readonly introducers?: () => readonly string[] | null
+  /** If true, joins as a permanent learner. */
+  readonly learner: boolean
+  /** The requested member number (`--id`). If absent, it is derived from the name. */
+  readonly number?: number
+  /**
+   * Sends one request and returns the response (see probe.ts). Rejects if there is none. The error has
+   * `wrongKey` set if the network keys differ.
+   */
+  readonly ask: (address: string, question: Uint8Array) => Promise<Uint8Array>
+  /** Returns 32 cryptographically secure random bits. */
+  readonly randomWord: () => number
+  /** The highest cluster version that this replica supports. */
+  readonly level: number
+  /** Creates the state machine's bootstrap record for a new cluster at version `level`. */
+  readonly birth: (clusterId: string, level: number) => unknown
+  /**
+   * Returns the reason why this replica cannot run a cluster with this bootstrap record, such as too little
+   * memory, or null if it can.
+   */
+  readonly refuses: (birth: unknown) => string | null
+  /** `--restore-from`: bootstraps a single-member cluster from a backup, which the others then join. */
+  readonly load?: Load | null
+  readonly pause: (ms: number) => Promise<void>
+  /** Reports what bootstrap is waiting for, whenever that changes. */
+  readonly say: (sentence: string) => void
+}
+
+export type Load = {
+  readonly file: string
+  /**
+   * Writes the cluster, the table and the identity to the log. Safe to repeat after a crash. Rejects if the
+   * backup is unusable.
+   */
+  readonly begin: () => Promise<Identity>
+}
+
+/** The replica cannot start with its configuration. The message is meant for the administrator. */
+export class BootstrapError extends Error {
+  override readonly name = 'BootstrapError'
+}
+
+/** The replica was stopped before it became a member. */
+export class BootstrapStopped extends Error {
+  override readonly name = 'BootstrapStopped'
+}
+
+export class Bootstrap {
+  private readonly o: BootstrapOptions
+  private identity: Identity | null
+  private response = ''
+  private stopped = false
+  /** True if a crash interrupted `load`, which must be repeated. */
+  private readonly loadInterrupted: boolean
+  /**
+   * Serializes identity writes, because another replica's record may arrive while this one creates its own.
+   */
+  private writing: Promise<unknown> = Promise.resolve()
+
+  constructor(options: BootstrapOptions) {
+    this.o = options
+    const { identity } = options.log
+    const known = identity === null ? null : decodeIdentity(identity, options.level)
+    this.loadInterrupted = known?.phase === 'restoring' && (options.load ?? null) !== null
+    this.identity = this.loadInterrupted ? null : known
+  }
+
+  /**
+   * Resolves once this replica is a member. Rejects if it cannot start, is stopped, or the disk fails. Safe
+   * to repeat after a crash.
+   */
+  async run(): Promise<Identity> {
+    const load = this.o.load ?? null
+    if (load !== null && this.identity !== null)
+      this.report(`--restore-from ${load.file} is left alone: this data folder belongs to a cluster already`)
+    for (;;) {
+      if (this.stopped) throw new BootstrapStopped('stopped before it was a member')
+      const step = nextBootstrapStep(await this.facts())
+      if (step.kind === 'resume') return await this.initializeLog(step.identity)
+      if (step.kind === 'refuse') throw new BootstrapError(step.reason)
+      if (step.kind === 'start') {
+        await this.write((now) => (now?.clusterId === step.identity.clusterId ? step.identity : now))
+        continue
+      }
+      if (step.kind === 'create' && load !== null) {
+        if (step.level < this.o.level)
+          throw new BootstrapError(
+            `--restore-from ${load.file}: an initial member runs an older version, which cannot read it`,
+          )
+        this.identity = await load.begin()
+        continue
+      }
+      if (step.kind === 'create') {
+        await this.create(step.members, step.level)
+        continue
+      }
+      if (step.kind === 'join' && load !== null) this.skipLoad(load)
+      if (step.kind === 'join' && (await this.prepareJoin(step.through))) continue
+      if (step.kind === 'ask' && (await this.requestJoin(step.identity))) continue
+      if (step.kind === 'pledge') await this.pledge(step.to, step.reason)
+      if (step.kind === 'wait') this.report(step.reason)
+      await this.o.pause(ROUND_MS)
+    }
+  }
+
+  /**
+   * Skips `--restore-from`, because an existing cluster will supply the state. Fails if an earlier load was
+   * interrupted.
+   */
+  private skipLoad({ file }: Load): void {
+    if (this.loadInterrupted)
+      throw new BootstrapError(
+        `--restore-from ${file} was not done when this replica ended, and there is a cluster by now: delete this data folder, then it joins`,
+      )
+    this.report(`--restore-from ${file} is left alone: this replica joins a cluster that is there`)
+  }
+
+  /** Makes `run` reject before its next step. */
+  stop(): void {
+    this.stopped = true
+  }
+
+  /**
+   * Handles requests for `Receiver.question` until `run` ends. The membership controller handles them
+   * afterwards.
+   */
+  async answer(bytes: Uint8Array): Promise<Uint8Array> {
+    const question = decodeMembershipQuery(bytes)
+    return encodeMembershipResponse(await this.reply(question))
+  }
+
+  private async reply(question: MembershipQuery | null): Promise<MembershipResponse> {
+    if (question === null) return { is: 'refused', sentence: 'a question of another version', final: true }
+    if (question.ask === 'pledge') {
+      const incompatibility = this.o.refuses(question.pledge.birth)
+      if (incompatibility !== null)
+        return { is: 'refused', sentence: `"${this.o.name}": ${incompatibility}`, final: true }
+      let rejection = ''
+      // Acknowledge the record only after it is on disk.
+      await this.write((now) => {
+        const taken = acceptClusterProposal(this.named(now), question.pledge)
+        if (typeof taken === 'string') rejection = taken
+        return typeof taken === 'string' ? now : taken
+      })
+      if (rejection !== '') return { is: 'refused', sentence: rejection, final: false }
+    } else if (question.ask !== 'who')
+      return { is: 'later', sentence: `"${this.o.name}" is no member of a cluster yet` }
+    return this.who()
+  }
+
+  private who(): MembershipResponse {
+    const { name } = this.o
+    const now = this.identity
+    if (now === null || now.phase === 'joining')
+      return { is: 'empty', name, initialMembers: this.names(), level: this.o.level }
+    const { clusterId, memberId: id } = now
+    if (now.phase === undefined) return { is: 'member', name, clusterId, id }
+    return { is: 'forming', name, clusterId, initialMembers: now.initialMembers.map((m) => m.name) }
+  }
+
+  private introducers(): readonly string[] | null {
+    return this.o.introducers?.() ?? null
+  }
+
+  private names(): string[] {
+    return this.o.initialMembers.map((m) => m.name)
+  }
+
+  private named(identity: Identity | null): Omit<BootstrapInput, 'answers'> {
+    return {
+      level: this.o.level,
+      identity,
+      name: this.o.name,
+      initialMembers: this.names(),
+      joinOnly: this.o.join !== null || (this.o.initialMembers.length === 0 && this.introducers() !== null),
+    }
+  }
+
+  private async facts(): Promise<BootstrapInput> {
+    await this.writing
+    const targets = new Map<string, string>()
+    if (this.identity === null) {
+      for (const m of this.o.initialMembers) if (m.name !== this.o.name) targets.set(m.name, m.address)
+      const named = new Set(this.o.initialMembers.map((m) => m.address))
+      for (const address of [...(this.o.join ?? []), ...(this.introducers() ?? [])])
+        if (address !== this.o.address && !named.has(address)) targets.set(address, address)
+    } else if (this.identity.phase === 'forming')
+      for (const m of this.identity.initialMembers)
+        if (m.name !== this.o.name && m.address !== undefined) targets.set(m.name, m.address)
+    const answers = new Map<string, ProbeResult>()
+    await Promise.all(
+      [...targets].map(async ([name, address]) => void answers.set(name, await this.ask(address))),
+    )
+    return { ...this.named(this.identity), answers }
+  }
+
+  private async ask(address: string): Promise<ProbeResult> {
+    const response = await this.request(address, { ask: 'who' })
+    if ('silent' in response) return response.silent
+    if (response.is === 'empty') return { ...response, kind: 'empty' }
+    if (response.is === 'forming') return { ...response, kind: 'forming' }
+    if (response.is === 'member')
+      return { kind: 'member', clusterId: response.clusterId, name: response.name }
+    return { kind: 'silent', reason: 'it answered something else' }
+  }
+
+  private async request(
+    address: string,
+    question: MembershipQuery,
+  ): Promise<MembershipResponse | { silent: ProbeResult }> {
+    try {
+      const response = decodeMembershipResponse(await this.o.ask(address, encodeMembershipQuery(question)))
+      return response ?? { silent: { kind: 'silent', reason: 'what it answered is malformed' } }
+    } catch (error) {
+      const { wrongKey, certificate } = error as { wrongKey?: unknown; certificate?: unknown }
+      if (wrongKey === true) return { silent: { kind: 'wrong key' } }
+      const reason = error instanceof Error ? error.message : String(error)
+      return { silent: { kind: certificate === true ? 'certificate' : 'silent', reason } }
+    }
+  }
+
+  private memberId(): number {
+    return memberIdOf(this.o.randomWord(), this.o.randomWord())
+  }
+
+  private async create(members: readonly string[], level: number): Promise<void> {
+    const { o } = this
+    const hex = (): string => (o.randomWord() >>> 0).toString(16).padStart(8, '0')
+    const clusterId = hex() + hex() + hex() + hex()
+    const address = (name: string): string | undefined =>
+      name === o.name && o.address !== '' ? o.address : o.initialMembers.find((m) => m.name === name)?.address
+    const initialMembers = assignInitialMembers(members, address, () => this.memberId())
+    const me = initialMembers.find((m) => m.name === o.name)!
+    const identity: Identity = {
+      version: level,
+      clusterId,
+      memberId: me.id,
+      name: o.name,
+      initialMembers,
+      birth: o.birth(clusterId, level),
+      ...(initialMembers.length > 1 ? { phase: 'forming' } : {}),
+    }
+    // A record received from another replica in the meantime takes precedence.
+    await this.write((now) => now ?? identity)
+  }
+
+  private async pledge(to: readonly string[], reason: string): Promise<void> {
+    const identity = this.identity
+    if (identity?.phase !== 'forming') return
+    const { clusterId, initialMembers, birth, version: level } = identity
+    const pledge = { clusterId, initialMembers, birth, level }
+    const answers = await Promise.all(
+      to.map(async (name) => {
+        const address = initialMembers.find((m) => m.name === name)?.address ?? ''
+        const response = await this.request(address, { ask: 'pledge', pledge })
+        return 'is' in response && response.is === 'refused' ? response.sentence : ''
+      }),
+    )
+    const sentence = [...answers.filter((a) => a !== ''), reason].filter((s) => s !== '').join('; ')
+    if (sentence !== '') this.report(sentence)
+  }
+
+  /**
+   * Fetches the cluster's bootstrap record and persists this replica's future identity. Returns true to
+   * continue without a pause.
+   */
+  private async prepareJoin(through: string): Promise<boolean> {
+    const { o } = this
+    if (o.address === '') throw new BootstrapError('a member needs an address that the others can reach')
+    const address = o.initialMembers.find((m) => m.name === through)?.address ?? through
+    const who = await this.ask(address)
+    if (who.kind !== 'member') return false
+    const response = await this.request(address, { ask: 'record', clusterId: who.clusterId })
+    if ('silent' in response || response.is !== 'record') {
+      this.report('sentence' in response ? response.sentence : `"${through}" does not answer any more`)
+      return false
+    }
+    const incompatibility = o.refuses(response.birth)
+    if (incompatibility !== null) throw new BootstrapError(incompatibility)
+    const { clusterId, birth, members } = response
+    const identity: Identity = {
+      version: 1,
+      clusterId,
+      memberId: this.memberId(),
+      name: o.name,
+      initialMembers: [],
+      birth,
+      phase: 'joining',
+      known: members,
+    }
+    await this.write((now) => now ?? identity)
+    return true
+  }
+
+  /** Requests to join, following redirects to the leader. Returns true on success. */
+  private async requestJoin(identity: Identity): Promise<boolean> {
+    const { o } = this
+    const { clusterId, memberId: id, name } = identity
+    const { address: own, learner, level } = o
+    const called = o.number === undefined ? {} : { number: o.number }
+    const question: MembershipQuery = {
+      ask: 'join',
+      clusterId,
+      id,
+      name,
+      address: own,
+      learner,
+      level,
+      ...called,
+    }
+    const addresses = [
+      ...(o.join ?? []),
+      ...(this.introducers() ?? []),
+      ...o.initialMembers.filter((m) => m.name !== name).map((m) => m.address),
+      ...(identity.known ?? []).map((m) => m.address),
+    ]
+    let sentence = 'no member of the cluster answers'
+    for (const address of new Set(addresses.filter((a) => a !== '' && a !== o.address))) {
+      const response = await this.followRedirects(address, question)
+      if ('silent' in response || !('sentence' in response)) continue
+      sentence = response.sentence
+      if (response.is === 'refused' && response.final) throw new BootstrapError(response.sentence)
+      if (response.is !== 'done') continue
+      await this.write((now) => {
+        const { phase, ...member } = now ?? identity
+        return { ...member, known: response.members }
+      })
+      return true
+    }
+    this.report(`${name} asks to be added: ${sentence}`)
+    return false
+  }
+
+  private async followRedirects(
+    address: string,
+    question: MembershipQuery,
+  ): Promise<MembershipResponse | { silent: ProbeResult }> {
+    let response = await this.request(address, question)
+    for (let hop = 0; hop < MAX_REDIRECTS && 'is' in response && response.is === 'elsewhere'; hop++)
+      response = await this.request(response.address, question)
+    return response
+  }
+
+  private async initializeLog(identity: Identity): Promise<Identity> {
+    const incompatibility = this.o.refuses(identity.birth)
+    if (incompatibility !== null) throw new BootstrapError(incompatibility)
+    await initLogForIdentity(this.o.log, identity)
+    return identity
+  }
+
+  private write(change: (now: Identity | null) => Identity | null): Promise<void> {
+    const done = this.writing.then(async () => {
+      const next = change(this.identity)
+      if (next === null || next === this.identity) return
+      await this.o.log.setIdentity(encodeIdentity(next))
+      this.identity = next
+    })
+    this.writing = done.catch(() => {})
+    return done
+  }
+
+  private report(sentence: string): void {
+    if (sentence !== this.response) this.o.say(sentence)
+    this.response = sentence
+  }
+}
+
+/**
+ * Initializes the log of an initial member. A joining member starts with an empty log and gets the state from
+ * the leader. Idempotent.
+ */
+export const initLogForIdentity = async (
+  log: Pick<LogStore, 'snapshot' | 'createSnapshot' | 'append'>,
+  identity: Identity,
+): Promise<void> => {
+  const ids = (learner: boolean): number[] =>
+    identity.initialMembers.filter((m) => (m.learner ?? false) === learner).map((m) => m.id)
+  if (identity.initialMembers.length > 0) await begin(log, ids(false), ids(true))
+}
+
+/** Returns the initial directory for MembersMachine, before any snapshot or entry is applied. */
+export const firstDirectory = (identity: Identity): Directory =>
+  directoryOf(
+    identity.initialMembers.length > 0
+      ? identity.initialMembers.map(({ id, name, address }) => ({ id, name, address: address ?? '' }))
+      : (identity.known ?? []),
+  )

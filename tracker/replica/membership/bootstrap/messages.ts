@@ -1,0 +1,137 @@
+// Requests and responses that replicas exchange outside Raft to bootstrap, join and leave a cluster. Each
+// authenticated connection carries one JSON request and one response. The decoders return null for malformed
+// input.
+
+import type { ClusterProposal } from './decide.ts'
+import type { Member } from '../../directory/directory.ts'
+
+export type MembershipQuery =
+  /** Asks for the replica's identity and bootstrap state. */
+  | { readonly ask: 'who' }
+  /** Delivers the record of the cluster that is being formed. */
+  | { readonly ask: 'pledge'; readonly pledge: ClusterProposal }
+  /** Asks for the cluster's bootstrap record. A joining replica sends this before it chooses an ID. */
+  | { readonly ask: 'record'; readonly clusterId: string }
+  /** Asks to add the sender as a member. Idempotent. */
+  | {
+      readonly ask: 'join'
+      readonly clusterId: string
+      readonly id: number
+      readonly name: string
+      readonly address: string
+      readonly learner: boolean
+      /**
+       * The highest cluster version that the sender supports. Absent from the first release, which means 1.
+       */
+      readonly level?: number
+      /** The requested member number (`--id`), if any. */
+      readonly number?: number
+    }
+  /** Asks to remove the sender permanently. Idempotent. */
+  | { readonly ask: 'leave'; readonly clusterId: string; readonly id: number }
+
+export type MembershipResponse =
+  | {
+      readonly is: 'empty'
+      readonly name: string
+      readonly initialMembers: readonly string[]
+      /**
+       * The highest cluster version that the sender supports. Absent from the first release, which means 1.
+       */
+      readonly level?: number
+    }
+  | {
+      readonly is: 'forming'
+      readonly name: string
+      readonly clusterId: string
+      readonly initialMembers: readonly string[]
+    }
+  | { readonly is: 'member'; readonly name: string; readonly clusterId: string; readonly id: number }
+  /** `birth` is the bootstrap record from the identity, including its secret keys. */
+  | {
+      readonly is: 'record'
+      readonly clusterId: string
+      readonly birth: unknown
+      readonly members: readonly Member[]
+    }
+  /** The member was added or removed. */
+  | { readonly is: 'done'; readonly sentence: string; readonly members: readonly Member[] }
+  /** Redirects to the leader. */
+  | { readonly is: 'elsewhere'; readonly name: string; readonly address: string; readonly sentence: string }
+  /** The request should be retried shortly. */
+  | { readonly is: 'later'; readonly sentence: string }
+  /** The request was rejected. If `final` is true, a retry will not help. */
+  | { readonly is: 'refused'; readonly sentence: string; readonly final: boolean }
+
+export const encodeMembershipQuery = (query: MembershipQuery): Uint8Array => encode(query)
+export const encodeMembershipResponse = (response: MembershipResponse): Uint8Array => encode(response)
+
+const encode = (value: unknown): Uint8Array =>
+  new TextEncoder().encode(JSON.stringify({ v: 1, ...(value as object) }))
+
+const FIELDS: Record<string, Record<string, 'string' | 'number' | 'boolean' | 'object'>> = {
+  who: {},
+  pledge: { pledge: 'object' },
+  record: { clusterId: 'string' },
+  join: { clusterId: 'string', id: 'number', name: 'string', address: 'string', learner: 'boolean' },
+  leave: { clusterId: 'string', id: 'number' },
+  empty: { name: 'string', initialMembers: 'object' },
+  forming: { name: 'string', clusterId: 'string', initialMembers: 'object' },
+  member: { name: 'string', clusterId: 'string', id: 'number' },
+  'is record': { clusterId: 'string', birth: 'object', members: 'object' },
+  done: { sentence: 'string', members: 'object' },
+  elsewhere: { name: 'string', address: 'string', sentence: 'string' },
+  later: { sentence: 'string' },
+  refused: { sentence: 'string', final: 'boolean' },
+}
+
+export const decodeMembershipQuery = (bytes: Uint8Array): MembershipQuery | null => {
+  const value = parse(bytes)
+  if (value === null || typeof value.ask !== 'string' || !hasFields(value, value.ask)) return null
+  if (!isCountOrAbsent(value.level) || !isCountOrAbsent(value.number)) return null
+  if (value.ask === 'pledge' && !isPledge(value.pledge)) return null
+  return value as MembershipQuery
+}
+
+export const decodeMembershipResponse = (bytes: Uint8Array): MembershipResponse | null => {
+  const value = parse(bytes)
+  if (value === null || typeof value.is !== 'string') return null
+  if (!hasFields(value, value.is === 'record' ? 'is record' : value.is)) return null
+  if (!isCountOrAbsent(value.level)) return null
+  for (const key of ['members', 'initialMembers'])
+    if (value[key] !== undefined && !Array.isArray(value[key])) return null
+  return value as MembershipResponse
+}
+
+const hasFields = (value: Record<string, unknown>, kind: string): boolean => {
+  const fields = Object.hasOwn(FIELDS, kind) ? FIELDS[kind] : undefined
+  if (fields === undefined) return false
+  return Object.entries(fields).every(([key, type]) => typeof value[key] === type && value[key] !== null)
+}
+
+const isCountOrAbsent = (n: unknown): boolean =>
+  n === undefined || (Number.isSafeInteger(n) && (n as number) > 0)
+
+const isPledge = (value: unknown): boolean => {
+  const p = value as Record<string, unknown>
+  if (!isCountOrAbsent(p.level)) return false
+  if (typeof p.clusterId !== 'string' || !Array.isArray(p.initialMembers) || p.birth === undefined)
+    return false
+  return p.initialMembers.every(
+    (m: unknown) =>
+      typeof m === 'object' &&
+      m !== null &&
+      typeof (m as Record<string, unknown>).name === 'string' &&
+      Number.isSafeInteger((m as Record<string, unknown>).id),
+  )
+}
+
+const parse = (bytes: Uint8Array): Record<string, unknown> | null => {
+  try {
+    const value: unknown = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(bytes))
+    if (typeof value !== 'object' || value === null) return null
+    return (value as Record<string, unknown>).v === 1 ? (value as Record<string, unknown>) : null
+  } catch {
+    return null
+  }
+}

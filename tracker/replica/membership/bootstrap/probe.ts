@@ -1,0 +1,143 @@
+// One-shot queries to a replica from a non-member: one connection, one request, one response. An empty
+// replica uses them to discover the other initial members (see decide.ts). The connection must be
+// authenticated. Callers define the requests other than the identity query.
+
+import type { LookupFunction, Socket } from 'node:net'
+import { dial } from '../../transport/dial.ts'
+import { WireClock } from '../../transport/frames/echo.ts'
+import { ANSWER, HEADER_BYTES, MAX_FRAME_BYTES, QUESTION, REFUSED } from '../../transport/frames/frame.ts'
+import { decodeRejection } from '../../transport/frames/frame-body.ts'
+import { FrameWriter } from '../../transport/frame-writer.ts'
+import {
+  type DialFailure,
+  type DialRoute,
+  moreInformativeFailure,
+  nextRoute,
+  routesTo,
+  type Security,
+} from '../../transport/auth/security.ts'
+import type { Address, Self } from '../../transport/transport.ts'
+import { IDENTITY_QUERY } from '../../transport/identity.ts'
+import { MAX_HANDSHAKE_BODY_BYTES, newCounters, Wire } from '../../transport/connection.ts'
+import type { ProbeResult } from './decide.ts'
+
+/** Default timeout, from the DNS lookup to the response. */
+const QUERY_TIMEOUT_MS = 3000
+
+export type ReplicaQueryOptions = {
+  readonly security: Security
+  readonly now: () => number
+  readonly timeoutMs?: number
+  /** Name of the calling replica. */
+  readonly name?: string
+  readonly lookup?: LookupFunction
+  /** Called if the remote replica has another network key or a certificate is rejected. */
+  readonly untrusted?: (failure: DialFailure, way: DialRoute) => void
+}
+
+/** The query got no response. The message gives the reason. */
+export class ReplicaQueryFailed extends Error {
+  override readonly name = 'ReplicaQueryFailed'
+  readonly failure: DialFailure
+  constructor(failure: DialFailure) {
+    super(failure.sentence)
+    this.failure = failure
+  }
+  /** True if the remote replica is reachable but has another network key. */
+  get wrongKey(): boolean {
+    return this.failure.wrongKey
+  }
+  /** True if the remote replica is reachable but a certificate is invalid or missing. */
+  get certificate(): boolean {
+    return this.failure.certificate === true
+  }
+}
+
+/**
+ * Sends one query of at most 64 KiB and returns the response. Tries all configured keys and certificates
+ * before it reports an authentication failure.
+ */
+export const queryReplica = async (
+  address: Address,
+  query: Uint8Array,
+  o: ReplicaQueryOptions,
+): Promise<Uint8Array> => {
+  if (query.length > MAX_HANDSHAKE_BODY_BYTES) throw new RangeError(`a question of ${query.length} bytes`)
+  const routes = routesTo(o.security, address, 0)
+  if (routes.length === 0)
+    throw new ReplicaQueryFailed({ sentence: 'there is no network key', wrongKey: true })
+  let bestFailure: DialFailure | null = null
+  for (let i = 0; ; )
+    try {
+      return await attempt(routes[i]!, query, o)
+    } catch (error) {
+      if (!(error instanceof ReplicaQueryFailed)) throw error
+      const next = nextRoute(routes, i, error.failure)
+      bestFailure = moreInformativeFailure(bestFailure, error.failure)
+      if (next < 0 && (bestFailure.wrongKey || bestFailure.certificate === true))
+        o.untrusted?.(bestFailure, routes[i]!)
+      if (next < 0) throw new ReplicaQueryFailed(bestFailure)
+      i = next
+    }
+}
+
+/** Placeholder identity for a caller that is not a member. */
+const ANONYMOUS: Self = { clusterId: '', id: 0, name: '', level: 0, incarnation: 0 }
+
+const attempt = (way: DialRoute, query: Uint8Array, o: ReplicaQueryOptions): Promise<Uint8Array> => {
+  const { promise, resolve, reject } = Promise.withResolvers<Uint8Array>()
+  const { security, lookup, now, name = '', timeoutMs = QUERY_TIMEOUT_MS } = o
+  const failed = (failure: DialFailure): void => reject(new ReplicaQueryFailed(failure))
+  const fail = (sentence: string): void => failed({ sentence, wrongKey: false })
+  const opened = (socket: Socket): void => {
+    const wire: Wire = new Wire(socket, 2 * MAX_HANDSHAKE_BODY_BYTES, newCounters(), now, {
+      frame: (frame) => {
+        if (frame.kind === ANSWER) resolve(Uint8Array.from(frame.body))
+        if (frame.kind === REFUSED)
+          failed({
+            wrongKey: false,
+            certificate: true,
+            sentence: decodeRejection(frame.body)?.sentence ?? 'refused',
+          })
+        wire.close('answered')
+        return undefined
+      },
+      closed: (reason) => fail(`no answer: ${reason}`),
+    })
+    wire.allow(MAX_FRAME_BYTES - HEADER_BYTES)
+    const writer = new FrameWriter(ANONYMOUS, new WireClock(now(), 0), now, { stamp: () => {} })
+    writer.plain(wire, QUESTION, 0, query)
+  }
+  const socket = dial({ way, security, lookup, name }, opened, failed)
+  const timer = setTimeout(() => fail(`no answer within ${timeoutMs} ms`), timeoutMs)
+  return promise.finally(() => {
+    clearTimeout(timer)
+    socket.destroy()
+  })
+}
+
+/** A replica's identity, or the reason why it could not be obtained. */
+export type IdentityResult =
+  | Exclude<ProbeResult, { kind: 'silent' } | { kind: 'member' }>
+  | { readonly kind: 'member'; readonly clusterId: string; readonly id: number; readonly name: string }
+  | { readonly kind: 'silent'; readonly reason: string }
+  | { readonly kind: 'wrong key' }
+
+/** Asks the replica at `address` for its identity and cluster. Network failures are returned as results. */
+export const queryIdentity = async (address: Address, o: ReplicaQueryOptions): Promise<IdentityResult> => {
+  try {
+    const response = JSON.parse(
+      new TextDecoder().decode(await queryReplica(address, IDENTITY_QUERY, o)),
+    ) as Partial<Self>
+    const { clusterId, id, name } = response
+    if (clusterId === '') return { kind: 'empty' }
+    if (typeof clusterId !== 'string' || typeof id !== 'number' || typeof name !== 'string')
+      return { kind: 'silent', reason: 'what it answered is malformed' }
+    return { kind: 'member', clusterId, id, name }
+  } catch (error) {
+    if (error instanceof ReplicaQueryFailed)
+      return error.wrongKey ? { kind: 'wrong key' } : { kind: 'silent', reason: error.message }
+    if (error instanceof SyntaxError) return { kind: 'silent', reason: 'what it answered is malformed' }
+    throw error
+  }
+}

@@ -1,0 +1,166 @@
+// The membership controller. Handles membership requests from the control API and from joining and leaving
+// replicas, and runs the leader's automatic changes. It proposes one change at a time and reports the result.
+// On a follower it only redirects to the leader.
+
+import type { ConfChange } from '@skep/raft'
+import type { Outcome } from '../batches/proposals.ts'
+import type { Identity } from './bootstrap/decide.ts'
+import {
+  decodeMembershipQuery,
+  encodeMembershipResponse,
+  type MembershipQuery,
+  type MembershipResponse,
+} from './bootstrap/messages.ts'
+import { nameOf } from '../directory/directory.ts'
+import { tooOldMessage } from './cluster-version.ts'
+import { planMembershipChange } from './plan.ts'
+import { decide, type MembershipRequest, notLeading } from './requests.ts'
+import type { Step, View } from './view.ts'
+
+/** Interval between checks for automatic changes. */
+const RECONCILE_INTERVAL_MS = 1000
+
+export type MembershipControllerOptions = {
+  readonly identity: Identity
+  readonly view: () => View
+  /** Returns the cluster version as applied on this member. */
+  readonly level: () => number
+  /** Proposes a configuration change (`Member.proposeConfChange`). */
+  readonly propose: (change: ConfChange) => Promise<Outcome>
+  /** Transfers leadership (`Member.transfer`). Resolves with '' on success, otherwise with the reason. */
+  readonly transfer: (to: number) => Promise<string>
+  /** Records a committed change in the event log. */
+  readonly changed: (sentence: string) => void
+}
+
+export type MembershipReply = {
+  readonly ok: boolean
+  readonly sentence: string
+  /** True if a retry may succeed, possibly on another leader. */
+  readonly again: boolean
+  /** True if a retry can never succeed. */
+  readonly final: boolean
+}
+
+export class MembershipController {
+  private readonly o: MembershipControllerOptions
+  private busy = false
+  private dueMs = Number.NEGATIVE_INFINITY
+  /** What the next automatic change is waiting for, or '' if nothing. Shown in the status. */
+  waits = ''
+
+  constructor(options: MembershipControllerOptions) {
+    this.o = options
+  }
+
+  /** Handles an administrator's request. Resolves with the outcome and a human-readable message. */
+  async request(request: MembershipRequest): Promise<MembershipReply> {
+    const view = this.o.view()
+    if (!view.leads) return reply(false, notLeading(view), true)
+    if (this.busy) return reply(false, 'members are being changed already: ask again in a moment', true)
+    return await this.execute(decide(view, request), request.kind === 'transfer')
+  }
+
+  /** True while a change is in progress. */
+  get changing(): boolean {
+    return this.busy
+  }
+
+  /** Time at which `turn` next has work. */
+  get due(): number {
+    return this.busy ? Number.POSITIVE_INFINITY : this.dueMs
+  }
+
+  /** Runs at most one automatic step, if one is due. Callers need not await it. */
+  async turn(nowMs: number): Promise<void> {
+    if (this.busy || nowMs < this.dueMs) return
+    this.dueMs = nowMs + RECONCILE_INTERVAL_MS
+    const step = planMembershipChange(this.o.view())
+    this.waits = step?.kind === 'wait' ? step.sentence : ''
+    if (step?.kind === 'change' || step?.kind === 'transfer') await this.execute(step, false)
+  }
+
+  private async execute(step: Step, transferRequested: boolean): Promise<MembershipReply> {
+    if (step.kind === 'done') return reply(true, step.sentence)
+    if (step.kind === 'wait') return reply(false, step.sentence, true)
+    if (step.kind === 'refused') return { ...reply(false, step.sentence), final: step.final === true }
+    this.busy = true
+    try {
+      if (step.kind === 'transfer') return await this.transferLeadership(step, transferRequested)
+      const outcome = await this.o.propose(step.change)
+      if (outcome === 'refused')
+        return reply(false, 'another change of members was under way: ask again', true)
+      if (outcome === 'unknown')
+        return reply(
+          false,
+          'no majority has confirmed the change in time: it may still come into force (skep ctl members shows it)',
+          true,
+        )
+      this.o.changed(step.sentence)
+      if (step.change.transition === 'joint-explicit') this.dueMs = Number.NEGATIVE_INFINITY
+      return reply(true, step.sentence)
+    } finally {
+      this.busy = false
+    }
+  }
+
+  private async transferLeadership(
+    step: Extract<Step, { kind: 'transfer' }>,
+    requested: boolean,
+  ): Promise<MembershipReply> {
+    const error = await this.o.transfer(step.to)
+    if (error !== '') return reply(false, error, true)
+    const to = nameOf(this.o.view().directory, step.to)
+    return requested
+      ? reply(true, `${to} leads now`)
+      : reply(false, `${step.sentence}: done, so ask ${to} again`, true)
+  }
+
+  /** Handles a request from a joining or leaving replica, for `Receiver.question`. */
+  async answer(bytes: Uint8Array): Promise<Uint8Array> {
+    const query = decodeMembershipQuery(bytes)
+    return encodeMembershipResponse(
+      query === null
+        ? { is: 'refused', sentence: 'a question of another version', final: true }
+        : await this.reply(query),
+    )
+  }
+
+  private async reply(query: MembershipQuery): Promise<MembershipResponse> {
+    const { clusterId, memberId: id, name, birth } = this.o.identity
+    if (query.ask === 'who' || query.ask === 'pledge') return { is: 'member', name, clusterId, id }
+    if (query.clusterId !== clusterId)
+      return { is: 'refused', sentence: `"${name}" belongs to cluster ${clusterId}`, final: true }
+    const { members } = this.o.view().directory
+    if (query.ask === 'record') return { is: 'record', clusterId, birth, members }
+    const { ask, level: supported = 1 } = query as { ask: string; level?: number }
+    if (ask === 'join' && supported < this.o.level())
+      return {
+        is: 'refused',
+        sentence: tooOldMessage(this.o.level(), (query as { name: string }).name, supported),
+        final: true,
+      }
+    const request: MembershipRequest =
+      query.ask === 'join' ? { kind: 'add', ...query } : { kind: 'remove', who: String(query.id) }
+    if (query.ask === 'leave' && !members.some((m) => m.id === query.id))
+      return { is: 'done', sentence: 'no member any more', members }
+    const done = await this.request(request)
+    const view = this.o.view()
+    const stillMember = view.directory.members.some((m) => m.id === query.id)
+    // A leaving member must stay until the joint configuration ends, because its vote may be needed.
+    if (done.ok && query.ask === 'leave' && stillMember) return { is: 'later', sentence: done.sentence }
+    if (done.ok) return { is: 'done', sentence: done.sentence, members: view.directory.members }
+    if (!done.again) return { is: 'refused', sentence: done.sentence, final: done.final }
+    const leader = view.directory.members.find((m) => m.id === view.leader)
+    if (view.leads || leader === undefined || leader.address === '')
+      return { is: 'later', sentence: done.sentence }
+    return { is: 'elsewhere', name: leader.name, address: leader.address, sentence: done.sentence }
+  }
+}
+
+const reply = (ok: boolean, sentence: string, again = false): MembershipReply => ({
+  ok,
+  sentence,
+  again,
+  final: false,
+})

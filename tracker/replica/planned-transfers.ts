@@ -1,0 +1,158 @@
+// Runs the leader's planned leadership transfers: on request, to a preferred member, or because an earlier
+// TimeoutNow in this term has ended the lease. An automatically chosen target must be active, nearly caught
+// up and able to write to disk.
+
+import type { Status } from '@skep/raft'
+import type { Timeline } from './events.ts'
+import { LeadershipTransfer, successor } from './leadership/transfer.ts'
+import type { ReadyVotes } from './leadership/ready-votes.ts'
+import type { Outgoing } from './outgoing.ts'
+import type { Replica } from './replica.ts'
+
+/** Maximum lag, in entries, of an automatically chosen target. */
+const MAX_SUCCESSOR_LAG = 10_000
+/** Number of keepalive intervals that a leader waits before transferring to the preferred member. */
+const PREFERENCE_DELAY_KEEPALIVES = 10
+
+export type LeadershipTransfersOptions = {
+  readonly id: number
+  readonly keepaliveMs: number
+  /** How long a target may take to catch up. */
+  readonly timeoutMs: number
+  readonly preference: (id: number) => number
+  readonly preferHighest: boolean
+  /** See MemberOptions. */
+  readonly staysPut: () => boolean
+  readonly replica: Replica
+  readonly votes: ReadyVotes
+  readonly events: Timeline
+  readonly outgoing: Outgoing
+  /** Pauses or resumes new proposals. */
+  readonly hold: (holding: boolean) => void
+}
+
+export class LeadershipTransfers {
+  private readonly o: LeadershipTransfersOptions
+  private current: { readonly handover: LeadershipTransfer; readonly done: (reason: string) => void } | null =
+    null
+  private timeoutNowSentMs = 0
+  private preferenceCheckedMs = Number.POSITIVE_INFINITY
+  /**
+   * True while a request for this member to lead can still override the preference. The next field records
+   * that one was seen.
+   */
+  private requestApplies = false
+  private leadsByRequest = false
+  /** True if TimeoutNow was sent in this term, so that another member may be elected before any timeout. */
+  yielded = false
+
+  constructor(options: LeadershipTransfersOptions) {
+    this.o = options
+  }
+
+  get moving(): boolean {
+    return this.current !== null
+  }
+
+  /**
+   * Called with the current time when this member becomes leader, and with Infinity when it stops leading.
+   */
+  leads(nowMs: number): void {
+    this.preferenceCheckedMs = nowMs
+    this.requestApplies = true
+    this.leadsByRequest = false
+  }
+
+  /** Called after a membership change. An earlier requested transfer no longer overrides the preference. */
+  reconsider(): void {
+    this.requestApplies = false
+    this.leadsByRequest = false
+  }
+
+  /**
+   * Transfers leadership to `to`, or to the best candidate if `to` is 0. Resolves with '' on success,
+   * otherwise with the reason.
+   */
+  transfer(to: number, nowMs: number): Promise<string> {
+    const { replica, votes, id } = this.o
+    if (!replica.leads) return Promise.resolve('this member does not lead')
+    if (this.current !== null) return Promise.resolve('leadership is moving already')
+    const target = to === 0 ? this.successor(nowMs) : to
+    if (target === 0) return Promise.resolve('no other voter answers and has caught up')
+    if (target === id) return Promise.resolve('')
+    if (!votes.isReady(target, nowMs)) return Promise.resolve(`the disk of member ${target} takes nothing`)
+    return this.begin(target, nowMs)
+  }
+
+  private begin(target: number, nowMs: number): Promise<string> {
+    const { replica, events, timeoutMs } = this.o
+    const { term } = replica.status
+    const handover = new LeadershipTransfer(target, term, nowMs + timeoutMs)
+    this.o.hold(true)
+    events.add(nowMs, 'transfer', term, target)
+    return new Promise((done) => {
+      this.current = { handover, done }
+    })
+  }
+
+  /** Returns the best transfer target, or 0 if no member is eligible. */
+  successor(nowMs: number): number {
+    const { id, replica, votes, preference } = this.o
+    const fit = (other: number): boolean => votes.isReady(other, nowMs)
+    return successor(id, replica.status.lastIndex, MAX_SUCCESSOR_LAG, replica.progress(), fit, preference)
+  }
+
+  /** Advances the transfer in progress, or starts an automatic one. `status` is the core's current status. */
+  turn(status: Status, nowMs: number): void {
+    if (this.current === null) {
+      this.startAutomaticTransfer(nowMs)
+      return
+    }
+    const { replica, outgoing, events, keepaliveMs } = this.o
+    const { handover, done } = this.current
+    const step = handover.step({
+      nowMs,
+      leads: status.role === 'leader',
+      term: status.term,
+      applied: replica.applied,
+      lastIndex: status.lastIndex,
+      transferee: status.transferee,
+      progress: replica.progress(),
+    })
+    if (step.kind === 'move') {
+      replica.transferLeadership(step.to)
+      this.timeoutNowSentMs = nowMs
+    } else if (step.kind === 'wait') {
+      // Resend TimeoutNow, because it may be lost and Raft sends it only once.
+      if (!this.yielded || nowMs < this.timeoutNowSentMs + keepaliveMs / 10) return
+      this.timeoutNowSentMs = nowMs
+      outgoing.askAgain()
+    } else {
+      this.current = null
+      this.o.hold(false)
+      const reason = step.kind === 'failed' ? step.why : ''
+      if (reason !== '') events.add(nowMs, 'transfer failed', status.term, handover.to, reason)
+      done(reason)
+    }
+  }
+
+  private startAutomaticTransfer(nowMs: number): void {
+    const { replica, preference, preferHighest, id, keepaliveMs } = this.o
+    if (!replica.leads) return
+    // Any earlier target has this configuration in its log and is no longer a voter, so it cannot campaign.
+    if (this.yielded && replica.alone) this.yielded = false
+    if (this.yielded) {
+      // The earlier target may still campaign at any time, so this term can have no lease. The only way
+      // forward is another transfer.
+      const to = this.successor(nowMs)
+      if (to !== 0) void this.begin(to, nowMs)
+      return
+    }
+    if (!preferHighest || nowMs < this.preferenceCheckedMs + PREFERENCE_DELAY_KEEPALIVES * keepaliveMs) return
+    this.leadsByRequest ||= this.requestApplies && this.o.staysPut()
+    if (this.leadsByRequest) return
+    this.preferenceCheckedMs = nowMs
+    const to = this.successor(nowMs)
+    if (to !== 0 && preference(to) > preference(id)) void this.begin(to, nowMs)
+  }
+}

@@ -1,0 +1,290 @@
+// The receiving side of a snapshot transfer. Parts are written to a snapshot file, and the MsgSnap is stepped
+// only when the file is complete, durable and matches its record. A broken stream can be resumed. Rejects
+// parts that are out of order or corrupt, and streams from an old term. A crash leaves the log unchanged.
+
+import type { LogStore, SnapshotRecord, SnapshotWriter } from '../log/log.ts'
+import type { Rejection } from '../transport/frames/frame-body.ts'
+import type { StreamBegin, StreamSink } from '../transport/transport.ts'
+import {
+  decodeHead,
+  NO_PARTS_NEEDED,
+  openPart,
+  PART_BYTES,
+  pace,
+  sameSnapshot,
+  type TransferStatus,
+} from './transfer.ts'
+
+/** Maximum number of received parts that are not written yet, so that network and disk I/O overlap. */
+const WRITE_BEHIND_PARTS = 8
+/** An unfinished snapshot is deleted if no stream resumes it for this long. */
+const KEEP_MS = 10 * 60_000
+
+export type TransferReceiverOptions = {
+  readonly log: LogStore
+  readonly now: () => number
+  /**
+   * This replica's term and commit index. A stream from an older term, or for an index that is already
+   * committed, transfers no data.
+   */
+  readonly term: () => number
+  readonly commit: () => number
+  /**
+   * Steps the MsgSnap (`Member.stepSnapshot`) once the snapshot is on disk as `record`. `record` is null if
+   * the log already covers it; stepping the message then tells the leader so.
+   */
+  readonly install: (message: Uint8Array, record: SnapshotRecord | null) => void
+}
+
+/** Pool of buffers for parts that are being written, because allocating costs more than copying. */
+class BufferPool {
+  private readonly free: Uint8Array<ArrayBuffer>[] = []
+
+  copyOf(part: Uint8Array): Uint8Array<ArrayBuffer> {
+    const taken = this.free.pop()
+    const memory =
+      taken !== undefined && taken.length >= part.length
+        ? taken
+        : new Uint8Array(Math.max(part.length, PART_BYTES))
+    memory.set(part)
+    return memory.subarray(0, part.length)
+  }
+
+  giveBack(copy: Uint8Array<ArrayBuffer>): void {
+    if (this.free.length <= WRITE_BEHIND_PARTS) this.free.push(new Uint8Array(copy.buffer))
+  }
+}
+
+type IncomingSnapshot = {
+  readonly record: SnapshotRecord
+  from: number
+  term: number
+  writer: SnapshotWriter | null
+  /** Pending writes, oldest first. `disk` resolves after the last one. */
+  behind: Promise<void>[]
+  disk: Promise<void>
+  failed: Error | null
+  /** Token of the stream that may write. Writes from older streams are rejected. */
+  owner: object | null
+  next: number
+  chunks: number
+  bytes: number
+  fresh: number
+  sinceMs: number
+  touchedMs: number
+}
+
+export class TransferReceiver {
+  private readonly o: TransferReceiverOptions
+  private partial: IncomingSnapshot | null = null
+  private pool = new BufferPool()
+  /** Serializes all disk access, so that an old stream's last write cannot overlap a new stream's first. */
+  private tail: Promise<void> = Promise.resolve()
+  received = 0
+  receivedBytes = 0
+  faults = 0
+  lastError = ''
+
+  constructor(options: TransferReceiverOptions) {
+    this.o = options
+  }
+
+  /** Accepts or rejects an incoming stream, for `Receiver.stream`. */
+  stream(begin: StreamBegin): StreamSink | Rejection {
+    const head = decodeHead(begin.head)
+    if (typeof head === 'string') return { code: 'malformed', sentence: head }
+    const { record, message, term } = head
+    if (term < this.o.term())
+      return { code: 'superseded', sentence: `term ${term} of this snapshot's leader is over` }
+    if (record.index <= this.o.commit()) return this.emptySink(message)
+    const old = this.partial
+    if (old !== null && !sameSnapshot(old.record, record)) {
+      if (old.term > term)
+        return { code: 'superseded', sentence: `a leader of term ${old.term} sends another` }
+      this.drop(old)
+    }
+    const nowMs = this.o.now()
+    const existing = this.partial
+    const p: IncomingSnapshot = existing ?? {
+      record,
+      from: begin.from,
+      term,
+      writer: null,
+      behind: [],
+      disk: Promise.resolve(),
+      failed: null,
+      owner: null,
+      next: 0,
+      chunks: 0,
+      bytes: 0,
+      fresh: 0,
+      sinceMs: nowMs,
+      touchedMs: nowMs,
+    }
+    p.from = begin.from
+    p.term = Math.max(p.term, term)
+    p.fresh = 0
+    p.sinceMs = nowMs
+    this.partial = p
+    return this.sink(p, message)
+  }
+
+  private sink(p: IncomingSnapshot, message: Uint8Array): StreamSink {
+    const owner = {}
+    p.owner = owner
+    const assertOwner = (): void => {
+      if (this.partial !== p || p.owner !== owner) throw new Error('a newer stream has taken over')
+    }
+    return {
+      first: p.next,
+      write: (part) => this.serially(p, assertOwner, () => this.write(p, part)),
+      end: () => this.serially(p, assertOwner, () => this.end(p, message)),
+      broken: (reason) => {
+        if (p.owner !== owner) return
+        p.owner = null
+        this.lastError = reason
+      },
+    }
+  }
+
+  /** Returns a sink that requests no data, for a snapshot that the log already covers. */
+  private emptySink(message: Uint8Array): StreamSink {
+    return {
+      first: NO_PARTS_NEEDED,
+      write: () => Promise.reject(new Error('nothing was asked for')),
+      end: async () => this.o.install(message, null),
+      broken: () => {},
+    }
+  }
+
+  /** Returns the time at which `turn` next has work. */
+  due(): number {
+    return this.partial === null ? Number.POSITIVE_INFINITY : this.partial.touchedMs + KEEP_MS
+  }
+
+  turn(nowMs: number): void {
+    const p = this.partial
+    if (p !== null && p.owner === null && p.touchedMs + KEEP_MS <= nowMs) this.drop(p)
+    else if (p !== null && p.owner !== null) p.touchedMs = nowMs
+  }
+
+  /** Discards any unfinished snapshot. Resolves when all disk access has ended. */
+  async stop(): Promise<void> {
+    if (this.partial !== null) this.drop(this.partial)
+    await this.tail
+  }
+
+  status(nowMs: number): TransferStatus[] {
+    const p = this.partial
+    if (p === null) return []
+    const { record, bytes } = p
+    return [
+      {
+        member: p.from,
+        direction: 'from',
+        index: record.index,
+        state: p.owner === null ? 'waiting' : bytes >= record.bytes ? 'finishing' : 'moving',
+        bytes,
+        totalBytes: record.bytes,
+        ...pace(bytes, record.bytes, p.fresh, p.sinceMs, nowMs),
+        attempts: 0,
+        lastError: this.lastError,
+      },
+    ]
+  }
+
+  private serially(p: IncomingSnapshot, assertOwner: () => void, work: () => Promise<void>): Promise<void> {
+    const done = this.tail.then(async () => {
+      assertOwner()
+      p.touchedMs = this.o.now()
+      await work()
+    })
+    this.tail = done.catch((error: unknown) => {
+      this.faults++
+      this.lastError = error instanceof Error ? error.message : String(error)
+    })
+    return done
+  }
+
+  private async write(p: IncomingSnapshot, part: Uint8Array): Promise<void> {
+    // Copy the part, because the transport reuses its buffer once this resolves.
+    const copy = this.pool.copyOf(part)
+    const chunks = openPart(copy, p.next)
+    if (chunks === 'again' || 'fault' in chunks) {
+      this.pool.giveBack(copy)
+      if (chunks === 'again') return
+      throw new Error(chunks.fault)
+    }
+    p.next++
+    for (const chunk of chunks) {
+      p.bytes += chunk.byteLength
+      p.fresh += chunk.byteLength
+      p.chunks++
+    }
+    this.receivedBytes += part.byteLength
+    p.disk = p.disk.then(() => this.put(p, chunks)).then(() => this.pool.giveBack(copy))
+    p.behind.push(p.disk)
+    if (p.behind.length > WRITE_BEHIND_PARTS) await p.behind.shift()
+    this.throwIfFailed(p)
+  }
+
+  private async put(p: IncomingSnapshot, chunks: readonly Uint8Array[]): Promise<void> {
+    if (p.failed !== null) return
+    try {
+      p.writer ??= await this.o.log.createSnapshot(p.record, false)
+      await p.writer.write(...chunks)
+    } catch (error) {
+      p.failed = error instanceof Error ? error : new Error(String(error))
+    }
+  }
+
+  /**
+   * Discards the snapshot and throws if a write has failed. The file may end in a partial write, so it cannot
+   * be resumed.
+   */
+  private throwIfFailed(p: IncomingSnapshot): void {
+    if (p.failed === null) return
+    this.drop(p)
+    throw p.failed
+  }
+
+  private async end(p: IncomingSnapshot, message: Uint8Array): Promise<void> {
+    const { record } = p
+    await p.disk
+    this.throwIfFailed(p)
+    if (p.chunks < record.chunks)
+      throw new Error(`the stream ends after ${p.chunks} of ${record.chunks} chunks`)
+    if (p.writer === null || p.chunks !== record.chunks || p.bytes !== record.bytes) {
+      this.drop(p)
+      throw new Error('what came is not the snapshot that was named')
+    }
+    if (record.index <= this.o.commit()) {
+      this.drop(p)
+      return this.o.install(message, null)
+    }
+    const { writer } = p
+    this.partial = null
+    this.pool = new BufferPool()
+    const written = await writer.commit().catch(async (error: unknown) => {
+      await writer.abort().catch(() => {})
+      throw error
+    })
+    // No record refers to the file. The next attempt overwrites it, or the next start deletes it.
+    if (!sameSnapshot(written, record)) throw new Error('what came is not the snapshot that was named')
+    this.received++
+    this.lastError = ''
+    this.o.install(message, written)
+  }
+
+  private drop(p: IncomingSnapshot): void {
+    if (this.partial === p) this.partial = null
+    // Wait for pending writes, because one of them may still create the file.
+    const abort = async (): Promise<void> => {
+      p.failed ??= new Error('given up')
+      await p.disk
+      await p.writer?.abort()
+      p.writer = null
+    }
+    this.tail = this.tail.then(abort).catch(() => {})
+  }
+}

@@ -1,0 +1,25 @@
+// Replicates audit events to every member's event log, so that they outlive the replica that received the
+// request. If the proposal is rejected, the event is recorded locally only. Requests do not wait for this.
+
+import type { EventKind } from '../../events.ts'
+import { type Note, noteEntry } from '../../../swarm/entry.ts'
+import { monotonicMs } from '../../../threads/state.ts'
+
+type EventSink = {
+  readonly term: number
+  readonly events: { add(atMs: number, kind: EventKind, term: number, member: number, detail: string): void }
+}
+type Propose = (entry: Uint8Array) => Promise<'committed' | 'refused' | 'unknown'>
+
+/** Records an audit event. If `propose` is null, it is recorded locally without a log entry. */
+export async function recordAuditEvent(
+  member: EventSink,
+  detail: string,
+  propose: Propose | null,
+): Promise<undefined> {
+  const record = { atMs: Date.now(), detail }
+  if (propose === null || (await propose(noteEntry(record))) === 'refused') applyAuditEvent(member, record)
+}
+
+export const applyAuditEvent = ({ term, events }: EventSink, { atMs, detail }: Note): void =>
+  events.add(atMs - Date.now() + monotonicMs(), 'asked', term, 0, detail)

@@ -1,0 +1,59 @@
+// Tests the leader's validation of forwarded sections: it must accept exactly what a BatchWriter writes.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import { DETAILS, IPV6, LEAVE, PUT } from '../../../swarm/table/change.ts'
+import { BatchWriter } from '../../../swarm/entry.ts'
+import { validateSection } from './batch-section.ts'
+
+const MEMBER = 2 ** 45 + 77
+const section = (changes: number, touches: number): Uint8Array => {
+  const writer = new BatchWriter(1 << 16)
+  const words = new Int32Array(24 * 64)
+  for (let i = 0; i < 64; i++) words[i * 24] = [PUT, LEAVE, PUT | IPV6, PUT | DETAILS][i % 4]!
+  writer.begin(MEMBER, 3, 9)
+  writer.addTouches(1, new Int32Array(100), touches)
+  writer.addChanges(0, { words, at: (s) => s * 24 }, 0, changes)
+  return Uint8Array.from(writer.bytes())
+}
+
+test('a section is valid only for its own member, incarnation and batch number', () => {
+  for (const [changes, touches] of [
+    [1, 0],
+    [0, 5],
+    [33, 100],
+  ] as const) {
+    const s = section(changes, touches)
+    assert.equal(validateSection(s, MEMBER, 3, 9), null)
+    assert.equal(validateSection(s, MEMBER + 1, 3, 9), 'of another member')
+    assert.equal(validateSection(s, MEMBER, 4, 9), 'another batch')
+    assert.equal(validateSection(s, MEMBER, 3, 8), 'another batch')
+    assert.equal(validateSection(s.subarray(0, s.length - 4), MEMBER, 3, 9), 'another length')
+  }
+})
+
+test('any corrupted length or count field is detected', () => {
+  const whole = section(20, 30)
+  // Offset of the changes part. The 30 refreshes of one peer take a byte each, or 8 words.
+  const changes = 6 + 4 + 8
+  const lengths = [4, 5, 6 + 3, 6 + 2, changes + 3, changes + 2]
+  fc.assert(
+    fc.property(fc.constantFrom(...lengths), fc.integer(), (word, value) => {
+      const s = Uint8Array.from(whole)
+      const view = new DataView(s.buffer)
+      fc.pre(view.getInt32(word * 4, true) !== value)
+      view.setInt32(word * 4, value, true)
+      assert.notEqual(validateSection(s, MEMBER, 3, 9), null)
+    }),
+    { numRuns: 500 },
+  )
+})
+
+test('random bytes are rejected without throwing', () => {
+  fc.assert(
+    fc.property(fc.uint8Array({ maxLength: 400 }), (bytes) => {
+      assert.notEqual(validateSection(bytes, MEMBER, 3, 9), null)
+    }),
+  )
+})

@@ -1,0 +1,305 @@
+// Connects the front ends' ring buffers to the member. Drains each producer's changes and refreshes
+// (`touches`) into a batch section when the member asks for one, and reports the outcome of the changes back
+// to each producer.
+//
+// Every commit has a fixed cost, so a batch is delayed until `lingerMs` after the previous one, unless many
+// changes are already waiting. Refreshes wait up to one second.
+
+import { writeSync } from 'node:fs'
+import type { Fed, Feed } from '../../batches/feed.ts'
+import { BatchWriter, batchEntry } from '../../../swarm/entry.ts'
+import { APPLIED, type Outcome, OutcomeRing, REFUSED, UNKNOWN } from '../../../threads/outcome.ts'
+import type { ProducerBuffers } from '../../../threads/producer.ts'
+import { ChangeRing, WordRing } from '../../../threads/ring.ts'
+import { PUBLISHER, Publishing } from './publishing.ts'
+import { validateSection } from './batch-section.ts'
+
+/** Maximum size of a batch. */
+const MAX_BATCH_BYTES = 1024 * 1024
+/** Number of waiting changes at which a batch is sent without lingering. */
+const FLUSH_CHANGES = 1024
+/**
+ * Maximum number of refreshes per producer and batch. With nine producers, half of the batch remains for
+ * changes.
+ */
+const MAX_REFRESHES_PER_PRODUCER = 14_336
+/** Number of waiting refreshes at which a batch is sent immediately. */
+const FLUSH_REFRESHES = 16_384
+const MAX_REFRESH_DELAY_MS = 1000
+/** Resolution of the recorded arrival times of changes. */
+const MARK_RESOLUTION_MS = 50
+
+type Part = { readonly producer: number; readonly first: number; readonly count: number }
+/**
+ * A batch that was handed to the member and awaits commit. `told` is true once its producers have received
+ * their final outcome.
+ */
+export type PendingRingBatch = {
+  readonly parts: readonly Part[]
+  /** Arrival time of the oldest change. */
+  readonly sinceMs: number
+  told: boolean
+}
+type Mark = { tail: number; readonly ms: number }
+type Producer = {
+  readonly changes: ChangeRing
+  readonly touches: WordRing
+  readonly outcomes: OutcomeRing
+  readonly eventFd: number
+  /** Ring positions with the times at which they were first seen. */
+  readonly marks: Mark[]
+  told: boolean
+}
+
+export type RingFeedOptions = {
+  readonly member: number
+  readonly incarnation: number
+  readonly producers: readonly ProducerBuffers[]
+  /**
+   * True for `--consistency relaxed`: a change is reported as applied as soon as it is taken from its ring.
+   */
+  readonly relaxed: boolean
+  /** The clock whose time is also passed to `next`. */
+  readonly now: () => number
+  /** Returns the applied cluster time in milliseconds. */
+  readonly timeMs: () => number
+  readonly lastBatch: (member: number) => { incarnation: number; number: number }
+  /** Returns the cluster's bootstrap entry, or null once it has been applied. */
+  readonly birth: () => Uint8Array | null
+}
+
+export class RingFeed implements Feed<PendingRingBatch> {
+  private readonly o: RingFeedOptions
+  private readonly producers: readonly Producer[]
+  private readonly writer = new BatchWriter(MAX_BATCH_BYTES)
+  private readonly refreshBuffer = new Int32Array(MAX_REFRESHES_PER_PRODUCER)
+  readonly publishing = new Publishing()
+  /** Batches handed to the member and not yet applied, ordered by batch number. */
+  private readonly pending: PendingRingBatch[] = []
+  private firstProducer = 0
+  private lastMs = Number.NEGATIVE_INFINITY
+  private refreshDueMs = Number.POSITIVE_INFINITY
+  /**
+   * Number of committed batches that contained changes. `answeredMs` sums the latency of each one's oldest
+   * change.
+   */
+  answeredBatches = 0
+  answeredMs = 0
+  changes = 0
+  touches = 0
+  refused = 0
+  unknown = 0
+
+  constructor(options: RingFeedOptions) {
+    this.o = options
+    this.producers = options.producers.map((p) => ({
+      changes: new ChangeRing(p.changes),
+      touches: new WordRing(p.touches),
+      outcomes: new OutcomeRing(p.outcomes),
+      eventFd: p.eventFd,
+      marks: [],
+      told: false,
+    }))
+  }
+
+  /** Returns true if changes are waiting. Refreshes do not count, because no client is waiting for them. */
+  waiting(): boolean {
+    return this.publishing.count > 0 || this.producers.some((p) => p.changes.available() > 0)
+  }
+
+  get relaxed(): boolean {
+    return this.o.relaxed
+  }
+
+  /** True if no changes or refreshes are queued or in flight. */
+  get idle(): boolean {
+    return (
+      this.pending.length === 0 && !this.waiting() && this.producers.every((p) => p.touches.available() === 0)
+    )
+  }
+
+  due(nowMs: number, lingerMs: number): number {
+    let changes = this.publishing.count
+    let touches = 0
+    for (const p of this.producers) {
+      const waiting = p.changes.available()
+      if (waiting > 0) this.mark(p, waiting, nowMs)
+      changes += waiting
+      touches += p.touches.available()
+    }
+    if (changes >= FLUSH_CHANGES || touches >= FLUSH_REFRESHES) return nowMs
+    if (touches > 0 && this.refreshDueMs === Number.POSITIVE_INFINITY)
+      this.refreshDueMs = nowMs + MAX_REFRESH_DELAY_MS
+    const lingerEndMs = changes > 0 ? this.lastMs + lingerMs : Number.POSITIVE_INFINITY
+    return Math.min(lingerEndMs, touches > 0 ? this.refreshDueMs : Number.POSITIVE_INFINITY)
+  }
+
+  private mark(p: Producer, waiting: number, nowMs: number): void {
+    const tail = (p.changes.head + waiting) | 0
+    const last = p.marks.at(-1)
+    if (last !== undefined && nowMs < last.ms + MARK_RESOLUTION_MS) last.tail = tail
+    else if (last?.tail !== tail) p.marks.push({ tail, ms: nowMs })
+  }
+
+  next(number: number, nowMs: number): Fed<PendingRingBatch> | null {
+    const { writer, producers } = this
+    const parts: Part[] = []
+    writer.begin(this.o.member, this.o.incarnation, number)
+    // Add refreshes first: they are small, and draining removes them from the ring, so they must fit.
+    producers.forEach(({ touches }, producer) => {
+      const taken = touches.drain(this.refreshBuffer, 0, MAX_REFRESHES_PER_PRODUCER)
+      if (taken > 0) this.touches += writer.addTouches(producer, this.refreshBuffer, taken)
+    })
+    // Rotate the starting producer, so that none starves when batches are full.
+    let sinceMs = Math.min(nowMs, this.publishing.sinceMs)
+    for (let i = 0; i < producers.length; i++) {
+      const producer = (this.firstProducer + i) % producers.length
+      const p = producers[producer]!
+      const first = p.changes.head
+      const count = writer.addChanges(producer, p.changes, first, p.changes.available())
+      if (count === 0) continue
+      sinceMs = Math.min(sinceMs, p.marks[0]?.ms ?? nowMs)
+      this.take(p, count)
+      this.changes += count
+      parts.push({ producer, first, count })
+    }
+    const published = this.publishing.addTo(writer)
+    if (published.count > 0) {
+      this.changes += published.count
+      parts.push(published)
+    }
+    this.firstProducer++
+    this.lastMs = nowMs
+    this.refreshDueMs = Number.POSITIVE_INFINITY
+    if (writer.empty) return null
+    const content = { parts, sinceMs, told: this.o.relaxed }
+    this.pending.push(content)
+    if (this.o.relaxed) {
+      this.push(content, APPLIED)
+      this.tell()
+    }
+    return { section: writer.bytes(), content, sinceMs }
+  }
+
+  private take(p: Producer, count: number): void {
+    p.changes.take(count)
+    while (p.marks[0] !== undefined && ((p.marks[0].tail - p.changes.head) | 0) <= 0) p.marks.shift()
+  }
+
+  /**
+   * Called when the state machine has applied one producer's part of a batch. The next `tell` publishes the
+   * outcome.
+   */
+  part(member: number, incarnation: number, producer: number, first: number, count: number): void {
+    if (member !== this.o.member || incarnation !== this.o.incarnation) return
+    // Batches are applied in order, so this part belongs to the oldest pending batch.
+    if (this.pending[0]?.told === false) this.queueOutcome(producer, first, count, APPLIED)
+  }
+
+  /** Called when the state machine has applied a whole batch. */
+  batch(member: number, incarnation: number): void {
+    if (member !== this.o.member || incarnation !== this.o.incarnation) return
+    const content = this.pending.shift()
+    if (content === undefined || content.parts.length === 0) return
+    this.answeredBatches++
+    this.answeredMs += this.o.now() - content.sinceMs
+  }
+
+  end(content: PendingRingBatch, outcome: 'applied' | 'refused' | 'unknown'): void {
+    if (!content.told) {
+      const changes = this.push(content, OUTCOMES[outcome])
+      if (outcome === 'refused') this.refused += changes
+      if (outcome === 'unknown') this.unknown += changes
+    }
+    content.told = true
+    // A batch with an unknown outcome may still commit. Keep it, so that its parts are not reported a second
+    // time.
+    if (outcome !== 'unknown') this.pending.splice(this.pending.indexOf(content), 1)
+  }
+
+  refuseWaiting(): number {
+    let changes = this.publishing.end('refused')
+    this.producers.forEach((p, number) => {
+      const count = p.changes.available()
+      if (count > 0) {
+        this.queueOutcome(number, p.changes.head, count, REFUSED)
+        this.take(p, count)
+        changes += count
+      }
+      while (p.touches.drain(this.refreshBuffer, 0, this.refreshBuffer.length) > 0);
+    })
+    this.refused += changes
+    return changes
+  }
+
+  dropWaiting(beforeMs: number): number {
+    let changes = this.publishing.end('unknown', beforeMs)
+    this.producers.forEach((p, number) => {
+      for (let m = p.marks[0]; m !== undefined && m.ms < beforeMs; m = p.marks[0]) {
+        const count = (m.tail - p.changes.head) | 0
+        this.queueOutcome(number, p.changes.head, count, UNKNOWN)
+        this.take(p, count)
+        changes += count
+      }
+    })
+    this.unknown += changes
+    return changes
+  }
+
+  /** Publishes the queued outcomes and wakes sleeping front ends. */
+  tell(): void {
+    for (const p of this.producers) {
+      if (!p.told) continue
+      p.told = false
+      p.outcomes.publish()
+      if (!p.outcomes.takeSleeper()) continue
+      if (p.eventFd >= 0) writeSync(p.eventFd, ONE)
+      else Atomics.notify(p.outcomes.control, SLEEPING)
+    }
+  }
+
+  entry(timeMs: number, sections: readonly Uint8Array[]): Uint8Array {
+    return batchEntry(timeMs, sections)
+  }
+
+  first(): Uint8Array | null {
+    return this.o.birth()
+  }
+
+  fits(section: Uint8Array, member: number, incarnation: number, number: number): boolean {
+    return validateSection(section, member, incarnation, number) === null
+  }
+
+  timeMs(): number {
+    return this.o.timeMs()
+  }
+
+  lastBatch(member: number): { incarnation: number; number: number } {
+    return this.o.lastBatch(member)
+  }
+
+  private push(content: PendingRingBatch, outcome: Outcome): number {
+    let changes = 0
+    for (const { producer, first, count } of content.parts) {
+      this.queueOutcome(producer, first, count, outcome)
+      changes += count
+    }
+    return changes
+  }
+
+  private queueOutcome(producer: number, first: number, count: number, outcome: Outcome): void {
+    if (producer === PUBLISHER) {
+      this.publishing.say(first, count, outcome)
+      return
+    }
+    const p = this.producers[producer]!
+    if (!p.outcomes.push(first, count, outcome))
+      throw new Error(`the outcomes of producer ${producer} are full`)
+    p.told = true
+  }
+}
+
+const OUTCOMES = { applied: APPLIED, refused: REFUSED, unknown: UNKNOWN } as const
+/** Index of the word in an outcome ring's control block on which a front end sleeps. */
+const SLEEPING = 32
+const ONE = new Uint8Array(new BigUint64Array([1n]).buffer)

@@ -1,0 +1,40 @@
+// Implements `--restore-from`: bootstraps a cluster from a backup file, with a new cluster ID and new keys.
+// Before writing anything, rejects a file that is incomplete or whose table does not fit this replica's
+// memory.
+
+import { randomBytes } from 'node:crypto'
+import { describeFileError } from '@skep/cli/errors.ts'
+import type { LogStore } from '../../log/log.ts'
+import { memberIdOf } from '../../membership/bootstrap/decide.ts'
+import { BootstrapError, type Load } from '../../membership/bootstrap/flow.ts'
+import { checkExport, readFilePieces, restoreExport } from '../../snapshot/export.ts'
+import type { BootstrapRecord } from '../../../swarm/entry.ts'
+import type { Limits } from '../../../swarm/table/layout.ts'
+import { MAX_CLUSTER_VERSION } from '../../../swarm/table/cluster-version.ts'
+import { newRestoredIdentity } from '../../../swarm/snapshot/snapshot-keys.ts'
+import type { ReplicaOptions } from '../messages.ts'
+
+/**
+ * Creates the restore step for `file`. The callback returns the reason why a table with the given limits does
+ * not fit, or null if it fits.
+ */
+export function loadOf(
+  file: string,
+  { name, cluster }: Pick<ReplicaOptions, 'name' | 'cluster'>,
+  log: LogStore,
+  capacityError: (limits: Limits) => string | null,
+): Load {
+  const pieces = () => readFilePieces(file)
+  const begin: Load['begin'] = async () => {
+    const header = await checkExport(pieces()).catch((error: unknown) => {
+      throw new BootstrapError(`--restore-from ${file}: ${describeFileError(error)}`)
+    })
+    const tooLarge = capacityError((header.birth as BootstrapRecord).limits)
+    if (tooLarge !== null) throw new BootstrapError(`--restore-from ${file}: ${tooLarge}`)
+    const words = new Int32Array(new Uint8Array(randomBytes(52)).buffer)
+    const memberId = memberIdOf(words[11]!, words[12]!)
+    const own = { log, name, address: cluster?.address ?? '', memberId, pieces, level: MAX_CLUSTER_VERSION }
+    return await restoreExport({ ...newRestoredIdentity(words, MAX_CLUSTER_VERSION), ...own })
+  }
+  return { file, begin }
+}

@@ -1,0 +1,151 @@
+// Tests the replica through its main-thread handle, with a real thread, disk and ring buffers.
+
+import assert from 'node:assert/strict'
+import { cp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { settingsEntry } from '../../swarm/entry.ts'
+import { DEFAULT_SETTINGS, readSettings } from '../../swarm/table/settings.ts'
+import { Store } from '../../swarm/table/store.ts'
+import { APPLIED } from '../../threads/outcome.ts'
+import { controlBuffer, SERVING } from '../../threads/state.ts'
+import { FrontEnd, MEMORY, seeders, started, withDir } from './front-end.case.ts'
+import { ReplicaFailed } from './handle.ts'
+import type { ReplicaOptions } from './messages.ts'
+
+for (const logStore of ['classic-level', 'lmdb'] as const)
+  test(`${logStore}: acknowledged changes survive restarts and a snapshot`, () =>
+    withDir(async (dir) => {
+      let { handle, front, control } = await started(dir, { logStore })
+      assert.equal(control.state, SERVING)
+      assert.ok(control.mayAnswer(1e15))
+      for (let i = 0; i < 10; i++)
+        for (const [, , outcome] of await front.join(7, i * 20, 20)) assert.equal(outcome, APPLIED)
+      assert.equal(seeders(handle, 7), 200)
+      const status = await handle.status()
+      assert.equal(status.role, 'leader')
+      assert.equal(status.changes, 200)
+      assert.equal(status.members.length, 1)
+      await handle.stop({ purge: false })
+
+      ;({ handle, front } = await started(dir, { logStore }))
+      assert.equal(seeders(handle, 7), 200)
+      const index = await handle.snapshot()
+      assert.equal((await handle.status()).snapshotIndex, index)
+      await front.join(8, 0, 5)
+      const before = await handle.status()
+      assert.equal(before.clusterId, status.clusterId)
+      assert.equal(before.incarnation, status.incarnation + 1)
+      await handle.stop({ purge: false })
+
+      ;({ handle, front } = await started(dir, { logStore }))
+      assert.deepEqual([seeders(handle, 7), seeders(handle, 8)], [200, 5])
+      await handle.stop({ purge: true })
+      assert.deepEqual(await readdir(join(dir, 'replica')), [])
+    }))
+
+test('each of several front ends receives its outcomes exactly once and in order', () =>
+  withDir(async (dir) => {
+    const buffer = controlBuffer()
+    const fronts = [new FrontEnd(buffer), new FrontEnd(buffer), new FrontEnd(buffer)]
+    const { handle } = await started(dir, { control: buffer, producers: fronts.map((f) => f.buffers) })
+    await Promise.all(
+      fronts.map(async (front, f) => {
+        for (let round = 0; round < 20; round++) {
+          let next = 0
+          for (const [first, count] of await front.join(100 + f, round * 30, 30)) {
+            assert.equal(first, next)
+            next += count!
+          }
+          assert.equal(next, 30)
+        }
+      }),
+    )
+    for (let f = 0; f < 3; f++) assert.equal(seeders(handle, 100 + f), 600)
+    await handle.stop({ purge: false })
+  }))
+
+test('the log is compacted under load, and an idle leader advances the cluster time', () =>
+  withDir(async (dir) => {
+    let { handle, front } = await started(dir, { snapshotLogBytes: 64 * 1024 })
+    for (let i = 0; i < 60; i++) await front.join(i, 0, 100)
+    let status = await handle.status()
+    while (status.snapshotRunning) status = await handle.status()
+    assert.ok(status.snapshotsTaken > 0)
+    assert.ok(status.logBytes < 128 * 1024, `${status.logBytes}`)
+    const { timeMs } = status
+    while ((await handle.status()).timeMs === timeMs);
+    await handle.stop({ purge: false })
+    ;({ handle, front } = await started(dir))
+    for (let i = 0; i < 60; i++) assert.equal(seeders(handle, i), 100)
+    await handle.stop({ purge: false })
+  }))
+
+test('proposed settings survive a restart', () =>
+  withDir(async (dir) => {
+    let { handle } = await started(dir)
+    assert.equal(await handle.propose(settingsEntry({ numwantDefault: 33 })), 'committed')
+    assert.equal(readSettings(new Store(handle.store).control).numwantDefault, 33)
+    await handle.stop({ purge: false })
+    ;({ handle } = await started(dir, { birthSettings: { ...DEFAULT_SETTINGS, numwantDefault: 1 } }))
+    assert.equal(readSettings(new Store(handle.store).control).numwantDefault, 33)
+    await handle.stop({ purge: false })
+  }))
+
+const startupError = async (dir: string, change: Partial<ReplicaOptions>): Promise<ReplicaFailed> => {
+  try {
+    const { handle } = await started(dir, change)
+    await handle.stop({ purge: false })
+  } catch (error) {
+    assert.ok(error instanceof ReplicaFailed, String(error))
+    return error
+  }
+  return assert.fail('it started')
+}
+
+test('startup fails with a reason on a locked directory, a different name or log store, or too little memory', () =>
+  withDir(async (dir) => {
+    const { handle } = await started(dir)
+    const locked = await startupError(dir, {})
+    assert.deepEqual([locked.kind, locked.exitCode], ['locked', 74])
+    assert.match(locked.message, /in use/)
+    await handle.stop({ purge: false })
+    assert.match((await startupError(dir, { name: 'r1' })).message, /belongs to "r0"/)
+    assert.equal((await startupError(dir, { logStore: 'lmdb' })).kind, 'format')
+    assert.match((await startupError(dir, { memoryBytes: MEMORY / 2 })).message, /--memory/)
+    await (await started(dir)).handle.stop({ purge: false })
+  }))
+
+test('startup fails on a corrupt log and says how to recover', () =>
+  withDir(async (dir) => {
+    const { handle, front } = await started(dir)
+    for (let i = 0; i < 5; i++) await front.join(1, i * 50, 50)
+    // Copy the live store, as a kill would leave it, and flip four bytes in the middle of its write-ahead
+    // log.
+    const copy = `${dir}-copy`
+    await cp(dir, copy, { recursive: true })
+    await handle.stop({ purge: false })
+    const store = join(copy, 'replica', 'store')
+    const wal = join(store, (await readdir(store)).find((f) => f.endsWith('.log'))!)
+    const bytes = await readFile(wal)
+    for (let i = 0; i < 4; i++) bytes[(bytes.length >> 1) + i]! ^= 0xff
+    await writeFile(wal, bytes)
+    const damaged = await startupError(copy, {})
+    await rm(copy, { recursive: true })
+    assert.deepEqual([damaged.kind, damaged.exitCode], ['damaged', 74])
+    assert.match(damaged.message, /delete this data directory/)
+  }))
+
+test('a thread crash resolves `failed` and rejects pending and later requests', () =>
+  withDir(async (dir) => {
+    const { handle } = await started(dir)
+    // A settings entry with invalid JSON. No real code proposes one, so applying it is treated as a bug.
+    const proposal = handle.propose(
+      new Uint8Array(new Int32Array([2 | (1 << 8), 0, 0, 4, 0x78787878]).buffer),
+    )
+    const failure = await handle.failed
+    assert.deepEqual([failure.kind, failure.exitCode], ['bug', 70])
+    await assert.rejects(proposal, ReplicaFailed)
+    await assert.rejects(handle.status(), ReplicaFailed)
+    await handle.stop({ purge: false })
+  }))

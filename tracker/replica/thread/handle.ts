@@ -1,0 +1,256 @@
+// The main thread's handle to the replica thread: starts it, sends it commands and stops it. The thread is
+// never restarted. If it exits, `failed` gives the reason and the process must exit too.
+
+import { Worker } from 'node:worker_threads'
+import { COPY, INTERNAL, IO, NO_PERMISSION, OK, TEMPORARY, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
+import type { Outcome } from '../batches/proposals.ts'
+import type { MembershipReply } from '../membership/controller.ts'
+import type { MembershipRequest } from '../membership/requests.ts'
+import type { Pem } from '../transport/auth/certificates.ts'
+import type { Fault } from '../transport/transport.ts'
+import type { StoreBuffers } from '../../swarm/table/layout.ts'
+import { filledParts } from '../../swarm/snapshot/snapshot.ts'
+import { Store } from '../../swarm/table/store.ts'
+import { Control } from '../../threads/state.ts'
+import type {
+  FailureKind,
+  OwnFault,
+  ReplicaCommandBody,
+  ReplicaOptions,
+  ReplicaResponses,
+  ReplicaStatus,
+  ReplicaThreadEvent,
+  TimelineEvent,
+} from './messages.ts'
+
+/**
+ * Young generation limit of the replica thread. Its allocations are short-lived, and V8's default would let
+ * up to 48 MiB of garbage accumulate.
+ */
+const YOUNG_GENERATION_MIB = 6
+
+export type OpenOptions = ReplicaOptions & {
+  /**
+   * Receives progress messages, such as what startup is waiting for. '' means that it is no longer waiting.
+   */
+  readonly onNote?: (sentence: string) => void
+  /** Source of network key updates. */
+  readonly keys?: { follow(take: (keys: readonly string[]) => void): void }
+  /** Source of updates to the addresses in the peers file. */
+  readonly introducers?: { follow(take: (addresses: readonly string[]) => void): void } | null
+  /** Source of replica certificate updates. */
+  readonly certificates?: { follow(take: (pem: Pem) => void): void } | null
+  /** Aborts a startup that is still waiting for other replicas. */
+  readonly signal?: AbortSignal
+}
+
+export interface ReplicaHandle {
+  readonly store: StoreBuffers
+  status(): Promise<ReplicaStatus>
+  /**
+   * Proposes a standalone entry, such as settings or access lists. 'unknown' means that it timed out and may
+   * still commit.
+   */
+  propose(entry: Uint8Array): Promise<Outcome>
+  /** Submits a publication record (see swarm/publications.ts), batched with the front ends' changes. */
+  publish(record: Int32Array): Promise<ReplicaResponses['publish']>
+  /** Takes a snapshot. Resolves with its index once it is on disk and the log is compacted. */
+  snapshot(): Promise<number>
+  /**
+   * Adds, promotes, demotes or removes a member, or transfers leadership. Succeeds only on the leader. The
+   * reply includes a human-readable message.
+   */
+  members(request: MembershipRequest): Promise<MembershipReply>
+  /** Returns the events after number `since`, oldest first. The last 1,000 are kept. */
+  events(since: number): Promise<readonly TimelineEvent[]>
+  /** Adds an audit event. With `everywhere`, it is replicated to the event logs of all members. */
+  note(detail: string, everywhere: boolean): void
+  /**
+   * Injects a network fault between this replica and `member`, or clears it if `fault` is null. Returns false
+   * if the member is unknown or fault injection is disabled.
+   */
+  fault(member: number, fault: Fault | null): Promise<boolean>
+  /** Injects a fault into this replica. Returns false if fault injection is disabled. */
+  ownFault(fault: OwnFault): Promise<boolean>
+  /**
+   * Starts or cancels draining. A draining replica keeps serving, but avoids leadership if another member can
+   * lead. Resolves with a human-readable result.
+   */
+  drain(on: boolean): Promise<string>
+  /** Takes a snapshot and streams it in chunks as a backup file, with the secret keys removed. */
+  save(): Promise<{ readonly totalBytes: number; readonly pieces: AsyncGenerator<Uint8Array> }>
+  /** Returns the reason why this replica was removed from the cluster, or '' while it is a member. */
+  removed(): string
+  /** Returns the reason why another member rejects this incarnation, or '' if none does. */
+  unwelcome(): string
+  /** Stops the replica after committing the changes left in the rings. With `purge`, also deletes the log. */
+  stop(options: { readonly purge: boolean }): Promise<void>
+  /** Resolves when the replica first becomes able to serve announces. */
+  readonly serving: Promise<void>
+  /** Resolves if the thread exits without having been stopped. */
+  readonly failed: Promise<ReplicaFailed>
+}
+
+const EXIT_CODES: Record<FailureKind, number> = {
+  damaged: IO,
+  locked: IO,
+  format: IO,
+  disk: IO,
+  full: TEMPORARY,
+  forbidden: NO_PERMISSION,
+  refused: USAGE,
+  copy: COPY,
+  stopped: OK,
+  port: UNAVAILABLE,
+  panic: INTERNAL,
+  bug: INTERNAL,
+}
+
+/** The reason why the replica failed to start or exited, with the matching process exit code. */
+export class ReplicaFailed extends Error {
+  override readonly name = 'ReplicaFailed'
+  readonly kind: FailureKind
+  readonly exitCode: number
+  constructor(kind: FailureKind, message: string, stack?: string) {
+    super(message)
+    this.kind = kind
+    this.exitCode = EXIT_CODES[kind]
+    if (stack !== undefined && (kind === 'bug' || kind === 'panic')) this.stack = stack
+  }
+}
+
+type PendingCommand = { readonly resolve: (value: never) => void; readonly reject: (error: Error) => void }
+
+/**
+ * Starts the replica thread. Resolves when its swarm table is readable, which may be before there is a
+ * leader. Rejects with ReplicaFailed.
+ */
+export const openReplica = ({
+  onNote,
+  keys,
+  introducers,
+  certificates,
+  signal,
+  ...options
+}: OpenOptions): Promise<ReplicaHandle> => {
+  const worker = new Worker(new URL('./thread.ts', import.meta.url), {
+    ...{ name: 'replica', workerData: options, transferList: options.relays ? [options.relays] : [] },
+    resourceLimits: { maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB },
+  })
+  const control = new Control(options.control)
+  const pending = new Map<number, PendingCommand>()
+  let count = 0
+  let stopping = false
+  let failure: ReplicaFailed | null = null
+  const lastMessages = { note: '', removed: '', unwelcome: '' }
+  const failed = deferred<ReplicaFailed>()
+  const serving = deferred<void>()
+  const opened = deferred<ReplicaHandle>()
+  const ended = deferred<void>()
+  const send: SendCommand = (command) =>
+    new Promise((resolve, reject) => {
+      if (failure !== null) return reject(failure)
+      count++
+      pending.set(count, { resolve, reject })
+      worker.postMessage({ ...command, number: count })
+    })
+  const handle = (store: StoreBuffers): ReplicaHandle => ({
+    store,
+    serving: serving.promise,
+    failed: failed.promise,
+    status: () => send({ kind: 'status' }),
+    propose: (entry) => send({ kind: 'propose', entry }),
+    publish: (record) => send({ kind: 'publish', record }),
+    snapshot: () => send({ kind: 'snapshot' }),
+    members: (request) => send({ kind: 'members', request }),
+    events: (since) => send({ kind: 'events', since }),
+    note: (detail, everywhere) => void send({ kind: 'note', detail, everywhere }).catch(() => {}),
+    fault: (member, fault) => send({ kind: 'fault', member, fault }),
+    ownFault: (fault) => {
+      control.goOn()
+      return send({ kind: 'own fault', fault })
+    },
+    drain: (on) => send({ kind: 'drain', on }),
+    save: () => streamBackup(send),
+    removed: () => lastMessages.removed,
+    unwelcome: () => lastMessages.unwelcome,
+    stop: async ({ purge }) => {
+      stopping = true
+      control.goOn()
+      if (failure === null) await send({ kind: 'stop', purge })
+      await ended.promise
+    },
+  })
+  const stopEarly = (): void => worker.postMessage({ kind: 'stop', number: 0, purge: false })
+  const fail = (error: ReplicaFailed): void => {
+    failure ??= signal?.aborted === true ? new ReplicaFailed('stopped', 'stopped before it answered') : error
+    for (const { reject } of pending.values()) reject(failure)
+    pending.clear()
+    opened.reject(failure)
+    if (!stopping) failed.resolve(failure)
+  }
+  worker.on('message', (event: ReplicaThreadEvent) => {
+    if (event.kind === 'open' && signal?.aborted === true) stopEarly()
+    else if (event.kind === 'open') opened.resolve(handle(event.store))
+    else if (event.kind === 'serving') serving.resolve()
+    else if (event.kind === 'note' || event.kind === 'removed' || event.kind === 'unwelcome') {
+      lastMessages[event.kind] = event.sentence
+      onNote?.(event.sentence)
+    } else if (event.kind === 'failed') fail(new ReplicaFailed(event.failure, event.message, event.stack))
+    else if (event.kind === 'answer') pending.get(event.number)?.resolve(event.value as never)
+    else pending.get(event.number)?.reject(new Error(event.message))
+    if (event.kind === 'answer' || event.kind === 'error') pending.delete(event.number)
+  })
+  signal?.addEventListener('abort', stopEarly)
+  keys?.follow((now) => worker.postMessage({ kind: 'keys', number: 0, keys: now }))
+  introducers?.follow((now) => worker.postMessage({ kind: 'introducers', number: 0, introducers: now }))
+  certificates?.follow((now) => worker.postMessage({ kind: 'certificates', number: 0, pem: now }))
+  worker.on('error', (error: Error) => fail(new ReplicaFailed('bug', error.message, error.stack)))
+  worker.on('exit', (code) => {
+    if (code !== OK || !stopping)
+      fail(new ReplicaFailed('bug', `the replica thread ended by itself (exit code ${code})`))
+    ended.resolve()
+  })
+  return opened.promise.then((replica) => inHugePages(replica, ended.promise))
+}
+
+/** Keeps the used parts of the swarm table in huge pages, if available, until the replica ends. */
+async function inHugePages(replica: ReplicaHandle, ended: Promise<void>): Promise<ReplicaHandle> {
+  const native = await import('../../native/huge-pages.ts').catch(() => null)
+  const store = new Store(replica.store)
+  if (native !== null) void ended.then(native.keepInHugePages(() => filledParts(store)))
+  return replica
+}
+
+type SendCommand = <K extends keyof ReplicaResponses>(
+  command: Extract<ReplicaCommandBody, { kind: K }>,
+) => Promise<ReplicaResponses[K]>
+
+async function streamBackup(send: SendCommand): ReturnType<ReplicaHandle['save']> {
+  const { id, totalBytes } = await send({ kind: 'save' })
+  const piece = () => send({ kind: 'piece', id })
+  return { totalBytes, pieces: chunksOf(piece, () => void send({ kind: 'unsave', id }).catch(() => {})) }
+}
+
+/** Yields backup chunks on demand, without read-ahead. A slow reader delays only its own backup. */
+async function* chunksOf(
+  next: () => Promise<Uint8Array | null>,
+  end: () => void,
+): AsyncGenerator<Uint8Array> {
+  try {
+    for (let piece = await next(); piece !== null; piece = await next()) yield piece
+  } finally {
+    end()
+  }
+}
+
+const deferred = <T>(): {
+  promise: Promise<T>
+  resolve: (value: T) => void
+  reject: (error: Error) => void
+} => {
+  const resolvers = Promise.withResolvers<T>()
+  // Avoid an unhandled rejection if there is no listener yet.
+  resolvers.promise.catch(() => {})
+  return resolvers
+}

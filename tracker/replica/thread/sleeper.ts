@@ -1,0 +1,49 @@
+// Puts the replica thread to sleep until a deadline, or until new work wakes it.
+
+import { type Control, monotonicMs } from '../../threads/state.ts'
+import type { RingFeed } from './changes/feed.ts'
+import type { Loop } from './components.ts'
+
+const MAX_SLEEP_MS = 1000
+
+export class Sleeper {
+  private wakeUp: (() => void) | null = null
+
+  readonly wake: Loop['wake'] = (what) => {
+    const done = what()
+    this.wakeUp?.()
+    return done
+  }
+
+  /**
+   * Sleeps until work arrives or is due. The rings are not watched while changes are already waiting
+   * (lingering, or for a leader) or new ones would have to wait (`inRound`), because every front end would
+   * wake the thread needlessly.
+   */
+  async sleep(
+    feed: Pick<RingFeed, 'waiting'>,
+    control: Pick<Control, 'sleepReplica' | 'replicaAwake'>,
+    due: (nowMs: number) => number,
+    inRound: (nowMs: number) => boolean = () => false,
+  ): Promise<void> {
+    // Check this before calling `due`: the deadline then covers what is waiting now, and later changes end
+    // the sleep. In the opposite order, a change that arrives in between would wait for the next heartbeat.
+    const waits = feed.waiting()
+    const nowMs = monotonicMs()
+    const ms = Math.min(due(nowMs) - nowMs, MAX_SLEEP_MS)
+    if (ms <= 0) return
+    const woken = new Promise<void>((resolve) => {
+      this.wakeUp = resolve
+    })
+    if (waits || inRound(nowMs)) {
+      const timer = setTimeout(() => this.wakeUp?.(), Math.max(1, ms))
+      await woken
+      clearTimeout(timer)
+      return
+    }
+    const slept = control.sleepReplica(ms)
+    // Check again: a producer that published before the sleep flag was set did not send a wakeup.
+    if (slept.async && !feed.waiting()) await Promise.race([slept.value, woken])
+    control.replicaAwake()
+  }
+}

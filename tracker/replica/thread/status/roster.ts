@@ -1,0 +1,55 @@
+// Derives the members' names, user-visible numbers and leadership preference from the member directory.
+
+import { nameOf } from '../../directory/directory.ts'
+import type { MembersMachine } from '../../directory/members-machine.ts'
+import { byNaturalName, NUMBERS_FROM, numbersOf } from '../../directory/numbers.ts'
+
+export type RosterOptions = {
+  readonly members: Pick<MembersMachine, 'directory'>
+  readonly draining: (id: number) => boolean
+  /** Returns the cluster version as applied on this member. */
+  readonly level: () => number
+  /**
+   * The configured number of a standalone replica, or 0 in a cluster, where the members agree on their
+   * numbers.
+   */
+  readonly alone: number
+}
+
+export class Roster {
+  private readonly o: RosterOptions
+  private order = new Map<string, number>()
+  private numbers: ReadonlyMap<number, number> = new Map()
+
+  constructor(options: RosterOptions) {
+    this.o = options
+    this.rank()
+  }
+
+  /** Recomputes the order and numbers. Call it after the directory changes. */
+  rank(): void {
+    const { members } = this.o.members.directory
+    this.order = new Map([...members].sort(byNaturalName).map((m, i) => [m.name, i]))
+    this.numbers = numbersOf(members)
+  }
+
+  /**
+   * Returns a member's leadership preference, where higher is better. Ranks by member number if the cluster
+   * version supports numbers, otherwise by name. Draining members rank lowest.
+   */
+  preference(id: number): number {
+    if (this.o.draining(id)) return -1
+    if (this.o.level() >= NUMBERS_FROM) return this.numberOf(id)
+    return this.order.get(this.nameOf(id)) ?? -1
+  }
+
+  nameOf(id: number): string {
+    const { directory } = this.o.members
+    return directory.members.find((m) => m.id === id)?.name ?? nameOf(directory, id)
+  }
+
+  /** Returns a member's number, or 0 if the member is removed or not known yet. */
+  numberOf(id: number): number {
+    return this.o.alone || (this.numbers.get(id) ?? 0)
+  }
+}

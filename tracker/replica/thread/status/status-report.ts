@@ -1,0 +1,171 @@
+// Status reports that members exchange about once per second, outside Raft: applied index, disk usage,
+// control API address, drain state and more. They feed the status output and the choice of a leadership
+// transfer target. Reports travel in keepalive frames and may be lost, so safety must not depend on them.
+
+import { type KnownIncarnation, parseIncarnations } from '../../directory/incarnations.ts'
+import { MAX_MEMBER_NUMBER } from '../../directory/numbers.ts'
+import type { AdvertisedAddress } from '../../membership/advertised-addresses.ts'
+import { KEEPALIVE } from '../../transport/frames/frame.ts'
+
+/** Interval between status reports. */
+const REPORT_INTERVAL_MS = 1000
+/** Maximum size of a report. Larger ones are ignored. */
+const MAX_REPORT_BYTES = 8192
+/** Maximum number of observed addresses in one report. */
+export const MAX_OBSERVED_ADDRESSES = 4
+const MAX_ADDRESS_LENGTH = 260
+
+export type MemberReport = {
+  readonly version: string
+  readonly applied: number
+  /** Size of the log and the snapshots. */
+  readonly diskBytes: number
+  /** host:port of the control API, or '' if it listens on loopback only. */
+  readonly control: string
+  readonly draining: boolean
+  /** The cluster version that this member currently agrees to upgrade to, or 0 for none. */
+  readonly agrees: number
+  /** The member number configured with `--id`, or 0 for none. */
+  readonly number: number
+  /** Members that the sender has seen at an address other than the one in the directory. */
+  readonly met: readonly AdvertisedAddress[]
+  /**
+   * The term and target (`movedTo`) of the last requested leadership transfer. Both are 0 if there was none.
+   */
+  readonly movedTerm: number
+  readonly movedTo: number
+  /** The incarnations of all members as known to the sender, its own first. */
+  readonly lives: readonly KnownIncarnation[]
+}
+
+/** Encodes a report as the body of a KEEPALIVE frame. */
+const encodeReport = (report: MemberReport): Uint8Array =>
+  new TextEncoder().encode(JSON.stringify({ v: 1, ...report, lives: report.lives.map(packed) }))
+
+/** Encodes an incarnation as an array to save space, because every report lists every member. */
+const packed = ({ id, nonce, incarnation, batch }: KnownIncarnation): unknown => [
+  id,
+  nonce,
+  incarnation,
+  batch,
+]
+const unpacked = (value: unknown): unknown => {
+  const [id, nonce, incarnation, batch] = Array.isArray(value) ? value : []
+  return { id, nonce, incarnation, batch }
+}
+
+/** Decodes a report. Returns null if the body is empty or malformed. */
+const decodeReport = (body: Uint8Array): MemberReport | null => {
+  if (body.length === 0 || body.length > MAX_REPORT_BYTES) return null
+  try {
+    const n = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(body)) as Record<string, unknown>
+    const whole = (key: string): number => {
+      const value = n[key]
+      return typeof value === 'number' && Number.isSafeInteger(value) && value >= 0 ? value : 0
+    }
+    const text = (key: string): string => (typeof n[key] === 'string' ? n[key].slice(0, 300) : '')
+    if (n?.v !== 1) return null
+    return {
+      version: text('version'),
+      applied: whole('applied'),
+      diskBytes: whole('diskBytes'),
+      control: text('control'),
+      draining: n.draining === true,
+      agrees: whole('agrees'),
+      number: Math.min(whole('number'), MAX_MEMBER_NUMBER),
+      met: parseObservedAddresses(n.met),
+      movedTerm: whole('movedTerm'),
+      movedTo: whole('movedTo'),
+      lives: parseIncarnations(Array.isArray(n.lives) ? n.lives.map(unpacked) : []),
+    }
+  } catch {
+    return null
+  }
+}
+
+const parseObservedAddresses = (value: unknown): AdvertisedAddress[] =>
+  (Array.isArray(value) ? value.slice(0, MAX_OBSERVED_ADDRESSES) : []).flatMap(
+    (m: Partial<AdvertisedAddress> | null) => {
+      const { id, address, incarnation, nonce } = m ?? {}
+      const whole = Number.isSafeInteger(id) && Number.isSafeInteger(incarnation)
+      if (!whole || typeof address !== 'string' || address.length > MAX_ADDRESS_LENGTH) return []
+      const start = typeof nonce === 'string' ? { nonce: nonce.slice(0, 64) } : {}
+      return [{ id: id!, address, incarnation: incarnation!, ...start }]
+    },
+  )
+
+export type MemberReportsOptions = {
+  readonly self: number
+  readonly others: () => readonly number[]
+  readonly tell: (to: number, body: Uint8Array) => void
+  /** Called when another member reports having seen a member at a new address. */
+  readonly told?: (met: AdvertisedAddress) => void
+  /** Returns this replica's current status. */
+  readonly own: () => Omit<MemberReport, 'draining' | 'movedTerm' | 'movedTo'>
+}
+
+/** Sends this member's status reports and stores the latest report of every other member. */
+export class MemberReports {
+  private readonly o: MemberReportsOptions
+  private readonly received = new Map<number, MemberReport>()
+  private lastSentMs = Number.NEGATIVE_INFINITY
+  private lastTransfer = { term: 0, to: 0 }
+  draining = false
+
+  constructor(options: MemberReportsOptions) {
+    this.o = options
+  }
+
+  /** Sends a report to all other members if one is due, or if `atOnce` is set. */
+  tell(nowMs: number, atOnce = false): void {
+    if (!atOnce && nowMs < this.lastSentMs + REPORT_INTERVAL_MS) return
+    this.lastSentMs = nowMs
+    const others = this.o.others()
+    if (others.length === 0) return
+    const body = encodeReport(this.own())
+    for (const to of others) this.o.tell(to, body)
+  }
+
+  /** Stores and returns the report in `frame`. Returns null if the frame is not a member's report. */
+  take(frame: {
+    readonly kind: number
+    readonly from: number
+    readonly body: Uint8Array
+  }): MemberReport | null {
+    if (frame.kind !== KEEPALIVE || frame.body.length === 0) return null
+    const report = decodeReport(frame.body)
+    if (report === null || !this.o.others().includes(frame.from)) return null
+    this.received.set(frame.from, report)
+    for (const met of report.met) if (met.id !== this.o.self) this.o.told?.(met)
+    return report
+  }
+
+  /** Announces a requested leadership transfer that is about to start. */
+  moves(term: number, to: number, nowMs: number): void {
+    this.lastTransfer = { term, to }
+    this.tell(nowMs, true)
+  }
+
+  /** Discards the report of a member that has restarted. */
+  forget(id: number): void {
+    this.received.delete(id)
+  }
+
+  /** Returns true if this member became leader in `term` through a requested transfer. */
+  wasAskedToLead(term: number): boolean {
+    const { self } = this.o
+    // Allow one extra term for a repeated election.
+    return [...this.received.values()].some(
+      (n) => n.movedTo === self && n.movedTerm < term && n.movedTerm >= term - 2,
+    )
+  }
+
+  of(id: number): MemberReport | null {
+    return id === this.o.self ? this.own() : (this.received.get(id) ?? null)
+  }
+
+  private own(): MemberReport {
+    const { term, to } = this.lastTransfer
+    return { ...this.o.own(), draining: this.draining, movedTerm: term, movedTo: to }
+  }
+}

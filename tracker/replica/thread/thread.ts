@@ -1,0 +1,204 @@
+// Entry point of the replica thread, the only thread that writes the swarm table. It opens the log,
+// bootstraps or joins a cluster, and runs the member. On a Raft panic, a corrupt log or a bug, it reports the
+// error and exits, which ends the process.
+
+import { randomBytes } from 'node:crypto'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { parentPort, workerData } from 'node:worker_threads'
+import { NO_PERMISSION, TEMPORARY } from '@skep/cli/exit-codes.ts'
+import { loadCore, RaftPanic } from '@skep/raft'
+import { type FolderError, folderError } from '../../admin/keys/data-dir.ts'
+import type { LogDisk } from '../log/disk.ts'
+import { LogDamaged, LogFormat, LogLocked, type LogStore, LogWriteFailed } from '../log/log.ts'
+import { DiskDelay, withDiskDelay } from '../log/slow.ts'
+import { openLog } from '../log/store.ts'
+import { type Identity, IdentityTooNew } from '../membership/bootstrap/decide.ts'
+import {
+  Bootstrap,
+  BootstrapError,
+  BootstrapStopped,
+  firstDirectory,
+} from '../membership/bootstrap/flow.ts'
+import { IncarnationRejected } from '../directory/incarnations.ts'
+import { pskOf } from '../transport/auth/psk.ts'
+import type { Certificates } from '../transport/auth/security.ts'
+import type { BootstrapRecord as BirthRecord } from '../../swarm/entry.ts'
+import { allocate, type Limits, limitsFor } from '../../swarm/table/layout.ts'
+import { LevelUnknown, MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
+import { loadOf } from './changes/restore.ts'
+import type {
+  ClusterOptions,
+  FailureKind,
+  ReplicaCommand,
+  ReplicaOptions,
+  ReplicaThreadEvent,
+} from './messages.ts'
+import { Network } from './network.ts'
+import { runMember } from './main-loop.ts'
+
+const options = workerData as ReplicaOptions
+const port = parentPort!
+const say = (event: ReplicaThreadEvent): void => port.postMessage(event)
+
+/** Memory limit of the Raft core, at which Go collects garbage. The core caches 4 MiB of the log. */
+const CORE_BYTES = 32 * 1024 * 1024
+
+const main = async (): Promise<void> => {
+  try {
+    writeFileSync('/proc/thread-self/comm', 'replica')
+  } catch {
+    // Thread naming works only on Linux and is optional.
+  }
+  port.on('message', handleEarlyCommand)
+  const slowness = new DiskDelay()
+  const log = await openLog(withDiskDelay(await disk(), slowness), {
+    group: 0,
+    loose: options.fsync === 'interval',
+  })
+  throwIfStopped()
+  const { identity, network } = await establishIdentity(log)
+  const core = await loadCore({ memoryLimitBytes: CORE_BYTES, touch: true })
+  core.warmUp()
+  throwIfStopped()
+  const buffers = allocate((identity.birth as BirthRecord).limits, process.arch === 'x64')
+  const directory = firstDirectory(identity)
+  await runMember({ options, say, log, slowness, core, identity, directory, buffers, network }, port)
+}
+
+/** The active network keys. */
+let keys = (options.cluster?.networkKeys ?? []).map(pskOf)
+
+/** The active replica certificate and trusted CAs. */
+let pem = options.cluster?.certificates?.pem
+
+/** The current addresses from `--peers-file`, or null if there is no such file. */
+let introducers = options.cluster?.introducers ?? null
+
+/** Aborted by a stop command during startup. The current step ends and the remaining ones are skipped. */
+const stopped = new AbortController()
+const handleEarlyCommand = (command: ReplicaCommand): void => {
+  if (command.kind === 'stop') stopped.abort()
+  if (command.kind === 'keys') keys = command.keys.map(pskOf)
+  if (command.kind === 'certificates') pem = command.pem
+  if (command.kind === 'introducers') introducers = command.introducers
+}
+const throwIfStopped = (): void => {
+  if (stopped.signal.aborted) throw new BootstrapStopped('stopped before it answered')
+}
+
+const disk = async (): Promise<LogDisk> => {
+  const dir = join(options.dataDir, 'replica')
+  if (options.logStore === 'lmdb') return (await import('../log/lmdb.ts')).lmdbDisk(dir)
+  return (await import('../log/leveldb.ts')).levelDisk(dir)
+}
+
+/**
+ * Returns this replica's identity and network. The identity is read from the log, or agreed with the other
+ * replicas and persisted first.
+ */
+const establishIdentity = async (log: LogStore): Promise<{ identity: Identity; network: Network | null }> => {
+  const { cluster } = options
+  let network: Network | null = null
+  const bootstrap = new Bootstrap({
+    log,
+    name: options.name,
+    address: cluster?.address ?? '',
+    initialMembers: cluster?.initialMembers ?? [],
+    join: cluster?.join ?? null,
+    introducers: () => introducers,
+    learner: cluster?.learner ?? false,
+    ...(typeof options.id === 'number' ? { number: options.id } : {}),
+    ask: (address, question) => network!.ask(address, question),
+    randomWord: () => randomBytes(4).readInt32LE(),
+    level: MAX_CLUSTER_VERSION,
+    birth: newBootstrapRecord,
+    refuses: (record) => capacityError((record as BirthRecord).limits),
+    load: options.load ? loadOf(options.load, options, log, capacityError) : null,
+    pause: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
+    say: (sentence) => say({ kind: 'note', sentence }),
+  })
+  if (cluster !== undefined && cluster !== null) {
+    network = new Network(
+      cluster,
+      { keys: () => keys, certificates: certificatesOf(cluster) },
+      options.name,
+      MAX_CLUSTER_VERSION,
+      (question) => bootstrap.answer(question),
+      () => introducers ?? [],
+    )
+    await network.transport.listen()
+  }
+  stopped.signal.addEventListener('abort', () => bootstrap.stop())
+  const identity = await bootstrap.run()
+  say({ kind: 'note', sentence: '' })
+  return { identity, network }
+}
+
+const certificatesOf = ({ certificates, replicaPort }: ClusterOptions): Certificates | null => {
+  if (certificates == null) return null
+  const { port, required } = certificates
+  return { pem: () => pem!, port, distance: port - replicaPort, required }
+}
+
+const newBootstrapRecord = (clusterId: string, level: number): BirthRecord => {
+  const words = new Int32Array(new Uint8Array(randomBytes(28)).buffer)
+  return {
+    clusterId,
+    hashSeed: words[0]!,
+    ...(level < 2 ? {} : { hashKey: [words[3]!, words[4]!, words[5]!, words[6]!] }),
+    idKey: [words[1]!, words[2]!],
+    limits: limitsFor(options.memoryBytes, options.peerDetails),
+    settings: options.birthSettings,
+    level,
+  }
+}
+
+/**
+ * Returns an error message if `--memory` is too small for the cluster's bootstrap limits, or null. All
+ * members apply the same entries, so all need that capacity.
+ */
+const capacityError = (born: Limits): string | null => {
+  const available = limitsFor(options.memoryBytes, born.details, born.publications !== undefined)
+  for (const name of ['torrents', 'pages4', 'pages6'] as const)
+    if (available[name] < born[name])
+      return (
+        `this cluster was born with room for ${born.torrents} torrents and ${born.pages4 * 64} IPv4 peers; ` +
+        `--memory ${Math.floor(options.memoryBytes / 2 ** 20)}MiB is less: start with at least what it was born with`
+      )
+  return null
+}
+
+const dataDirError = (error: unknown): FolderError =>
+  folderError(options.dataDir, join(options.dataDir, 'replica'), error)
+
+const kindOf = (error: unknown): FailureKind => {
+  if (error instanceof LogDamaged) return 'damaged'
+  if (error instanceof LogLocked) return 'locked'
+  if (error instanceof LogFormat) return 'format'
+  if (error instanceof BootstrapStopped) return 'stopped'
+  if (error instanceof BootstrapError || error instanceof IdentityTooNew || error instanceof LevelUnknown)
+    return 'refused'
+  if (error instanceof IncarnationRejected) return 'copy'
+  if (error instanceof RaftPanic) return 'panic'
+  const { code, syscall } = error as NodeJS.ErrnoException
+  if (syscall === 'listen' || syscall === 'getaddrinfo') return 'port'
+  if (!(error instanceof LogWriteFailed) && typeof code !== 'string') return 'bug'
+  const { exitCode } = dataDirError(error)
+  return exitCode === TEMPORARY ? 'full' : exitCode === NO_PERMISSION ? 'forbidden' : 'disk'
+}
+
+const failed = (error: unknown): void => {
+  const { message: originalMessage, stack } = error instanceof Error ? error : new Error(String(error))
+  const failure = kindOf(error)
+  const message =
+    failure === 'full' || failure === 'forbidden' ? dataDirError(error).message : originalMessage
+  say({ kind: 'failed', failure, message, ...(stack === undefined ? {} : { stack }) })
+  port.close()
+  // Let the message go out, then exit so that nothing else runs on inconsistent state.
+  setImmediate(() => process.exit(1))
+}
+
+process.on('uncaughtException', failed)
+process.on('unhandledRejection', failed)
+main().catch(failed)

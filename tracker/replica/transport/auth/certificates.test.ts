@@ -1,0 +1,245 @@
+// Tests mutual TLS between replicas: trust, error reporting on both sides, and migration between network key
+// and certificates.
+
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { test } from 'node:test'
+import { createServer, type TLSSocket, connect as tlsConnect } from 'node:tls'
+import { MSG_APP } from '@skep/raft/message.ts'
+import { clusterCa, foreignCa, replicaPem } from '../../thread/papers.case.ts'
+import { certifiedClient, namesMatchMember, type Pem } from './certificates.ts'
+import { pskOf, serverTls } from './psk.ts'
+import { CA_REMOVAL_GRACE_MS, type Certificates, type Credentials, nextRoute, routesTo } from './security.ts'
+import { CLUSTER, KEY, message, OTHER_KEY, ring, type TestMember, withMembers } from '../transport.case.ts'
+
+const certified = (pem: Pem | (() => Pem), required = false, key = KEY): { security: Credentials } => {
+  const certificates: Certificates = {
+    ...{ pem: typeof pem === 'function' ? pem : () => pem, port: 0, distance: 0, required },
+  }
+  return { security: { ...ring(key), certificates } }
+}
+
+const MEMBER = { clusterId: CLUSTER, level: 1, incarnation: 1 }
+
+/** Returns the status text of the connection from `a` to `b`, which shows how it was authenticated. */
+const detail = (a: TestMember, b: TestMember): string => a.stateOf(b.id)?.detail ?? ''
+const BY_CERTIFICATE = 'connected by certificate'
+
+const talk = async (a: TestMember, b: TestMember): Promise<void> => {
+  const { length } = b.heard
+  a.transport.send(0, b.id, message(MSG_APP, 1))
+  await b.until(() => b.heard.length > length)
+}
+
+test('members that require certificates connect on the replica port, even with different network keys', () =>
+  withMembers(
+    [certified(replicaPem('r1'), true), certified(replicaPem('r2'), true, OTHER_KEY)],
+    async (a, b) => {
+      assert.equal(detail(a!, b!), BY_CERTIFICATE)
+      await talk(a!, b!)
+      await talk(b!, a!)
+      assert.deepEqual([a!.transport.refusedDials, b!.transport.refusedDials], [[], []])
+    },
+  ))
+
+test('members that accept both methods connect by key and switch to certificates without rejections', () =>
+  withMembers(
+    [
+      { ...certified(replicaPem('r1')), keepaliveMs: 50 },
+      { ...certified(replicaPem('r2')), keepaliveMs: 50 },
+    ],
+    async (a, b) => {
+      await a!.until(() => detail(a!, b!) === BY_CERTIFICATE)
+      await b!.until(() => detail(b!, a!) === BY_CERTIFICATE)
+      await talk(a!, b!)
+      assert.deepEqual([a!.transport.refusedDials, b!.transport.refusedDials], [[], []])
+    },
+  ))
+
+test('members connect if they share at least one authentication method', async () => {
+  const kinds = (name: string) => [{}, certified(replicaPem(name)), certified(replicaPem(name), true)]
+  for (const [i, j] of [
+    [0, 1],
+    [1, 0],
+    [1, 2],
+    [2, 1],
+  ] as const)
+    await withMembers([kinds('r1')[i]!, kinds('r2')[j]!], async (a, b) => {
+      await talk(a!, b!)
+      await talk(b!, a!)
+    })
+})
+
+test('a member with only the key is told that the other requires certificates', () =>
+  withMembers(
+    [{}, certified(replicaPem('r2'), true)],
+    async (a, b) => {
+      a!.transport.setPeers([b!.peer])
+      await a!.until(() => a!.stateOf(2)!.state === 'refused')
+      assert.match(detail(a!, b!), /takes certificates, and no network key: --replica-tls-cert/)
+    },
+    true,
+  ))
+
+const invalidCertificates: readonly [what: string, mine: Pem, its: Pem, sentence: RegExp][] = [
+  [
+    'another authority',
+    replicaPem('r1', foreignCa, [clusterCa]),
+    replicaPem('r2'),
+    /the certificate for r1 comes from an authority that --replica-tls-ca does not have/,
+  ],
+  ['another name', replicaPem('r7'), replicaPem('r2'), /the certificate for r7 does not speak for "r1"/],
+  [
+    'too old',
+    replicaPem('r1', clusterCa, [clusterCa], 5),
+    replicaPem('r2'),
+    /the certificate for r1 has expired \(/,
+  ],
+]
+
+for (const [what, mine, its, pattern] of invalidCertificates)
+  test(`an invalid certificate (${what}) is rejected and reported on both sides, in both directions`, () =>
+    withMembers(
+      [certified(mine, true), certified(its, true)],
+      async (a, b) => {
+        const waitForRejection = (m: TestMember, outgoing: boolean): Promise<void> =>
+          m.until(() =>
+            m.transport.refusedDials.some((r) => r.outgoing === outgoing && pattern.test(r.sentence)),
+          )
+        a!.transport.setPeers([b!.peer])
+        await waitForRejection(a!, true)
+        await waitForRejection(b!, false)
+        b!.transport.setPeers([a!.peer])
+        await waitForRejection(b!, true)
+        await waitForRejection(a!, false)
+        assert.deepEqual([a!.stateOf(2)!.connects, b!.stateOf(1)!.connects], [0, 0])
+      },
+      true,
+    ))
+
+test('with an invalid certificate, members stay connected by key if it is still accepted', () =>
+  withMembers(
+    [{ ...certified(replicaPem('r1', foreignCa)), keepaliveMs: 50 }, certified(replicaPem('r2'))],
+    async (a, b) => {
+      await a!.until(() => a!.transport.refusedDials.length > 0)
+      assert.equal(a!.transport.refusedDials[0]!.certificate, true)
+      await talk(a!, b!)
+      assert.equal(detail(a!, b!), 'connected')
+    },
+  ))
+
+test("the certificate must match the member ID's known name, not the name in the hello", () =>
+  withMembers(
+    [
+      { ...certified(replicaPem('r3'), true), self: { ...MEMBER, id: 1, name: 'r3' } },
+      certified(replicaPem('r2'), true),
+    ],
+    async (a, b) => {
+      // r3 dials as member 1, which is known as r1.
+      b!.transport.setPeers([{ ...a!.peer, name: 'r1' }])
+      a!.transport.setPeers([b!.peer])
+      await b!.until(() =>
+        b!.transport.refusedDials.some((r) => /r3 does not speak for "r1"/.test(r.sentence)),
+      )
+      assert.equal(a!.stateOf(2)!.connects, 0)
+    },
+    true,
+  ))
+
+test('certificates and CAs rotate without dropping connections, and removing a CA ends its connections', async () => {
+  let aheadMs = 0
+  const pems = [replicaPem('r1'), replicaPem('r2')]
+  const one = (i: number) => ({ ...certified(() => pems[i]!, true), keepaliveMs: 50, missed: 100_000 })
+  const now = () => performance.now() + aheadMs
+  await withMembers([{ ...one(0), now }, one(1)], async (a, b) => {
+    const connects = [a!.stateOf(2)!.connects, b!.stateOf(1)!.connects] as const
+    // Standard rotation: trust both CAs everywhere, replace the certificates, then drop the old CA.
+    for (const i of [0, 1]) pems[i] = replicaPem(`r${i + 1}`, clusterCa, [clusterCa, foreignCa])
+    for (const i of [0, 1]) pems[i] = replicaPem(`r${i + 1}`, foreignCa, [clusterCa, foreignCa])
+    await talk(a!, b!)
+    assert.deepEqual([a!.stateOf(2)!.connects, b!.stateOf(1)!.connects], connects)
+    for (const i of [0, 1]) pems[i] = replicaPem(`r${i + 1}`, foreignCa)
+    await a!.until(() => a!.stateOf(2)!.connects === connects[0] + 3)
+    await b!.until(() => b!.stateOf(1)!.connects === connects[1] + 3)
+    await talk(a!, b!)
+    assert.deepEqual([a!.transport.refusedDials, b!.transport.refusedDials], [[], []])
+
+    // One member stops trusting the current CA. Existing connections last only for the grace period.
+    pems[0] = { ...pems[0]!, ca: clusterCa.pair.cert }
+    await b!.until(() => b!.transport.refusedDials.length > 0)
+    await talk(a!, b!)
+    aheadMs = CA_REMOVAL_GRACE_MS
+    await a!.until(() => a!.stateOf(2)!.state !== 'connected')
+    assert.match(a!.stateOf(2)!.lastError, /authority/)
+  })
+})
+
+test('the key port presents no certificate, because one would admit clients without the key', async () => {
+  const both = createServer({
+    ...serverTls(() => [pskOf(KEY)]),
+    ...clusterCa.issue({ names: ['r1'], days: 1 }),
+  })
+  const came = once(both, 'secureConnection')
+  await new Promise<void>((resolve) => both.listen(0, '127.0.0.1', resolve))
+  const { port } = both.address() as { port: number }
+  const unauthenticated = tlsConnect({ port, host: '127.0.0.1', rejectUnauthorized: false })
+  const [socket] = (await came) as [TLSSocket]
+  assert.equal(socket.isSessionReused(), false, 'no key was shown')
+  unauthenticated.destroy()
+  both.close()
+
+  await withMembers(
+    [certified(replicaPem('r1'))],
+    async (a) => {
+      for (const options of [{ rejectUnauthorized: false }, certifiedClient(replicaPem('r2'))]) {
+        const dialled = tlsConnect({ port: a!.address.port, host: '127.0.0.1', ...options })
+        dialled.once('secureConnect', () => assert.fail('it came in without the key'))
+        const [error] = (await once(dialled, 'error')) as [NodeJS.ErrnoException]
+        assert.match(error.code!, /HANDSHAKE_FAILURE/)
+        assert.deepEqual(dialled.getPeerCertificate() ?? {}, {})
+      }
+    },
+    true,
+  )
+})
+
+test("a certificate matches the member's name, its pod DNS name or a wildcard for its host, and nothing else", () => {
+  const at = (name: string, host = '10.0.0.1') => ({ name, host })
+  const pod = 'skep-0.skep.default.svc.cluster.local'
+  assert.equal(namesMatchMember(['r1'], at('r1')), true)
+  assert.equal(namesMatchMember(['r1'], at('R1')), true)
+  assert.equal(namesMatchMember([pod], at('skep-0')), true)
+  assert.equal(namesMatchMember(['*.skep.default.svc.cluster.local'], at('skep-0', pod)), true)
+  assert.equal(
+    namesMatchMember(['*.skep.default.svc.cluster.local'], at('skep-0', 'skep-1.skep.default.svc')),
+    false,
+  )
+  assert.equal(namesMatchMember(['*.skep.default.svc.cluster.local'], at('skep-0')), false)
+  assert.equal(namesMatchMember(['r10', 'x.r1', 'r1x.example', '*'], at('r1')), false)
+  assert.equal(namesMatchMember([], at('r1')), false)
+})
+
+test('connection routes are tried in the expected order', () => {
+  const describeRoutes = (security: Credentials, waitForRejection: number): string =>
+    routesTo(security, { host: 'h', port: 5560 }, waitForRejection)
+      .map(({ address, by }) => `${typeof by === 'string' ? by : 'key'} ${address.port}`)
+      .join(', ')
+  const { keys } = ring(KEY)
+  const certificates = { pem: () => replicaPem('r1'), port: 5561, distance: 1, required: false }
+  assert.equal(describeRoutes({ keys }, 5561), 'key 5560')
+  assert.equal(describeRoutes({ keys, certificates }, 0), 'key 5560, certificate 5560')
+  assert.equal(describeRoutes({ keys, certificates }, 5561), 'certificate 5561, key 5560, certificate 5560')
+  const alone = { ...certificates, required: true }
+  assert.equal(describeRoutes({ keys, certificates: alone }, 0), 'certificate 5560, certificate 5561')
+  assert.equal(describeRoutes({ keys, certificates: alone }, 7), 'certificate 7, certificate 5560')
+
+  const byCertificate = routesTo({ keys, certificates: alone }, { host: 'h', port: 1 }, 0)
+  const refused = { wrongKey: false, certificate: true, sentence: 'too old' }
+  assert.equal(nextRoute(byCertificate, 0, refused), -1)
+  assert.equal(nextRoute(byCertificate, 0, { ...refused, otherPort: true }), 1)
+  const routes = routesTo({ keys, certificates }, { host: 'h', port: 1 }, 2)
+  assert.equal(nextRoute(routes, 0, { wrongKey: false, sentence: 'nobody listens' }), 1)
+  assert.equal(nextRoute(routes, 1, { wrongKey: false, sentence: 'nobody listens' }), -1)
+  assert.equal(nextRoute(routes, 1, { wrongKey: true, sentence: 'wrong key' }), -1)
+  assert.equal(nextRoute(routes, 1, { wrongKey: false, certificate: true, sentence: 'no keys here' }), 2)
+})

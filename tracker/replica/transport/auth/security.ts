@@ -1,0 +1,100 @@
+// Chooses how connections between replicas are authenticated: by network key or by certificate.
+//
+// A port accepts only one method, because a TLS server with a certificate would let clients without the key
+// complete the handshake. During a migration, certificates therefore use a second port, which each replica
+// advertises in its hello. Once certificates are required, both ports accept them, so that addresses do not
+// change.
+
+import { type Pem, rootsOf } from './certificates.ts'
+import type { Psk } from './psk.ts'
+import type { Address } from '../transport.ts'
+
+export type Certificates = {
+  /** Returns the active certificate and trusted CAs. Called for each handshake. */
+  readonly pem: () => Pem
+  /** The certificate-only port. 0 picks a free port. */
+  readonly port: number
+  /**
+   * Offset of that port from the replica port. Other replicas are assumed to use the same offset until they
+   * advertise their port.
+   */
+  readonly distance: number
+  /** If true, the network key is no longer accepted. */
+  readonly required: boolean
+}
+
+export type Credentials = {
+  /** Returns the active network keys, the primary one first. Called for each handshake. */
+  readonly keys: () => readonly Psk[]
+  readonly certificates?: Certificates | null
+}
+
+/** 'plain' disables TLS and is only for benchmarks and tests. */
+export type Security = Credentials | 'plain'
+
+/** A route to dial: an address and an authentication method. */
+export type DialRoute = { readonly address: Address; readonly by: Psk | 'certificate' | 'plain' }
+
+/**
+ * Returns the routes to the replica at `address`, best first. The last argument is its advertised certificate
+ * port, or 0 if there is none.
+ */
+export const routesTo = (
+  security: Security,
+  address: Address,
+  advertisedPort: number,
+): readonly DialRoute[] => {
+  if (security === 'plain') return [{ address, by: 'plain' }]
+  const { keys, certificates } = security
+  const byKey = keys().map((by): DialRoute => ({ address, by }))
+  if (certificates === undefined || certificates === null) return byKey
+  const certified = (port: number): DialRoute => ({
+    address: { host: address.host, port },
+    by: 'certificate',
+  })
+  const here = certified(address.port)
+  const there = advertisedPort === 0 || advertisedPort === address.port ? [] : [certified(advertisedPort)]
+  if (!certificates.required) return [...there, ...byKey, here]
+  const guess = address.port + certificates.distance
+  return there.length > 0 || guess === address.port || guess > 65_535
+    ? [...there, here]
+    : [here, certified(guess)]
+}
+
+/** The reason why a dial failed. */
+export type DialFailure = {
+  readonly sentence: string
+  /** True if the peer is reachable but has another network key. */
+  readonly wrongKey: boolean
+  /** True if the peer is reachable but a certificate is invalid or missing. */
+  readonly certificate?: boolean
+  /** True if this port does not accept certificates, though another may. */
+  readonly otherPort?: boolean
+}
+
+/** Returns the more informative of two failures, preferring authentication errors to unreachability. */
+export const moreInformativeFailure = (before: DialFailure | null, now: DialFailure): DialFailure =>
+  before === null || now.wrongKey || now.certificate === true ? now : before
+
+/** Returns the index of the next route to try after route `tried` has failed, or -1 if there is none. */
+export const nextRoute = (routes: readonly DialRoute[], tried: number, failure: DialFailure): number => {
+  const by = routes[tried]?.by
+  return routes.findIndex((route, i) => {
+    if (i <= tried) return false
+    if (by === 'certificate')
+      return route.by !== 'certificate' || failure.certificate !== true || failure.otherPort === true
+    return route.by === 'certificate' ? failure.certificate === true : failure.wrongKey
+  })
+}
+
+/** Grace period for a connection whose CA is no longer trusted, so that it can be replaced. */
+export const CA_REMOVAL_GRACE_MS = 60_000
+
+/** The credential of a connection: a PSK identity or a CA fingerprint. '' for plaintext. */
+export type Proof = string
+
+/** Returns true if the credential is still accepted. */
+export const isCredentialActive = (security: Security, proof: Proof): boolean =>
+  security === 'plain' ||
+  (security.certificates?.required !== true && security.keys().some((k) => k.identity === proof)) ||
+  (security.certificates != null && rootsOf(security.certificates.pem()).has(proof))

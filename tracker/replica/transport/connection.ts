@@ -1,0 +1,189 @@
+// A framed connection over one socket, with coalesced writes, frame decoding and traffic counters. Both the
+// dialing and the accepting side use it.
+
+import type { Socket } from 'node:net'
+import type { Frame, Head, Stamp } from './frames/frame.ts'
+import { FrameDecoder } from './frames/frame-decoder.ts'
+import { type CoalescedWrite, Outbox } from './outbox.ts'
+
+/** Maximum body size before the other side has identified itself. */
+export const MAX_HANDSHAKE_BODY_BYTES = 64 * 1024
+
+/** Traffic counters of one member, over all its connections. */
+export type Counters = {
+  sentFrames: number
+  sentBytes: number
+  writes: number
+  receivedFrames: number
+  receivedBytes: number
+}
+
+export const newCounters = (): Counters => ({
+  sentFrames: 0,
+  sentBytes: 0,
+  writes: 0,
+  receivedFrames: 0,
+  receivedBytes: 0,
+})
+
+export type WireEvents = {
+  /**
+   * Handles a frame. If it returns a promise, reading pauses until that resolves, and a rejection closes the
+   * connection.
+   */
+  readonly frame: (frame: Frame) => Promise<void> | undefined
+  /** Called after all frames of one read are delivered. */
+  readonly read?: () => void
+  /** Called exactly once, whichever side closes. */
+  readonly closed: (reason: string) => void
+}
+
+type Waiter = { readonly below: number; readonly resolve: () => void; readonly reject: (e: Error) => void }
+
+export class Wire {
+  readonly socket: Socket
+  counters: Counters
+  /** Time of the last received data. `passedMs` is that of the last completed write. */
+  heardMs: number
+  passedMs: number
+  /** Injected delay for all writes. */
+  delayMs = 0
+  private readonly outbox: Outbox
+  private readonly decoder = new FrameDecoder(MAX_HANDSHAKE_BODY_BYTES)
+  private readonly events: WireEvents
+  private readonly now: () => number
+  private readonly delayed: CoalescedWrite[] = []
+  private readonly waiters: Waiter[] = []
+  private open = true
+  private finishing = false
+  private paused = false
+  private reason = ''
+
+  constructor(socket: Socket, limitBytes: number, counters: Counters, now: () => number, events: WireEvents) {
+    this.socket = socket
+    this.counters = counters
+    this.now = now
+    this.events = events
+    this.outbox = new Outbox(limitBytes)
+    this.heardMs = this.passedMs = now()
+    socket.setNoDelay(true)
+    socket.on('data', (piece: Buffer) => this.take(piece))
+    socket.on('error', (error) => this.close(error.message.trim()))
+    socket.on('end', () => this.close('the other side closed the connection'))
+    socket.on('close', () => this.close('the connection was closed'))
+  }
+
+  get queuedBytes(): number {
+    return this.outbox.queuedBytes
+  }
+
+  /** True while reading is paused for a frame handler. */
+  get holdsReading(): boolean {
+    return this.paused
+  }
+
+  /** Raises the maximum body size once the other side has identified itself. */
+  allow(bodyBytes: number): void {
+    this.decoder.maxBodyBytes = bodyBytes
+  }
+
+  /** Queues a frame for the next `flush`. Returns false if the connection is closed or the queue is full. */
+  push(head: Head, stamp: Stamp, body: Uint8Array, prefix?: Uint8Array): boolean {
+    return this.open && this.outbox.push(head, stamp, body, prefix)
+  }
+
+  flush(): void {
+    if (!this.open) return
+    const batch = this.outbox.take()
+    if (batch === null) return
+    if (this.delayMs === 0 && this.delayed.length === 0) this.write(batch)
+    else this.writeDelayed(batch)
+  }
+
+  private writeDelayed(batch: CoalescedWrite): void {
+    this.delayed.push(batch)
+    setTimeout(() => {
+      const due = this.delayed.shift()
+      if (due !== undefined && this.open) this.write(due)
+    }, this.delayMs)
+  }
+
+  /** Resolves when fewer than `bytes` are queued. Rejects if the connection closes. */
+  below(bytes: number): Promise<void> {
+    if (!this.open) return Promise.reject(new Error(this.reason))
+    if (this.queuedBytes < bytes) return Promise.resolve()
+    return new Promise((resolve, reject) => this.waiters.push({ below: bytes, resolve, reject }))
+  }
+
+  /** Closes the connection and discards queued frames. */
+  close(reason: string): void {
+    if (!this.open) return
+    this.open = false
+    this.reason = reason
+    this.socket.destroy()
+    for (const w of this.waiters.splice(0)) w.reject(new Error(reason))
+    this.events.closed(reason)
+  }
+
+  /** Sends the queued frames, then closes. Further input is ignored. */
+  finish(reason: string): void {
+    if (!this.open) return
+    this.finishing = true
+    this.flush()
+    this.socket.end(() => this.close(reason))
+  }
+
+  private write(batch: CoalescedWrite): void {
+    this.counters.writes++
+    this.counters.sentFrames += batch.frames
+    this.counters.sentBytes += batch.bytes.length
+    this.socket.write(batch.bytes, () => {
+      this.outbox.written(batch)
+      this.passedMs = this.now()
+      if (!this.open) return
+      this.flush()
+      for (let i = this.waiters.length - 1; i >= 0; i--)
+        if (this.queuedBytes < this.waiters[i]!.below) this.waiters.splice(i, 1)[0]!.resolve()
+    })
+  }
+
+  private take(piece: Buffer): void {
+    this.counters.receivedBytes += piece.length
+    this.heardMs = this.now()
+    if (this.finishing) return
+    this.decoder.push(piece)
+    this.drain()
+    this.decoder.free()
+  }
+
+  private drain(): void {
+    const { decoder } = this
+    for (let f = decoder.next(); f !== null; f = decoder.next()) {
+      this.counters.receivedFrames++
+      const work = this.events.frame(f)
+      if (work !== undefined) {
+        void this.pauseDuring(work)
+        return
+      }
+      if (!this.open || this.finishing) return
+    }
+    if (decoder.fault !== null) this.close(`what arrived is malformed: ${decoder.fault}`)
+    else this.events.read?.()
+  }
+
+  /** Pauses reading until `work` settles, which applies backpressure to the sender. */
+  private async pauseDuring(work: Promise<void>): Promise<void> {
+    this.socket.pause()
+    this.paused = true
+    try {
+      await work
+    } catch (error) {
+      this.close(error instanceof Error ? error.message : String(error))
+    }
+    this.paused = false
+    if (!this.open || this.finishing) return
+    this.heardMs = this.now()
+    this.drain()
+    if (!this.paused) this.socket.resume()
+  }
+}

@@ -1,0 +1,106 @@
+// Writes this replica's frames. Fills in the header's identity, timestamp and Raft state, and flushes the
+// frames of one loop iteration together.
+
+import type { WireClock } from './frames/echo.ts'
+import { clusterDigest, type Head, newStamp } from './frames/frame.ts'
+import type { Receiver, Self } from './transport.ts'
+import type { Wire } from './connection.ts'
+
+/** The part of a connection that the writer uses. */
+export type FrameSink = Pick<Wire, 'push' | 'flush'>
+
+const EMPTY: Uint8Array = new Uint8Array(0)
+/** The stamp of frames that do not belong to a Raft group. */
+const BLANK = newStamp()
+
+export class FrameWriter {
+  private readonly clock: WireClock
+  private readonly now: () => number
+  private readonly receiver: Pick<Receiver, 'stamp'>
+  private readonly head: Head = {
+    kind: 0,
+    level: 0,
+    clusterHigh: 0,
+    clusterLow: 0,
+    from: 0,
+    to: 0,
+    group: 0,
+    sentUs: 0,
+  }
+  private readonly stamp = newStamp()
+  private readonly pong = newStamp()
+  private readonly written = new Set<FrameSink>()
+  private flushing = false
+  self: Self
+  /** Number of dials so far, to all members. It orders this incarnation's connections. */
+  dials = 0
+  /** This replica's certificate-only port, advertised in each hello, or 0 for none. */
+  tlsPort = 0
+
+  constructor(self: Self, clock: WireClock, now: () => number, receiver: Pick<Receiver, 'stamp'>) {
+    this.self = self
+    this.clock = clock
+    this.now = now
+    this.receiver = receiver
+    this.identify(self)
+  }
+
+  identify(self: Self): void {
+    const { high, low } = clusterDigest(self.clusterId)
+    this.self = self
+    this.head.clusterHigh = high
+    this.head.clusterLow = low
+    this.head.from = self.id
+    this.head.level = self.level
+  }
+
+  /** Writes a frame with the group's current Raft state. Returns false if the queue is full. */
+  stamped(wire: FrameSink, kind: number, group: number, to: number, body = EMPTY, prefix = EMPTY): boolean {
+    this.receiver.stamp(group, to, this.stamp)
+    return this.push(wire, kind, group, to, this.stamp, body, prefix)
+  }
+
+  /** Writes a frame without Raft state, for connection control or streams. */
+  plain(wire: FrameSink, kind: number, to: number, body = EMPTY, prefix = EMPTY, group = 0): boolean {
+    return this.push(wire, kind, group, to, BLANK, body, prefix)
+  }
+
+  /** Writes a frame that echoes the recipient's timestamp. */
+  echo(wire: FrameSink, kind: number, to: number, sentUs: number): boolean {
+    this.pong.echoUs = sentUs
+    return this.push(wire, kind, 0, to, this.pong, EMPTY, EMPTY)
+  }
+
+  /** Flushes all frames written since the last flush, with one write per connection. */
+  flush(): void {
+    for (const wire of this.written) wire.flush()
+    this.written.clear()
+  }
+
+  private push(
+    wire: FrameSink,
+    kind: number,
+    group: number,
+    to: number,
+    stamp: typeof BLANK,
+    body: Uint8Array,
+    prefix: Uint8Array,
+  ): boolean {
+    const { head } = this
+    head.kind = kind
+    head.group = group
+    head.to = to
+    head.sentUs = this.clock.toWire(this.now())
+    if (!wire.push(head, stamp, body, prefix)) return false
+    this.written.add(wire)
+    if (!this.flushing) {
+      // Flush in a microtask, in case the caller does not.
+      this.flushing = true
+      queueMicrotask(() => {
+        this.flushing = false
+        this.flush()
+      })
+    }
+    return true
+  }
+}

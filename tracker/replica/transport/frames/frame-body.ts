@@ -1,0 +1,239 @@
+// Encodes and decodes frame bodies. Frequent ones are little-endian binary and rare ones are JSON. The
+// decoders return null for malformed input.
+//
+//   BATCH         u32 incarnation, u48 number, u16 0, opaque section
+//   NOTICE        u32 incarnation, u48 number, u16 verdict
+//   STREAM_BEGIN  u32 stream, u32 0, f64 estimated total bytes, opaque head
+//   STREAM_CHUNK  u32 stream, u32 chunk number, bytes
+//   STREAM_END    u32 stream, u32 number of chunks
+//   STREAM_ACK    u32 stream, u8 status (0 continue, 1 complete, 2 rejected), 3 zero bytes,
+//                 u32 next chunk, rejection reason
+
+import { get48, HEADER_BYTES, newFrame, put48, REFUSED, writeHeader } from './frame.ts'
+
+const BATCH_HEAD_BYTES = 12
+const NOTICE_BYTES = 12
+
+/** The leader appended neither this batch nor any later one. */
+export const NOTICE_REFUSED = 1
+/** The leader appended the batch. The log decides its outcome. */
+export const NOTICE_TAKEN = 2
+
+export type BatchName = { readonly incarnation: number; readonly number: number }
+
+/** Encodes the head of a BATCH (`verdict` 0) or a whole NOTICE. */
+export const encodeBatchHead = (incarnation: number, number: number, verdict = 0): Uint8Array => {
+  const bytes = new Uint8Array(BATCH_HEAD_BYTES)
+  const view = new DataView(bytes.buffer)
+  view.setUint32(0, incarnation, true)
+  put48(view, 4, number)
+  view.setUint16(10, verdict, true)
+  return bytes
+}
+
+const batchName = (body: Uint8Array): { name: BatchName; last: number } | null => {
+  if (body.length < BATCH_HEAD_BYTES) return null
+  const view = viewOf(body)
+  const name = { incarnation: view.getUint32(0, true), number: get48(view, 4) }
+  return { name, last: view.getUint16(10, true) }
+}
+
+/** Decodes a BATCH body. `section` is a view of it. */
+export const decodeBatch = (body: Uint8Array): (BatchName & { readonly section: Uint8Array }) | null => {
+  const head = batchName(body)
+  if (head === null || head.last !== 0) return null
+  return { ...head.name, section: body.subarray(BATCH_HEAD_BYTES) }
+}
+
+export const decodeNotice = (
+  body: Uint8Array,
+): (BatchName & { readonly verdict: typeof NOTICE_REFUSED | typeof NOTICE_TAKEN }) | null => {
+  const head = body.length === NOTICE_BYTES ? batchName(body) : null
+  if (head === null || (head.last !== NOTICE_REFUSED && head.last !== NOTICE_TAKEN)) return null
+  return { ...head.name, verdict: head.last }
+}
+
+export const STREAM_CONTINUE = 0
+export const STREAM_COMPLETE = 1
+export const STREAM_REFUSED = 2
+
+/** Maximum size of a stream's head. */
+export const MAX_STREAM_HEAD_BYTES = 60 * 1024
+
+export const encodeStreamBegin = (stream: number, totalBytes: number): Uint8Array => {
+  const bytes = new Uint8Array(16)
+  const view = new DataView(bytes.buffer)
+  view.setUint32(0, stream, true)
+  view.setFloat64(8, totalBytes, true)
+  return bytes
+}
+
+export const decodeStreamBegin = (
+  body: Uint8Array,
+): { stream: number; totalBytes: number; head: Uint8Array } | null => {
+  if (body.length < 16 || body.length > 16 + MAX_STREAM_HEAD_BYTES) return null
+  const view = viewOf(body)
+  const totalBytes = view.getFloat64(8, true)
+  if (!(totalBytes >= 0)) return null
+  return { stream: view.getUint32(0, true), totalBytes, head: body.subarray(16) }
+}
+
+/**
+ * Encodes the head of a STREAM_CHUNK (`number` is the chunk's) or a whole STREAM_END (`number` is the count).
+ */
+export const encodeStreamPart = (stream: number, number: number): Uint8Array => {
+  const bytes = new Uint8Array(8)
+  const view = new DataView(bytes.buffer)
+  view.setUint32(0, stream, true)
+  view.setUint32(4, number, true)
+  return bytes
+}
+
+export const decodeStreamPart = (
+  body: Uint8Array,
+): { stream: number; number: number; bytes: Uint8Array } | null => {
+  if (body.length < 8) return null
+  const view = viewOf(body)
+  return { stream: view.getUint32(0, true), number: view.getUint32(4, true), bytes: body.subarray(8) }
+}
+
+export type StreamAck = { stream: number; what: number; chunk: number; sentence: string }
+
+export const encodeStreamAck = (ack: StreamAck): Uint8Array => {
+  const text = new TextEncoder().encode(ack.sentence.slice(0, MAX_MESSAGE_LENGTH))
+  const bytes = new Uint8Array(12 + text.length)
+  const view = new DataView(bytes.buffer)
+  view.setUint32(0, ack.stream, true)
+  view.setUint8(4, ack.what)
+  view.setUint32(8, ack.chunk, true)
+  bytes.set(text, 12)
+  return bytes
+}
+
+export const decodeStreamAck = (body: Uint8Array): StreamAck | null => {
+  if (body.length < 12) return null
+  const view = viewOf(body)
+  const what = view.getUint8(4)
+  if (what > STREAM_REFUSED) return null
+  const sentence = new TextDecoder().decode(body.subarray(12))
+  return { stream: view.getUint32(0, true), what, chunk: view.getUint32(8, true), sentence }
+}
+
+/** Describes one incarnation of a replica (see membership/lives.ts). */
+export type IncarnationInfo = {
+  /** A random value that is unique to this start, even among copies of a data directory. */
+  readonly nonce: string
+  /** Number of starts from this data directory. */
+  readonly incarnation: number
+  /** The log's batch counter at startup. It decreases only if the directory is rolled back. */
+  readonly began: number
+  /** The log's last index at startup. */
+  readonly lastIndex: number
+}
+
+/** Parses the incarnation in a hello. Returns null if it is absent or malformed. */
+const parseIncarnationInfo = (value: unknown): IncarnationInfo | null => {
+  const { nonce, incarnation, began, lastIndex } = (value ?? {}) as Record<string, unknown>
+  if (!isCount(incarnation) || !isCount(began) || !isCount(lastIndex)) return null
+  if (typeof nonce !== 'string' || nonce === '' || nonce.length > 64) return null
+  return { nonce, incarnation, began, lastIndex }
+}
+
+export const isCount = (n: unknown): n is number => Number.isSafeInteger(n) && (n as number) >= 0
+
+/** The first frame of a connection, which identifies both members and the channel. */
+export type Hello = {
+  /** The full cluster ID: 32 hexadecimal digits. */
+  readonly clusterId: string
+  readonly from: number
+  readonly to: number
+  readonly name: string
+  /** The sender's advertised `host:port`, for receivers that do not know it yet. */
+  readonly address?: string
+  /** The sender's certificate-only port (see tracker/replica/transport/auth/security.ts), if it has one. */
+  readonly tlsPort?: number
+  readonly channel: number
+  readonly level: number
+  /**
+   * The sender's incarnation. With `dial`, its count of dials on this channel, it identifies the newest
+   * connection.
+   */
+  readonly incarnation: number
+  readonly dial: number
+  /** The sender's incarnation details. Absent from version 0.1.0. */
+  readonly life?: IncarnationInfo
+}
+
+export const encodeHello = (hello: Hello): Uint8Array => json(hello)
+
+export const decodeHello = (body: Uint8Array): Hello | null => {
+  const h = parse(body)
+  if (h === null || typeof h.clusterId !== 'string' || typeof h.name !== 'string') return null
+  if (h.address !== undefined && typeof h.address !== 'string') return null
+  if (h.tlsPort !== undefined && !(isCount(h.tlsPort) && h.tlsPort < 65_536)) return null
+  for (const key of ['from', 'to', 'channel', 'level', 'incarnation', 'dial'])
+    if (!isCount(h[key])) return null
+  const { life: raw, ...hello } = h
+  const life = parseIncarnationInfo(raw)
+  return (life === null ? hello : { ...hello, life }) as unknown as Hello
+}
+
+/** The reason for rejecting a connection: a machine-readable `code` and a human-readable message. */
+export type Rejection = {
+  readonly code: RejectionCode
+  readonly sentence: string
+  /** True if the incarnation is rejected permanently and must not retry. */
+  readonly final?: boolean
+}
+export type RejectionCode = (typeof REJECTION_CODES)[number]
+const REJECTION_CODES = [
+  'wrong cluster',
+  'wrong member',
+  'removed member',
+  'unknown member',
+  'superseded',
+  'too many connections',
+  'cut by a fault on request',
+  'no cluster yet',
+  'too old',
+  'malformed',
+  'older life',
+  'held',
+  'doubled',
+  'certificate',
+] as const
+
+const MAX_MESSAGE_LENGTH = 1000
+
+export const encodeRejection = (rejection: Rejection): Uint8Array =>
+  json({ ...rejection, sentence: rejection.sentence.slice(0, MAX_MESSAGE_LENGTH) })
+
+/** Encodes a complete REFUSED frame, for a peer that is rejected before it has identified itself. */
+export const refusedFrame = (rejection: Rejection): Uint8Array => {
+  const body = encodeRejection(rejection)
+  const bytes = new Uint8Array(HEADER_BYTES + body.length)
+  const head = { ...newFrame(), kind: REFUSED }
+  writeHeader(new DataView(bytes.buffer), 0, head, head, body.length)
+  bytes.set(body, HEADER_BYTES)
+  return bytes
+}
+
+export const decodeRejection = (body: Uint8Array): Rejection | null => {
+  const r = parse(body)
+  if (r === null || typeof r.sentence !== 'string' || typeof r.code !== 'string') return null
+  const code = REJECTION_CODES.find((c) => c === r.code) ?? 'malformed'
+  return { code, sentence: r.sentence, ...(r.final === true ? { final: true } : {}) }
+}
+
+const json = (value: unknown): Uint8Array => new TextEncoder().encode(JSON.stringify(value))
+
+const parse = (body: Uint8Array): Record<string, unknown> | null => {
+  try {
+    const value: unknown = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(body))
+    return typeof value === 'object' && value !== null ? (value as Record<string, unknown>) : null
+  } catch {
+    return null
+  }
+}
+
+const viewOf = (body: Uint8Array): DataView => new DataView(body.buffer, body.byteOffset, body.byteLength)

@@ -1,0 +1,67 @@
+// A bounded list of recently rejected connections, incoming and outgoing, to help diagnose a wrong key or
+// cluster. A client's claimed name is untrusted and is kept only if it is a valid replica name.
+
+import type { RefusedDial } from './transport.ts'
+
+/** Maximum number of records, in total and per address. */
+const MAX_RECORDS = 16
+const MAX_PER_ADDRESS = 4
+
+const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/
+const KEY = /^skep-([0-9a-f]{24})$/
+
+type RejectedConnection = Pick<RefusedDial, 'from' | 'sentence'> &
+  Partial<Pick<RefusedDial, 'outgoing' | 'wrongKey' | 'certificate'>> & {
+    readonly name?: string | undefined
+    /** The PSK identity that the client presented (see auth/psk.ts). */
+    readonly identity?: string | undefined
+  }
+
+export class RejectionLog {
+  /** Ordered from oldest to newest. */
+  readonly list: RefusedDial[] = []
+
+  add(
+    {
+      from,
+      sentence,
+      name = '',
+      identity = '',
+      outgoing = false,
+      wrongKey = false,
+      certificate = false,
+    }: RejectedConnection,
+    atMs: number,
+  ): void {
+    const dial = {
+      ...{ from, sentence, outgoing, wrongKey, certificate },
+      name: NAME.test(name) ? name : '',
+      key: KEY.exec(identity)?.[1] ?? '',
+    }
+    const same = (r: RefusedDial): boolean =>
+      (Object.keys(dial) as (keyof typeof dial)[]).every((key) => r[key] === dial[key])
+    const before = this.take(same)
+    this.list.push({ ...dial, count: (before?.count ?? 0) + 1, sinceMs: before?.sinceMs ?? atMs, atMs })
+    const matching = this.list.filter((r) => r.from === from)
+    if (matching.length > MAX_PER_ADDRESS) this.take((r) => r === matching[0])
+    if (this.list.length > MAX_RECORDS) this.list.shift()
+  }
+
+  /**
+   * Clears the records of a peer that has now connected. Certificate errors are cleared only if it connected
+   * by certificate.
+   */
+  settled(from: string, name: string, by: 'key' | 'certificate', outgoing = false): void {
+    const matching = (r: RefusedDial): boolean =>
+      (r.wrongKey || (r.certificate && by === 'certificate')) &&
+      r.from === from &&
+      r.name === name &&
+      r.outgoing === outgoing
+    while (this.take(matching) !== undefined);
+  }
+
+  private take(which: (r: RefusedDial) => boolean): RefusedDial | undefined {
+    const at = this.list.findIndex(which)
+    return at < 0 ? undefined : this.list.splice(at, 1)[0]
+  }
+}

@@ -1,0 +1,108 @@
+// Tests periodic backups on a real file system: retention, and an unusable backup directory.
+
+import assert from 'node:assert/strict'
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { backupFileName, expiredBackups, type PeriodicBackups, startPeriodicBackups } from './periodic.ts'
+
+const log = { info: () => {}, warn: () => {} }
+
+function folder(t: TestContext): string {
+  const path = mkdtempSync(join(tmpdir(), 'skep-saves-'))
+  t.after(() => rmSync(path, { recursive: true, force: true }))
+  return path
+}
+
+/**
+ * Starts backups of a fake replica. `saved(n)` resolves when backup n starts, so backup n - 1 has finished.
+ */
+function setUp(t: TestContext, saveTo: string, saveKeep = 2) {
+  let count = 0
+  const waiting = new Map<number, () => void>()
+  const replica = {
+    save: async () => {
+      count++
+      waiting.get(count)?.()
+      const text = `save ${count}`
+      return {
+        totalBytes: text.length,
+        pieces: (async function* () {
+          yield Buffer.from(text)
+        })(),
+      }
+    },
+  }
+  const saves: PeriodicBackups = startPeriodicBackups(
+    { name: 'r0', saveTo, saveEveryMs: 1, saveKeep, saveDropAfterMs: Number.POSITIVE_INFINITY },
+    replica,
+    () => true,
+    log,
+  )
+  t.after(saves.stop)
+  return { saves, saved: (n: number) => new Promise<void>((resolve) => waiting.set(n, resolve)) }
+}
+
+test("file names sort by time; retention keeps this replica's newest backups and the one just written", () => {
+  const at = (minute: number, name = 'r0') => backupFileName(name, Date.UTC(2026, 0, 31, 12, minute))
+  assert.equal(at(5), '20260131T120500Z-r0.skep')
+  const files = [
+    at(3),
+    at(1),
+    at(2),
+    at(1, 'r1'),
+    'mine.skep',
+    `${at(0)}.part`,
+    `${at(0, 'r1')}.part`,
+    at(0, 'x-r0'),
+  ]
+  assert.deepEqual(expiredBackups(files, 'r0', at(3), 2), [at(1), `${at(0)}.part`])
+  assert.deepEqual(expiredBackups(files, 'r0', at(1), 2), [at(2), `${at(0)}.part`])
+  assert.deepEqual(expiredBackups(files, 'r0', at(1), 1), [at(2), at(3), `${at(0)}.part`])
+  assert.deepEqual(expiredBackups(files, 'r0', at(3), 9), [`${at(0)}.part`])
+  assert.deepEqual(
+    expiredBackups(files, 'r0', at(3), 9, at(2)),
+    [at(1), `${at(0)}.part`],
+    'too old, though few',
+  )
+  assert.deepEqual(expiredBackups(files, 'r0', at(1), 9, at(9)), [at(2), at(3), `${at(0)}.part`])
+})
+
+test('reports and retries a missing directory, writes complete files and ignores other files', async (t) => {
+  const parent = folder(t)
+  const path = join(parent, 'saves')
+  const { saves, saved } = setUp(t, path)
+  await saved(2)
+  assert.match(saves.fault(), /^saving to .*saves fails: the folder is not there$/)
+  assert.deepEqual([saves.figures()?.ageSeconds, saves.figures()!.failures > 0], [null, true])
+  mkdirSync(path)
+  writeFileSync(join(path, 'other'), '')
+  const old = join(path, backupFileName('r0', 0))
+  writeFileSync(old, 'old')
+  utimesSync(old, 0, 0)
+  while (saves.fault() !== '') await new Promise(setImmediate)
+  await saves.stop()
+  const files = readdirSync(path).sort()
+  assert.ok(files.includes('other') && files.length >= 2 && files.length <= 3, files.join())
+  assert.ok(!files.some((file) => file.endsWith('.part')))
+  assert.match(readFileSync(join(path, files.at(-2)!), 'utf8'), /^save \d+$/)
+  assert.deepEqual([saves.figures()!.bytes! >= 6, saves.figures()!.ageSeconds! < 60], [true, true])
+})
+
+test('takes no backups if no directory is configured', () => {
+  const options = {
+    name: 'r0',
+    saveTo: null,
+    saveEveryMs: 1,
+    saveKeep: 1,
+    saveDropAfterMs: Number.POSITIVE_INFINITY,
+  }
+  const saves = startPeriodicBackups(
+    options,
+    { save: () => Promise.reject(new Error('no')) },
+    () => true,
+    log,
+  )
+  assert.deepEqual([saves.figures(), saves.fault()], [null, ''])
+})

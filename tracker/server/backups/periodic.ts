@@ -1,0 +1,167 @@
+// Periodic backups of the swarm table (`--backup-dir`). Each backup is written atomically, and old ones are
+// deleted only after a newer one is complete. File names include the replica's name, so replicas can share a
+// directory. One replica with the option is enough for a cluster.
+//
+// Backups are postponed while the replica is not serving, because its data may be stale. A failed backup
+// never blocks or stops the replica. It is reported in the status and metrics.
+
+import { readdir, rm, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { Logger } from '@skep/cli/log.ts'
+import { showMilliseconds } from '@skep/cli/options/values.ts'
+import type { TrackerConfig } from '../../config/types.ts'
+import { saveExport } from '../../replica/snapshot/export.ts'
+import type { ReplicaHandle } from '../../replica/thread/handle.ts'
+
+/** Maximum delay before retrying a failed backup. */
+const RETRY_AFTER_FAILURE_MS = 60_000
+/** Delay before retrying a backup that was skipped because the replica is not serving. */
+const RETRY_NOT_SERVING_MS = 5000
+
+export type BackupStats = {
+  /** Age of this replica's latest backup. It and `bytes` are null if there is no backup. */
+  readonly ageSeconds: number | null
+  readonly bytes: number | null
+  readonly failures: number
+}
+
+export type PeriodicBackups = {
+  /** Returns backup statistics, or null if backups are disabled. */
+  figures(): BackupStats | null
+  /** Returns a description of the last failure, or '' if the last backup succeeded. */
+  fault(): string
+  stop(): Promise<void>
+}
+
+type BackupInfo = { readonly atMs: number; readonly bytes: number }
+
+export type PeriodicBackupOptions = Pick<
+  TrackerConfig,
+  'name' | 'saveTo' | 'saveEveryMs' | 'saveKeep' | 'saveDropAfterMs'
+>
+
+/**
+ * Starts periodic backups. The callback returns true while the replica is serving and its data is current.
+ */
+export function startPeriodicBackups(
+  { name, saveTo, saveEveryMs, saveKeep, saveDropAfterMs }: PeriodicBackupOptions,
+  replica: Pick<ReplicaHandle, 'save'>,
+  isServing: () => boolean,
+  log: Pick<Logger, 'info' | 'warn'>,
+): PeriodicBackups {
+  if (saveTo === null) return { figures: () => null, fault: () => '', stop: async () => {} }
+  const stopped = Promise.withResolvers<void>()
+  let running = true
+  let last: BackupInfo | null = null
+  let fault = ''
+  let failures = 0
+
+  /** Passes chunks through and throws once stopped, so that shutdown does not wait for a large file. */
+  async function* whileRunning(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+    for await (const piece of pieces) {
+      if (!running) throw new Error('this replica stops')
+      yield piece
+    }
+  }
+  const save = async (): Promise<number> => {
+    if (!isServing()) return RETRY_NOT_SERVING_MS
+    const { pieces } = await replica.save()
+    const file = backupFileName(name, Date.now())
+    const bytes = await saveExport(join(saveTo, file), whileRunning(pieces))
+    last = { atMs: Date.now(), bytes }
+    const oldest = Number.isFinite(saveDropAfterMs) ? backupFileName(name, last.atMs - saveDropAfterMs) : ''
+    for (const old of expiredBackups(await readdir(saveTo), name, file, saveKeep, oldest))
+      await rm(join(saveTo, old), { force: true })
+    if (fault !== '') log.info(`saves to ${saveTo} again`)
+    fault = ''
+    return saveEveryMs
+  }
+  const run = async (): Promise<void> => {
+    last = await newestOf(saveTo, name)
+    let waitMs = last === null ? 0 : Math.min(saveEveryMs, last.atMs + saveEveryMs - Date.now())
+    while (running) {
+      await Promise.race([pause(waitMs), stopped.promise])
+      if (!running) return
+      waitMs = await save().catch((error: unknown) => {
+        const why = `saving to ${saveTo} fails: ${describeDirError(error)}`
+        if (why !== fault) log.warn(why)
+        fault = why
+        failures++
+        return Math.min(saveEveryMs, RETRY_AFTER_FAILURE_MS)
+      })
+    }
+  }
+  const ended = run()
+  return {
+    figures: () => ({
+      ageSeconds: last === null ? null : Math.max(0, (Date.now() - last.atMs) / 1000),
+      bytes: last?.bytes ?? null,
+      failures,
+    }),
+    fault: () =>
+      fault === '' || last === null
+        ? fault
+        : `${fault}; the last one is ${showMilliseconds(roundMinutes(Date.now() - last.atMs))} old`,
+    stop: () => {
+      running = false
+      stopped.resolve()
+      return ended
+    },
+  }
+}
+
+const pause = (ms: number): Promise<void> =>
+  new Promise((resolve) => {
+    setTimeout(resolve, ms).unref()
+  })
+
+const roundMinutes = (ms: number): number => Math.max(1, Math.round(ms / 60_000)) * 60_000
+
+const EXTENSION = '.skep'
+const PARTIAL_SUFFIX = '.part'
+
+/** Returns a backup file name such as `20260131T120000Z-r0.skep`. Names sort by time across replicas. */
+export const backupFileName = (name: string, atMs: number): string =>
+  `${new Date(atMs).toISOString().replace(/[-:]|\.\d+/g, '')}-${name}${EXTENSION}`
+
+const isOf = (file: string, name: string): boolean =>
+  /^\d{8}T\d{6}Z-/.test(file) && file.slice(17) === `${name}${EXTENSION}`
+
+/**
+ * Returns this replica's files to delete once `written` is complete, including partial files left by a crash.
+ * Names that sort before `oldest` are deleted regardless of `keep`.
+ */
+export const expiredBackups = (
+  files: readonly string[],
+  name: string,
+  written: string,
+  keep: number,
+  oldest = '',
+): readonly string[] => {
+  // Always keep the new file, even if the clock went backwards.
+  const own = files.filter((file) => isOf(file, name) && file !== written).sort()
+  const parts = files.filter(
+    (file) => file.endsWith(PARTIAL_SUFFIX) && isOf(file.slice(0, -PARTIAL_SUFFIX.length), name),
+  )
+  return [...own.filter((file, i) => i <= own.length - keep || file < oldest), ...parts]
+}
+
+async function newestOf(folder: string, name: string): Promise<BackupInfo | null> {
+  const files = await readdir(folder).catch(() => [])
+  const newest = files
+    .filter((file) => isOf(file, name))
+    .sort()
+    .at(-1)
+  if (newest === undefined) return null
+  const found = await stat(join(folder, newest)).catch(() => null)
+  return found === null ? null : { atMs: found.mtimeMs, bytes: found.size }
+}
+
+function describeDirError(error: unknown): string {
+  const { code, message } = error as NodeJS.ErrnoException
+  if (code === 'ENOENT' || code === 'ENOTDIR') return 'the folder is not there'
+  if (code === 'EACCES' || code === 'EPERM') return 'this user may not write there'
+  if (code === 'EROFS') return 'it can only be read'
+  if (code === 'ENOSPC' || code === 'EDQUOT') return 'there is no room'
+  return message
+}

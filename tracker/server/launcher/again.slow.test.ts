@@ -1,0 +1,69 @@
+// Tests standby with a real process: what remains after `stop --standby`, reconfiguration, and restart
+// without data loss.
+
+import assert from 'node:assert/strict'
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { clusterClient } from '../../commands/ctl/common/client.ts'
+import { ctlCommand } from '../../commands/ctl/main.ts'
+import { controlToken } from '../../admin/keys/network-key.ts'
+import { announce, answering, folder, LOCAL, skep } from './process.case.ts'
+
+test('a replica in standby can be reconfigured and restarts with its swarms', async (t) => {
+  const dataDir = folder(t)
+  const tracker = await answering(t, dataDir)
+  assert.match((await tracker.get(announce(7001))).text, /complete/)
+  const ctl = async (...words: string[]) => {
+    let text = ''
+    const write = (more: string): void => void (text += more)
+    const where = [`--control-port=${tracker.control}`, `--data-dir=${dataDir}`]
+    return { code: await ctlCommand([...words, ...where], { environment: {}, out: write, err: write }), text }
+  }
+  const key = readFileSync(join(dataDir, 'network.key'), 'utf8').trim()
+  const client = clusterClient(`http://127.0.0.1:${tracker.control}`, [controlToken(key)])
+  const change = (value: string) => client.changeConfiguration({ changes: [{ name: 'udp-port', value }] })
+  await assert.rejects(change('7000'), /this replica runs: stop it first/)
+
+  assert.equal((await ctl('stop', '--standby')).code, 0)
+  await tracker.line(/^stopped, but for/)
+  assert.equal((await client.status({})).state, State.STOPPED)
+  assert.equal((await tracker.get('/livez')).status, 200)
+  const ready = await tracker.get('/readyz')
+  assert.deepEqual([ready.status, /it was stopped/.test(ready.text)], [503, true])
+  assert.match((await tracker.get(announce(7001))).text, /tracker is stopping/)
+  await assert.rejects(client.getSettings({}), /this replica is stopped/)
+
+  // Invalid values are rejected as on the command line, and nothing changes.
+  await assert.rejects(change('70000'), /--udp-port is "70000": it must be/)
+  await assert.rejects(
+    client.changeConfiguration({ changes: [{ name: 'data-dir', value: '/' }] }),
+    /cannot be changed here/,
+  )
+  const taken = createSocket('udp4').bind(0, '127.0.0.1')
+  await once(taken, 'listening')
+  const port = String(taken.address().port)
+  const { options } = await change(port)
+  assert.deepEqual(
+    options.filter(({ name }) => name === 'udp-port').map(({ value, origin }) => [value, origin]),
+    [[port, 'page']],
+  )
+  await tracker.said(new RegExp(`ChangeConfiguration .*udp-port.*${port}.*done`))
+  const failed = await ctl('start')
+  assert.equal(failed.code, 1)
+  assert.match(failed.text, new RegExp(`the last start failed: .*${port}`))
+  taken.close()
+  await once(taken, 'close')
+
+  assert.match((await ctl('start')).text, /runs and answers/)
+  assert.equal((await client.status({})).udpPort, Number(port))
+  assert.match((await tracker.get(announce(7002))).text, /8:completei2e/)
+  const printed = skep(t, ['tracker', ...LOCAL, `--data-dir=${dataDir}`, '--print-config'])
+  await printed.ended
+  assert.match(printed.text(), new RegExp(`This value: the page.*\\n.*udp-port: ${port}`))
+  assert.equal((await ctl('stop')).code, 0)
+  assert.equal((await tracker.ended).code, 0)
+})

@@ -1,0 +1,29 @@
+// Tests against a real control API that creating one local agent's credentials does not revoke another's.
+
+import assert from 'node:assert/strict'
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { world } from '../../admin/control/world.case.ts'
+import { controlToken, openNetworkKey } from '../../admin/keys/network-key.ts'
+import { agentKeyFile } from './agent-key.ts'
+
+test('the agents of two replicas get distinct keys and reuse them', async (t) => {
+  const { root, port, tokens } = await world(t)
+  const folder = mkdtempSync(join(tmpdir(), 'skep-agent-key-'))
+  t.after(() => rmSync(folder, { recursive: true }))
+  const { keys, path } = await openNetworkKey(folder, null)
+  tokens.setRoot(['made-from-the-network-key', controlToken(keys[0]!)])
+  const keyOf = async (name: string): Promise<string> => {
+    const dataDir = mkdtempSync(join(folder, 'replica-'))
+    const options = { name, dataDir, control: port, networkKeyFile: path, passkeys: 'required' } as const
+    const file = await agentKeyFile(options, assert.fail)
+    assert.equal(await agentKeyFile(options, assert.fail), file)
+    return readFileSync(file!, 'utf8')
+  }
+  const names = ['skep-of-the-library-replicas-0', 'skep-of-the-library-replicas-1']
+  const [one, two] = [await keyOf(names[0]!), await keyOf(names[1]!)]
+  assert.notEqual(one, two)
+  assert.equal((await root.listKeys({})).keys.length, 2)
+})

@@ -1,0 +1,93 @@
+// Provisions credentials for the agent that `skep start` runs: a client key, in case the tracker requires
+// passkeys now or later, and a token with which the agent's web UI accesses the cluster. Both are written to
+// files with mode 0600.
+
+import { existsSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { ConnectError } from '@connectrpc/connect'
+import { TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { type ClusterClient, clusterClient } from '../../commands/ctl/common/client.ts'
+import { allKeys } from '../../commands/ctl/common/pagination.ts'
+import { controlToken, readNetworkKeys } from '../../admin/keys/network-key.ts'
+import type { Settings } from '../../swarm/table/settings.ts'
+
+export type AgentCredentialOptions = {
+  /** Name of the replica. Each replica may have its own agent. */
+  readonly name: string
+  readonly passkeys: Settings['passkeys']
+  /** Local port of the control API. */
+  readonly control: number
+  readonly dataDir: string
+  readonly networkKeyFile: string
+}
+
+/** File name and API operations for one kind of credential. */
+type Kind = {
+  readonly file: string
+  readonly known: (client: ClusterClient) => Promise<readonly { readonly name: string }[]>
+  readonly revoke: (client: ClusterClient, name: string) => Promise<unknown>
+  readonly add: (client: ClusterClient, name: string) => Promise<{ readonly text: string }>
+}
+
+const KEY: Kind = {
+  file: 'agent-client-key',
+  known: allKeys,
+  revoke: (client, name) => client.revokeKey({ name }),
+  add: (client, name) => client.addKey({ name }),
+}
+/** An admin token is appropriate, because the user already has the network key in the same directory. */
+const TOKEN: Kind = {
+  file: 'agent-cluster-token',
+  known: async (client) => (await client.listTokens({})).tokens,
+  revoke: (client, name) => client.revokeToken({ name }),
+  add: (client, name) => client.addToken({ name, role: TokenRole.ADMIN }),
+}
+
+/**
+ * Returns the credential's name. A long replica name is cut to its end, which is the part that distinguishes
+ * replicas.
+ */
+const nameOf = ({ name }: AgentCredentialOptions): string => `agent of ${name.slice(-20)}`
+
+/**
+ * Returns the path of the client key file, creating the key if needed. Returns null on failure, which is
+ * reported only if passkeys are enabled.
+ */
+export const agentKeyFile = (
+  options: AgentCredentialOptions,
+  report: (text: string) => void,
+): Promise<string | null> =>
+  fileOf(KEY, options, (why) => {
+    if (options.passkeys !== 'off')
+      report(`the agent has no client key, and this tracker asks for passkeys: ${why}`)
+  })
+
+/** Returns the path of the token file, creating the token if needed. Reports a failure and returns null. */
+export const agentTokenFile = (
+  options: AgentCredentialOptions,
+  report: (text: string) => void,
+): Promise<string | null> =>
+  fileOf(TOKEN, options, (why) => report(`the agent's page cannot show the cluster: ${why}`))
+
+async function fileOf(
+  kind: Kind,
+  options: AgentCredentialOptions,
+  failed: (why: string) => void,
+): Promise<string | null> {
+  const path = join(options.dataDir, kind.file)
+  const own = nameOf(options)
+  try {
+    const tokens = (await readNetworkKeys(options.networkKeyFile)).keys.map(controlToken)
+    const client = clusterClient(`http://127.0.0.1:${options.control}`, tokens)
+    const isKnown = (await kind.known(client)).some(({ name }) => name === own)
+    if (isKnown && existsSync(path)) return path
+    if (isKnown) await kind.revoke(client, own)
+    const { text } = await kind.add(client, own)
+    rmSync(path, { force: true })
+    writeFileSync(path, `${text}\n`, { mode: 0o600 })
+    return path
+  } catch (error) {
+    failed(ConnectError.from(error).rawMessage)
+    return null
+  }
+}

@@ -1,0 +1,220 @@
+// The peer agent that skep start runs beside the tracker: a process of its own, so that whatever it does the
+// tracker goes on. A crashed agent is restarted with exponential backoff.
+
+import { type ChildProcess, spawn } from 'node:child_process'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { fileURLToPath } from 'node:url'
+import { addressesOf } from '@skep/cli/addresses.ts'
+import { type Command, Flag, UsageError } from '@skep/cli/command.ts'
+import { NO_PERMISSION, OK, USAGE } from '@skep/cli/exit-codes.ts'
+import { usersUmask } from '@skep/cli/process-setup.ts'
+import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
+import { shellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
+import { OPTIONS } from '../../config/options.ts'
+import type { Configured } from '../../config/table.ts'
+import type { Settings } from '../../swarm/table/settings.ts'
+import { type AgentCredentialOptions, agentKeyFile, agentTokenFile } from './agent-key.ts'
+import { refusedText } from './banner.ts'
+
+const SKEP = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
+/** Time that the agent gets to send its `stopped` announces before it is killed. */
+const STOP_MS = 15_000
+/** The delay before a restart doubles with each crash. An agent that ran for the max delay resets it. */
+const MIN_RESTART_MS = 1000
+const MAX_RESTART_MS = 60_000
+/** Exit codes without a restart: the user stopped the agent (130: forced), or has to fix its setup. */
+const FINAL_EXIT_CODES = new Set<number | null>([OK, 130, USAGE, NO_PERMISSION])
+
+/** Flags of `skep start` that are forwarded to the agent, with the agent's names for them. */
+const FORWARDED_FLAGS = [
+  [
+    'agent-control-host',
+    'control-host',
+    'address',
+    "Address of the agent's web UI; 0.0.0.0 allows other devices.",
+  ],
+  ['agent-control-port', 'control-port', 'port', "Port for the agent's control API, media and /metrics."],
+  ['agent-listen-port', 'listen-port', 'port', 'Port on which the agent accepts peers.'],
+  ['agent-download-dir', 'download-dir', 'folder', 'Directory for downloads.'],
+] as const
+const DEFAULTS = ['127.0.0.1', '5550, or a free one', '6881, or a free one', './downloads']
+
+export function addAgentFlags(command: Command): Command {
+  const add = (flag: string, text: string): void => {
+    command.addOption(new Flag(flag, text).helpGroup('Built-in BitTorrent client (agent):'))
+  }
+  add(
+    '--agent <on|off>',
+    'Also run a BitTorrent client; add torrents with skep agent add. Configure it with SKEP_AGENT_* variables or the "agent:" section of the file. Default: on. [SKEP_AGENT]',
+  )
+  for (const [i, [flag, , value, text]] of FORWARDED_FLAGS.entries())
+    add(`--${flag} <${value}>`, `${text} Default: ${DEFAULTS[i]}.`)
+  return command
+}
+
+/** Returns the `skep` arguments that run the agent, or null if it is disabled. Throws `UsageError`. */
+export function agentArgs(
+  command: Command,
+  { config, file }: Configured,
+  environment: NodeJS.ProcessEnv,
+): readonly string[] | null {
+  const setting = (command.getOptionValue('agent') as string | undefined) ?? (environment.SKEP_AGENT || 'on')
+  if (setting !== 'on' && setting !== 'off')
+    throw new UsageError(`--agent is "${setting}": it must be on or off`)
+  if (setting === 'off') return null
+  const forwarded = FORWARDED_FLAGS.flatMap(([flag, own]) => {
+    const attribute = flag.replaceAll(/-(\w)/g, (_, letter: string) => letter.toUpperCase())
+    const value = command.getOptionValue(attribute) as string | undefined
+    return value === undefined ? [] : [`--${own}=${value}`]
+  })
+  return [
+    'agent',
+    `--data-dir=${agentFolder(config.dataDir)}`,
+    `--log-format=${config.logFormat === 'auto' ? 'pretty' : config.logFormat}`,
+    ...(file === null ? [] : [`--config=${file}`]),
+    ...forwarded,
+  ]
+}
+
+const agentFolder = (dataDir: string): string => join(dataDir, 'agent')
+
+/** The message that the agent sends once it is running. */
+type AgentReady = {
+  readonly control: string
+  readonly listenPort: number
+  readonly downloadDir: string
+  /**
+   * Instructions for opening the web UI. They contain a pairing code that is valid for two minutes, so they
+   * are printed only to a terminal.
+   */
+  readonly invitation: string
+}
+
+const print = (text: string): void => STANDARD_OUTPUT.write(`skep: ${text}\n`)
+
+/**
+ * Starts the agent. `trackers` are the local tracker's announce URLs, the third argument describes its
+ * replica, and `httpPorts` are the HTTP ports of all replicas.
+ */
+export async function startAgent(
+  args: readonly string[],
+  trackers: readonly string[],
+  replica: AgentCredentialOptions & { readonly http: number },
+  httpPorts: readonly number[] = [replica.http],
+): Promise<LocalAgent> {
+  const keyFile = await agentKeyFile(replica, print)
+  const tokenFile = await agentTokenFile(replica, print)
+  const variables = {
+    ...trackerVariables(trackers, replica, keyFile),
+    SKEP_AGENT_CLUSTER: httpPorts.map((port) => `http://127.0.0.1:${port}`).join(','),
+    SKEP_AGENT_CLUSTER_TOKEN_FILE: tokenFile ?? '',
+  }
+  return new LocalAgent(args, variables, replica.dataDir)
+}
+
+export class LocalAgent {
+  private process!: ChildProcess
+  private ended!: Promise<void>
+  private stopping = false
+  private restartMs = MIN_RESTART_MS
+  private restartTimer: NodeJS.Timeout | undefined
+
+  constructor(args: readonly string[], variables: NodeJS.ProcessEnv, dataDir: string) {
+    this.start(args, variables, dataDir)
+  }
+
+  private start(args: readonly string[], variables: NodeJS.ProcessEnv, dataDir: string): void {
+    const startedMs = performance.now()
+    // Spawn with the user's umask, so that downloads get the usual permissions.
+    const ours = process.umask(usersUmask)
+    this.process = spawn(process.execPath, [...process.execArgv, SKEP, ...args], {
+      stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
+      env: { ...process.env, ...variables },
+      // Use a separate process group. Otherwise Ctrl-C would signal the agent directly, in addition to our
+      // own signal.
+      detached: process.platform !== 'win32',
+      windowsHide: true,
+    })
+    process.umask(ours)
+    // The streams are missing if the process could not be spawned for lack of file descriptors.
+    for (const stream of [this.process.stdout, this.process.stderr])
+      if (stream) createInterface({ input: stream }).on('line', (line) => STANDARD_OUTPUT.write(`${line}\n`))
+    this.process.once('message', (ready) => STANDARD_OUTPUT.write(agentWelcome(ready as AgentReady, dataDir)))
+    const exit = new Promise<{ code: number | null; cause: string }>((resolve) => {
+      this.process.on('error', ({ message }) => resolve({ code: null, cause: message }))
+      this.process.once('close', (code, signal) =>
+        resolve({ code, cause: signal ?? (code === OK ? 'stopped' : `exit code ${code}`) }),
+      )
+    })
+    this.ended = exit.then(({ code, cause }) => {
+      if (this.stopping) return
+      if (FINAL_EXIT_CODES.has(code))
+        return print(`the agent ended (${cause}), the tracker goes on; --agent off leaves it out`)
+      if (performance.now() - startedMs >= MAX_RESTART_MS) this.restartMs = MIN_RESTART_MS
+      print(`the agent crashed (${cause}); restarting it in ${this.restartMs / 1000} s`)
+      this.restartTimer = setTimeout(() => this.start(args, variables, dataDir), this.restartMs).unref()
+      this.restartMs = Math.min(2 * this.restartMs, MAX_RESTART_MS)
+    })
+  }
+
+  /** Stops the agent. Resolves once it has exited, and kills it after a timeout. */
+  async stop(): Promise<void> {
+    this.stopping = true
+    clearTimeout(this.restartTimer)
+    this.process.kill('SIGTERM')
+    const killTimer = setTimeout(() => this.process.kill('SIGKILL'), STOP_MS)
+    await this.ended
+    clearTimeout(killTimer)
+  }
+}
+
+/** Returns the environment variables that connect the agent to this tracker (see agent/options.ts). */
+const trackerVariables = (
+  trackers: readonly string[],
+  { http, passkeys }: AgentCredentialOptions & { readonly http: number },
+  keyFile: string | null,
+): NodeJS.ProcessEnv => ({
+  SKEP_AGENT_BESIDE: trackers.join(','),
+  SKEP_AGENT_SERVICE: `http://${new URL(trackers[0]!).hostname}:${http}`,
+  ...(keyFile === null
+    ? {}
+    : passkeys === 'off'
+      ? { SKEP_AGENT_BESIDE_KEY_FILE: keyFile }
+      : // A key file that the user configured takes precedence.
+        { SKEP_AGENT_CLIENT_KEY_FILE: keyFile, ...ownKey(process.env) }),
+})
+
+const ownKey = ({ SKEP_AGENT_CLIENT_KEY_FILE: path }: NodeJS.ProcessEnv): NodeJS.ProcessEnv =>
+  path === undefined ? {} : { SKEP_AGENT_CLIENT_KEY_FILE: path }
+
+function agentWelcome({ control, listenPort, downloadDir, invitation }: AgentReady, dataDir: string): string {
+  const where = dataDir === OPTIONS.dataDir.default ? [] : ['--data-dir', agentFolder(dataDir)]
+  const words = (what: string): string => `${skepCommand()} ${shellWords(['agent', what, ...where])}`
+  const page = process.stdout.isTTY ? invitation : `  Web UI       ${words('pair')} prints its address`
+  return `
+  The peer agent runs, too: its control port is ${control}, its port for peers ${listenPort}.
+
+  Download     ${words('add')} MAGNET|FILE|URL   (files go to ${downloadDir})
+  Seed         ${words('publish')} PATH   (a file or folder in there)
+  See          ${words('list')} --watch
+${page}
+
+`
+}
+
+/**
+ * Returns the announce URLs for the agent. A non-loopback address comes first if there is one, because the
+ * tracker returns the announce's source address to other peers.
+ */
+export function announceUrls(
+  host: string,
+  udpPort: number,
+  allowPrivate: Settings['allowPrivate'],
+): string[] {
+  const all = addressesOf(host)
+  const [nearest, other] = all.filter((address) => refusedText(address, allowPrivate) === '')
+  return [other, nearest ?? all[0]]
+    .filter((address) => address !== undefined)
+    .map((address) => `udp://${address}:${udpPort}/announce`)
+}

@@ -1,0 +1,166 @@
+// Formats the startup banners of `skep start`, with the addresses and announce URLs to paste.
+
+import { existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { addressesOf } from '@skep/cli/addresses.ts'
+import { shellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
+import { OPTIONS } from '../../config/options.ts'
+import type { TrackerConfig } from '../../config/types.ts'
+import { parseAddress } from '../../frontend/http/address.ts'
+import type { Running } from '../startup/replica.ts'
+import { portOffset } from '../../multicast/options.ts'
+import { addressClass4, addressClass6, addressRejectionMessage, PRIVATE, PUBLIC } from '../../swarm/table/address.ts'
+import type { Settings } from '../../swarm/table/settings.ts'
+
+/** Returns the banner for a single replica. */
+export function welcome(running: Running, id: number, config: TrackerConfig): string {
+  const { ports, hosts, networkKey, settings } = running
+  const names = hosts.flatMap(addressesOf)
+  const ctl = ctlCommandLine('status', ports.control, config)
+  const { allowPrivate } = settings()
+  const s = config.tls === 'required' ? 's' : ''
+  const urls = ['udp', `http${s}`].flatMap((kind) =>
+    names.map((host) => urlLine(kind, host, kind === 'udp' ? ports.udp : ports.http, allowPrivate)),
+  )
+  urls.push(webLine(s, names[0]!, ports.http))
+  return `
+  Skep ${version()} is running: one tracker replica, ${config.name} (ID ${id}).
+
+  Announce URLs (paste into a client or a .torrent):
+${urls.join('\n')}
+
+  Statistics   http${s}://${names[0]}:${ports.http}/stats   (also /, /metrics, /readyz)
+  Control API  ${config.controlHost} port ${ports.control}: ${ctl}
+  Data         ${config.dataDir}${networkKey.made ? `  (new network key: ${networkKey.path})` : ''}
+${sidecarLine(ports, config)}
+  Ctrl-C stops it, and nothing is forgotten.
+
+`
+}
+
+/** Returns the line with the sidecar command, or '' if no sidecar can run here. */
+function sidecarLine({ control, proxiedUdp }: Running['ports'], config: TrackerConfig): string {
+  if (process.platform !== 'linux' || proxiedUdp === 0) return ''
+  return `  Multicast    ${sidecarCommand(proxiedUdp, control, config)}   (run it, too: the local network finds the tracker without an address)\n`
+}
+
+function sidecarLines(rows: readonly ClusterRow[], config: TrackerConfig, keyFile: string): string {
+  if (process.platform !== 'linux' || rows.some(({ proxiedUdpPort }) => proxiedUdpPort === 0)) return ''
+  const lines = rows.map((row) => `    ${sidecarCommand(row.proxiedUdpPort, row.control, config, keyFile)}\n`)
+  return `
+  Programs on this network find it without an address once each replica has its sidecar:
+${lines.join('')}`
+}
+
+function sidecarCommand(
+  proxiedUdp: number,
+  control: number,
+  config: TrackerConfig,
+  keyFile?: string,
+): string {
+  const words = [
+    'multicast',
+    ...(proxiedUdp === OPTIONS.proxiedUdpPort.default ? [] : ['--replica', `127.0.0.1:${proxiedUdp}`]),
+    ...(control === OPTIONS.controlPort.default + portOffset(proxiedUdp)
+      ? []
+      : ['--control', `127.0.0.1:${control}`]),
+    ...keyFlags(config, keyFile),
+  ]
+  return `${skepCommand()} ${shellWords(words)}`
+}
+
+/** Returns the message printed before startup, since the first start in a directory takes a moment. */
+export const startingMessage = (config: TrackerConfig): string =>
+  existsSync(join(config.dataDir, 'replica'))
+    ? `skep: starting ${config.name} with what it knew in ${config.dataDir}\n`
+    : `skep: starting ${config.name}: a new tracker, alone, ${config.load === null ? 'without torrents' : `with the torrents of ${config.load}`}; its data go to ${config.dataDir}, announce URLs follow\n`
+
+const urlLine = (kind: string, host: string, port: number, allowPrivate: Settings['allowPrivate']): string =>
+  `    ${kind}://${host}:${port}/announce${refusedText(host, allowPrivate)}`
+
+/** WebTorrent peers have no IP address that could be rejected, so this line is never marked. */
+const webLine = (s: string, host: string, port: number): string =>
+  `    ws${s}://${host}:${port}/announce   (browsers: WebTorrent)`
+
+/** Returns a warning if announces from this address would be rejected, or '' otherwise. */
+export function refusedText(host: string, allowPrivate: Settings['allowPrivate']): string {
+  const address = parseAddress(host.replace(/^\[|\]$/g, ''))
+  if (address === null) return ''
+  const [a = 0, b = 0, c = 0, d = 0] = address.words
+  const kind = address.v6 ? addressClass6(a, b, c, d) : addressClass4(a)
+  if (kind === PUBLIC || (kind === PRIVATE && allowPrivate !== 'off')) return ''
+  return `   (clients at this address are refused: ${addressRejectionMessage(kind, address.v6, [a, b, c, d])})`
+}
+
+/** A running replica of `skep start --replicas`. */
+export type ClusterRow = {
+  readonly name: string
+  readonly id: number
+  readonly pid: number
+  readonly udp: number
+  readonly http: number
+  readonly control: number
+  readonly replicaPort: number
+  /** 0 if the port is disabled or was chosen by the system. */
+  readonly proxiedUdpPort: number
+  readonly dataDir: string
+  readonly hosts: readonly string[]
+  readonly allowPrivate: Settings['allowPrivate']
+}
+
+const HEAD = ['replica', 'ID', 'process', 'UDP', 'HTTP', 'control', 'replicas', 'data']
+
+/** Returns the banner for a cluster. */
+export function clusterWelcome(rows: readonly ClusterRow[], config: TrackerConfig, keyFile: string): string {
+  const cells = rows.map((r) =>
+    [r.name, r.id, r.pid, r.udp, r.http, r.control, r.replicaPort, r.dataDir].map(String),
+  )
+  const widths = HEAD.map((title, i) => Math.max(title.length, ...cells.map((row) => row[i]!.length)) + 2)
+  const line = (row: readonly string[]): string =>
+    `    ${row.map((cell, i) => cell.padEnd(widths[i]!)).join('')}`.trimEnd()
+  const names = rows[0]!.hosts.flatMap(addressesOf)
+  const s = config.tls === 'required' ? 's' : ''
+  const urls = (['udp', 'http'] as const).flatMap((kind) =>
+    rows.map((row) => urlLine(kind === 'http' ? `http${s}` : kind, names[0]!, row[kind], row.allowPrivate)),
+  )
+  urls.push(...rows.map((row) => webLine(s, names[0]!, row.http)))
+  return `
+  Skep ${version()} is running: a cluster of ${rows.length} replicas, a process each.
+
+${[HEAD, ...cells].map(line).join('\n')}
+
+  Announce URLs, a tier each (paste them with an empty line between two):
+${urls.join('\n')}
+  Each replica knows every peer, and a client that gets no answer goes on to the next tier${others(names, rows[0]!.allowPrivate)}.
+
+  Who leads    ${ctlCommandLine('members', rows[0]!.control, config, keyFile)}   (any replica's control port)
+  Network key  ${keyFile}
+${sidecarLines(rows, config, keyFile)}
+  Ctrl-C stops all of them, and nothing is forgotten. To see what a cluster is for: kill -9 one of the processes.
+
+`
+}
+
+/** Lists the replicas' other addresses, except those from which announces would be rejected. */
+function others(names: readonly string[], allowPrivate: Settings['allowPrivate']): string {
+  const taken = names.slice(1).filter((name) => refusedText(name, allowPrivate) === '')
+  return taken.length === 0 ? '' : `; also at ${taken.join(', ')}`
+}
+
+/** Returns the `skep ctl` command line for the replica at this control port. */
+function ctlCommandLine(what: string, control: number, config: TrackerConfig, keyFile?: string): string {
+  const port = control === OPTIONS.controlPort.default ? [] : ['--control-port', String(control)]
+  return `${skepCommand()} ${shellWords(['ctl', what, ...port, ...keyFlags(config, keyFile)])}`
+}
+
+/** Returns the flags that locate the network key. */
+const keyFlags = ({ networkKeyFile, dataDir }: TrackerConfig, keyFile?: string): string[] =>
+  networkKeyFile !== null
+    ? ['--network-key-file', keyFile ?? networkKeyFile]
+    : dataDir === OPTIONS.dataDir.default
+      ? []
+      : ['--data-dir', dataDir]
+
+export function version(): string {
+  return JSON.parse(readFileSync(new URL('../../../package.json', import.meta.url), 'utf8')).version
+}

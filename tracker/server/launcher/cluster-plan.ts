@@ -1,0 +1,149 @@
+// Plans `skep start --replicas n`: the name, data directory, ports and command line of each replica. Rejects
+// single-replica options and port collisions.
+
+import { join } from 'node:path'
+import { UsageError } from '@skep/cli/command.ts'
+import { shownValue } from '@skep/cli/options/manual.ts'
+import { OPTIONS } from '../../config/options.ts'
+import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
+import { type Configured, TABLE } from '../../config/table.ts'
+
+/** Port offset between consecutive replicas. */
+const PORT_STEP = 10
+
+export type ReplicaPlan = {
+  readonly name: string
+  readonly dataDir: string
+  readonly replicaPort: number
+  readonly proxiedUdpPort: number
+  /** Arguments for `skep`. */
+  readonly args: readonly string[]
+}
+
+/** Options that the plan sets for each replica instead of passing them through. */
+const PLANNED: readonly ConfigKey[] = [
+  ...(['name', 'id', 'dataDir', 'networkKeyFile', 'initialMembers', 'join', 'replicaAddress'] as const),
+  ...([
+    'udpPort',
+    'proxiedUdpPort',
+    'httpPort',
+    'healthPort',
+    'controlPort',
+    'replicaPort',
+    'replicaTlsPort',
+    'replicaHost',
+    'udpWorkers',
+    'logFormat',
+    'allowFaults',
+  ] as const),
+]
+/** Options that cannot be combined with `--replicas`, because they must differ between replicas. */
+const SINGLE_REPLICA_OPTIONS = [
+  'name',
+  'initialMembers',
+  'join',
+  'replicaAddress',
+  'learner',
+  'udpInterface',
+] as const
+
+/** Returns the plan for each replica. `keyFile` is the shared network key. Throws `UsageError`. */
+export function replicaPlans(configured: Configured, replicas: number, keyFile: string): ReplicaPlan[] {
+  const { config, sources, file } = configured
+  for (const key of SINGLE_REPLICA_OPTIONS)
+    if (sources.get(key) !== 'default')
+      throw new UsageError(
+        `--replicas names and connects its replicas by itself, so --${OPTIONS[key].flag} cannot go with it`,
+      )
+  if (config.replicaPort === 0) throw new UsageError('--replicas needs a --replica-port that is not 0')
+  const host = sources.get('replicaHost') === 'default' ? '127.0.0.1' : config.replicaHost
+  const numbers = Array.from({ length: replicas }, (_, i) => i)
+  checkPorts(config, numbers)
+  const name = (i: number): string => `r${(config.id ?? 1) - 1 + i}`
+  const address = (i: number): string =>
+    `${host.includes(':') ? `[${host}]` : host}:${config.replicaPort + PORT_STEP * i}`
+  const members = numbers.map((i) => `${name(i)}=${address(i)}`).join(',')
+  const given = [...sources.keys()].filter((key) => sources.get(key) === 'flag' && !PLANNED.includes(key))
+  const workers =
+    sources.get('udpWorkers') === 'default'
+      ? Math.max(1, Math.floor(config.udpWorkers / replicas))
+      : config.udpWorkers
+  return numbers.map((i) => {
+    const dataDir = join(config.dataDir, name(i))
+    const own: Partial<Record<ConfigKey, string | number | boolean | null>> = {
+      name: name(i),
+      id: config.id === null ? null : config.id + i,
+      dataDir,
+      networkKeyFile: keyFile,
+      // With `--peers-file` the replicas join an existing cluster and never bootstrap one.
+      initialMembers: config.peersFile === null ? members : null,
+      udpPort: portOf(config.udpPort, i),
+      proxiedUdpPort: portOf(config.proxiedUdpPort, i),
+      httpPort: portOf(config.httpPort, i),
+      healthPort: portOf(config.healthPort, i),
+      controlPort: portOf(config.controlPort, i),
+      replicaPort: portOf(config.replicaPort, i),
+      replicaTlsPort: config.replicaTlsCert === null ? null : portOf(config.replicaTlsPort, i),
+      replicaHost: host,
+      udpWorkers: workers,
+      // A loopback-only cluster is for experiments, so allow fault injection by default.
+      allowFaults: config.allowFaults || (sources.get('allowFaults') === 'default' && isLoopback(host)),
+      logFormat: config.logFormat === 'auto' ? 'pretty' : config.logFormat,
+    }
+    return {
+      name: name(i),
+      dataDir,
+      replicaPort: portOf(config.replicaPort, i),
+      proxiedUdpPort: portOf(config.proxiedUdpPort, i),
+      args: [
+        'tracker',
+        ...(file === null ? [] : ['--config', file]),
+        ...given.flatMap((key) => flag(key, shownValue(TABLE, config, key))),
+        ...Object.entries(own).flatMap(([key, value]) => flag(key as ConfigKey, value)),
+      ],
+    }
+  })
+}
+
+const isLoopback = (host: string): boolean => /^(localhost|::1|127\..*)$/.test(host)
+
+/** Returns replica `i`'s port. Port 0 stays 0, so that the system picks one for each replica. */
+const portOf = (first: number, i: number): number => (first === 0 ? 0 : first + PORT_STEP * i)
+
+const flag = (key: ConfigKey, value: unknown): string[] =>
+  value === null ? [] : [`--${OPTIONS[key].flag}=${Array.isArray(value) ? value.join(',') : String(value)}`]
+
+function checkPorts(config: TrackerConfig, numbers: readonly number[]): void {
+  checkDistinct(config, numbers, ['httpPort', 'healthPort', 'controlPort', 'replicaPort'])
+  if (config.replicaTlsCert !== null)
+    checkDistinct(config, numbers, ['controlPort', 'replicaPort', 'replicaTlsPort'])
+  checkDistinct(config, numbers, ['udpPort', 'proxiedUdpPort'])
+}
+
+/** Throws if any of these ports collide. All `keys` must be of the same transport protocol. */
+function checkDistinct(
+  config: TrackerConfig,
+  numbers: readonly number[],
+  keys: readonly (
+    | 'httpPort'
+    | 'healthPort'
+    | 'controlPort'
+    | 'replicaPort'
+    | 'replicaTlsPort'
+    | 'udpPort'
+    | 'proxiedUdpPort'
+  )[],
+): void {
+  const taken = new Map<number, string>()
+  for (const key of keys)
+    for (const i of numbers) {
+      const port = portOf(config[key], i)
+      const what = `--${OPTIONS[key].flag} of r${i}`
+      if (port > 65_535) throw new UsageError(`${what} would be ${port}: there are ports up to 65535`)
+      if (port === 0) continue
+      const other = taken.get(port)
+      if (other !== undefined)
+        throw new UsageError(`${other} and ${what} would both be ${port}: replica i uses each port + 10 i`)
+      taken.set(port, what)
+    }
+}

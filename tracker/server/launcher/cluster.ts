@@ -1,0 +1,218 @@
+// Implements `skep start --replicas n`, which runs a whole cluster in one terminal with one `skep tracker`
+// process per replica. A replica that exits is not restarted, since the user may have killed it to try a
+// failover. The replicas stop by themselves if this process dies.
+
+import { type ChildProcess, spawn } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { fileURLToPath } from 'node:url'
+import { type Command, Flag, UsageError } from '@skep/cli/command.ts'
+import { complain } from '@skep/cli/errors.ts'
+import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
+import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
+import { shellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
+import { catchSignals, type Signals } from '@skep/cli/signals.ts'
+import type { Configured } from '../../config/table.ts'
+import { FolderError, prepareFolder } from '../../admin/keys/data-dir.ts'
+import { NetworkKeyError, openNetworkKey } from '../../admin/keys/network-key.ts'
+import { exitIfReadsHang } from '../startup/exit.ts'
+import type { Settings } from '../../swarm/table/settings.ts'
+import { announceUrls, startAgent } from './agent.ts'
+import { type ReplicaPlan, replicaPlans } from './cluster-plan.ts'
+import { type ClusterRow, clusterWelcome } from './banner.ts'
+
+const SKEP = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
+const MAX_REPLICAS = 9
+
+/** The IPC message that a replica sends to its parent once it is serving. */
+export type ReplicaReady = {
+  /** The replica's short ID (`--id`). */
+  readonly id: number
+  readonly udp: number
+  readonly http: number
+  readonly control: number
+  readonly hosts: readonly string[]
+  readonly allowPrivate: Settings['allowPrivate']
+  readonly passkeys: Settings['passkeys']
+}
+
+type Ended = { readonly code: number | null; readonly signal: NodeJS.Signals | null }
+type Child = {
+  readonly plan: ReplicaPlan
+  readonly process: ChildProcess
+  readonly answering: Promise<ReplicaReady>
+  readonly ended: Promise<Ended>
+}
+
+export const addReplicasFlag = (command: Command): Command =>
+  command.addOption(
+    new Flag(
+      '--replicas <number>',
+      `Run a local cluster with this many replicas, one process each. Replica N adds 10 times N to each port and uses the subdirectory rN of --data-dir. From 1 to ${MAX_REPLICAS}; 3 replicas tolerate one failure, and 5 tolerate two. Default: 1.`,
+    ).helpGroup('Names and addresses:'),
+  )
+
+/** Returns the value of `--replicas`. Throws `UsageError`. */
+export function replicasOf(command: Command): number {
+  const raw = (command.getOptionValue('replicas') as string | undefined) ?? '1'
+  const replicas = /^\d$/.test(raw) ? Number(raw) : 0
+  if (replicas < 1 || replicas > MAX_REPLICAS)
+    throw new UsageError(`--replicas is "${raw}": it must be a whole number from 1 to ${MAX_REPLICAS}`)
+  return replicas
+}
+
+const print = (text: string): void => STANDARD_OUTPUT.write(`skep: ${text}\n`)
+
+/**
+ * Runs the cluster until a signal arrives or all replicas have exited, and returns the exit code. `agent` is
+ * the agent's arguments, or null for no agent.
+ */
+export async function runCluster(
+  configured: Configured,
+  replicas: number,
+  agent: readonly string[] | null,
+): Promise<number> {
+  const { config } = configured
+  let keyFile: string
+  try {
+    prepareFolder(config.dataDir)
+    keyFile = (await openNetworkKey(config.dataDir, config.networkKeyFile)).path
+  } catch (error) {
+    if (!(error instanceof FolderError || error instanceof NetworkKeyError)) throw error
+    complain(error.message)
+    return await exitIfReadsHang(error.exitCode)
+  }
+  const plans = replicaPlans(configured, replicas, keyFile)
+  if (existsSync(join(config.dataDir, 'replica')))
+    print(`${config.dataDir} also holds the data of one replica that ran alone; this cluster has its own`)
+  process.title = 'skep start'
+  STANDARD_OUTPUT.again = (lines, why) => print(`lines of this output were lost: ${lines}, ${why}`)
+  const signals = catchSignals()
+  if (signals.opening.aborted) return stoppedEarly()
+  print(`starting ${replicas} replicas; they answer once a majority of them has elected a leader`)
+  const children = plans.map(spawnReplica)
+  const failed = await untilServing(children, signals)
+  if (signals.opening.aborted) {
+    await stopAll(children, signals, false)
+    return stoppedEarly()
+  }
+  if (failed !== null) {
+    const { plan, end } = failed
+    print(`${plan.name} could not start: it ended with ${endText(end)}, see above; all stop`)
+    await stopAll(children, signals, false)
+    return end.code ?? FAILURE
+  }
+  const rows = await Promise.all(children.map(rowOf))
+  STANDARD_OUTPUT.write(clusterWelcome(rows, config, keyFile))
+  const urls = rows.flatMap((row) => announceUrls(row.hosts[0]!, row.udp, row.allowPrivate))
+  const firstReplica = { ...rows[0]!, dataDir: config.dataDir, networkKeyFile: keyFile }
+  const localAgent =
+    agent === null
+      ? null
+      : await startAgent(
+          agent,
+          urls,
+          firstReplica,
+          rows.map(({ http }) => http),
+        )
+  let stopping = false
+  for (const child of children) void child.ended.then((end) => stopping || print(lossText(child, end)))
+  const outcome = await Promise.race([signals.first, Promise.all(children.map((child) => child.ended))])
+  if (typeof outcome !== 'string') {
+    await localAgent?.stop()
+    print('no replica runs any more')
+    return (
+      outcome.find(({ code }) => code !== OK)?.code ?? (outcome.some(({ signal }) => signal) ? FAILURE : OK)
+    )
+  }
+  stopping = true
+  print(`${outcome}: stopping all replicas`)
+  await Promise.race([localAgent?.stop(), signals.second.catch(() => {})])
+  const ends = await stopAll(children, signals, config.purgeOnStop)
+  const bad = children.filter((_, i) => ends[i]!.code !== OK && !lost.has(children[i]!))
+  for (const child of bad) print(`${child.plan.name} ended with ${endText(await child.ended)}`)
+  print('stopped')
+  return bad.length === 0 ? OK : FAILURE
+}
+
+function stoppedEarly(): number {
+  print('stopped')
+  return OK
+}
+
+/** Replicas that exited on their own and were already reported. */
+const lost = new WeakSet<Child>()
+
+function spawnReplica(plan: ReplicaPlan): Child {
+  const child = spawn(process.execPath, [...process.execArgv, SKEP, ...plan.args], {
+    stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
+    // Use a separate process group. Otherwise Ctrl-C would signal each replica twice, which forces an unclean
+    // stop.
+    detached: process.platform !== 'win32',
+    windowsHide: true,
+  })
+  // Log lines already include the replica's name.
+  createInterface({ input: child.stdout! }).on('line', (line) => STANDARD_OUTPUT.write(`${line}\n`))
+  createInterface({ input: child.stderr! }).on('line', (line) =>
+    process.stderr.write(`${plan.name}: ${line}\n`),
+  )
+  const answering = new Promise<ReplicaReady>((resolve) => child.once('message', resolve as never))
+  const ended = new Promise<Ended>((resolve) => {
+    child.once('error', () => resolve({ code: FAILURE, signal: null }))
+    child.once('close', (code, signal) => resolve({ code, signal }))
+  })
+  return { plan, process: child, answering, ended }
+}
+
+/**
+ * Resolves with null once all replicas are serving or a signal arrives, or with the first replica that exits
+ * before that.
+ */
+const untilServing = (
+  children: readonly Child[],
+  signals: Signals,
+): Promise<{ plan: ReplicaPlan; end: Ended } | null> =>
+  Promise.race([
+    Promise.all(children.map((child) => child.answering)).then(() => null),
+    ...children.map((child) => child.ended.then((end) => ({ plan: child.plan, end }))),
+    signals.first.then(() => null),
+  ])
+
+/**
+ * Stops all replicas concurrently, or one by one if they purge their data and must leave the cluster first.
+ */
+async function stopAll(
+  children: readonly Child[],
+  signals: Signals,
+  oneByOne: boolean,
+): Promise<readonly Ended[]> {
+  const ends: Promise<Ended>[] = []
+  signals.second.catch(() => {
+    for (const { process: each } of children) each.kill('SIGKILL')
+  })
+  for (const child of children) {
+    child.process.kill('SIGTERM')
+    ends.push(child.ended)
+    if (oneByOne) await child.ended
+  }
+  return await Promise.all(ends)
+}
+
+async function rowOf({ plan, process: { pid }, answering }: Child): Promise<ClusterRow & ReplicaReady> {
+  return { ...plan, ...(await answering), pid: pid ?? 0 }
+}
+
+const endText = ({ code, signal }: Ended): string => (signal === null ? `exit code ${code}` : `${signal}`)
+
+function lossText(child: Child, end: Ended): string {
+  lost.add(child)
+  const { plan, process: gone } = child
+  const how =
+    end.signal !== null
+      ? `was killed (${end.signal})`
+      : end.code === OK
+        ? 'has stopped'
+        : `ended: ${endText(end)}`
+  return `${plan.name} (process ${gone.pid}) ${how}; the others go on while a majority is left. To start it again: ${skepCommand()} ${shellWords(plan.args)}`
+}

@@ -1,0 +1,78 @@
+// Tests `--udp-engine xdp` as it runs in a container: started as root with five capabilities, on another
+// user's volume, with RLIMIT_MEMLOCK set to 0.
+
+import assert from 'node:assert/strict'
+import { spawn, spawnSync } from 'node:child_process'
+import { chownSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, type TestContext, test } from 'node:test'
+import { bareEnvironment } from '@skep/testing/harness/environment.ts'
+import { openNamespaces, SERVER_INTERFACE } from '../../frontend/udp/xdp/namespaces.case.ts'
+import { folder, LOCAL, SKEP, type Skep, skep } from './process.case.ts'
+
+const USER = 10001
+const CAPABILITIES = '-all,+net_admin,+net_raw,+bpf,+ipc_lock,+setuid'
+const IPC_LOCK = 1n << 14n
+
+const { reason, atServer, close } = await openNamespaces()
+after(() => close?.())
+
+const mayRun = (): boolean =>
+  spawnSync('setpriv', [`--reuid=${USER}`, '--clear-groups', process.execPath, SKEP, '--version']).status ===
+  0
+const skip = atServer === undefined ? reason : !mayRun() && 'readable-checkout: other users may not read it'
+
+const contained = (t: TestContext, words: string[], capabilities = CAPABILITIES): Skep =>
+  skep(t, words, { env: { ...bareEnvironment(), XDP_USER: String(USER) } }, (program, args, options) => {
+    const restrictions = [
+      `--regid=${USER}`,
+      '--clear-groups',
+      '--no-new-privs',
+      `--bounding-set=${capabilities}`,
+    ]
+    return spawn('prlimit', ['--memlock=0', 'setpriv', ...restrictions, program, ...args], options)
+  })
+
+/** Returns the /proc status of each live thread. */
+const threadsOf = (pid: number): string[] =>
+  readdirSync(`/proc/${pid}/task`).flatMap((task) => {
+    try {
+      return readFileSync(`/proc/${pid}/task/${task}/status`, 'utf8')
+    } catch {
+      return []
+    }
+  })
+
+for (const [what, name, warning] of [
+  ['in force', SERVER_INTERFACE, /do not pass this machine's firewall/],
+  ['not to be had', 'absent0', /is not in force.*there is no interface absent0/],
+] as const)
+  test(`AF_XDP in a container (${what}): the process runs as the owner of the volume and keeps only CAP_IPC_LOCK`, {
+    skip,
+  }, async (t) => {
+    const dataDir = folder(t)
+    // This file is read early, together with the options.
+    writeFileSync(join(dataDir, 'changed.json'), '{}', { mode: 0o600 })
+    for (const path of [dataDir, join(dataDir, 'changed.json')]) chownSync(path, USER, USER)
+    const words = ['tracker', ...LOCAL, '--udp-port=6969', `--data-dir=${dataDir}`, '--udp-engine=xdp']
+    const running = await atServer!(async () => contained(t, [...words, `--udp-interface=${name}`]))
+    assert.match((await running.line(/udp-engine xdp|^answering/)).msg, warning, running.text())
+    await running.line(/^answering/)
+    for (const status of threadsOf(running.child.pid!)) {
+      assert.match(status, new RegExp(`^Uid:(\\s+${USER}){4}$`, 'm'))
+      const sets = [...status.matchAll(/^Cap(?:Inh|Prm|Eff|Amb):\s*(\w+)$/gm)]
+      assert.deepEqual(
+        sets.map(([, set]) => BigInt(`0x${set}`)),
+        Array(4).fill(IPC_LOCK),
+      )
+    }
+    for (const file of readdirSync(dataDir)) assert.equal(statSync(join(dataDir, file)).uid, USER, file)
+    running.child.kill('SIGKILL')
+    await running.ended
+  })
+
+test('a command fails instead of running as root if it cannot switch users', { skip }, async (t) => {
+  const running = contained(t, ['--version'], '-all')
+  assert.notEqual((await running.ended).code, 0)
+  assert.match(running.text(), /cannot become user 10001.*CAP_SETUID/)
+})

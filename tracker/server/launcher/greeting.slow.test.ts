@@ -1,0 +1,95 @@
+// Tests the output of `skep start`: the startup message, the announce URLs that are marked as unusable, and
+// the warning about rejected announces.
+
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { newCommand } from '@skep/cli/command.ts'
+import { addConfigFlags, configOf } from '../../config/table.ts'
+import { announce, folder, get, LOCAL, skep } from './process.case.ts'
+import { clusterWelcome } from './banner.ts'
+
+test('skep start prints progress, marks URLs whose clients are rejected, and warns about rejections', async (t) => {
+  const dataDir = join(folder(t), 'data')
+  const args = ['start', ...LOCAL.filter((flag) => !/log-format/.test(flag)), `--data-dir=${dataDir}`]
+  const { child, said, ended, text } = skep(t, [...args, '--allow-private-ips=off'])
+  await said(/Ctrl-C stops it/)
+  assert.match(text(), /^skep: starting r0: a new tracker, alone, without torrents; its data go to .*data/)
+  const why = '127\\.0\\.0\\.1 is private, and private peers are not taken here'
+  const urls = text().match(
+    new RegExp(`^ +(udp|http)://127.* +\\(clients at this address are refused: ${why}\\)$`, 'gm'),
+  )
+  assert.equal(urls?.length, 2, text())
+  const port = /http:\/\/127\.0\.0\.1:(\d+)\/announce/.exec(text())![1]
+  // A rejection over UDP alone must trigger the warning.
+  const announced = skep(t, ['announce', /udp:\/\/127\.0\.0\.1:\d+\/announce/.exec(text())![0]])
+  assert.equal((await announced.ended).code, 1)
+  assert.match(announced.text(), new RegExp(why))
+  await said(/announces are refused for the address they come from/)
+  assert.match((await get(port, announce(7001))).text, new RegExp(why))
+  child.kill('SIGTERM')
+  assert.equal((await ended).code, 0)
+
+  const again = skep(t, args)
+  await again.said(/Ctrl-C stops it/)
+  assert.match(again.text(), /^skep: starting r0 with what it knew in .*data/)
+})
+
+test('the cluster banner marks rejected URLs and omits other addresses that would be rejected', () => {
+  const command = addConfigFlags(newCommand('skep start', '')).parse([], { from: 'user' })
+  const { config } = configOf(command, {})
+  const banner = (hosts: string[], allowPrivate: 'off' | 'auto'): string => {
+    const row = {
+      id: 1,
+      pid: 1,
+      udp: 6969,
+      http: 8168,
+      control: 8169,
+      replicaPort: 5560,
+      proxiedUdpPort: 5557,
+      dataDir: 'd',
+      hosts,
+    }
+    return clusterWelcome([{ ...row, name: 'r0', allowPrivate }], config, 'key')
+  }
+  const marked =
+    /^ +(udp|http):.*announce +\(clients at this address are refused: 10\.0\.0\.1 is private, and private/gm
+  const hosts = ['10.0.0.1', '10.0.0.2', '5.6.7.8']
+  assert.equal(banner(hosts, 'off').match(marked)?.length, 2)
+  assert.match(banner(hosts, 'off'), /next tier; also at 5\.6\.7\.8\./)
+  assert.doesNotMatch(banner(hosts, 'auto'), /refused/)
+  assert.match(banner(hosts, 'auto'), /also at 10\.0\.0\.2, 5\.6\.7\.8\./)
+})
+
+test('the cluster banner shows the sidecar command for each replica', {
+  skip: process.platform !== 'linux' && 'linux: the test runs only on Linux',
+}, () => {
+  const command = addConfigFlags(newCommand('skep start', '')).parse([], { from: 'user' })
+  const { config } = configOf(command, {})
+  const row = (i: number, proxiedUdpPort = 5557 + 10 * i) => ({
+    ...{
+      name: `r${i}`,
+      id: i + 1,
+      pid: 1,
+      dataDir: 'd',
+      hosts: ['127.0.0.1'],
+      allowPrivate: 'auto' as const,
+    },
+    ...{ udp: 6969, http: 8168, control: 8169 + 10 * i, replicaPort: 5560, proxiedUdpPort },
+  })
+  const banner = clusterWelcome([row(0), row(1)], config, 'key')
+  assert.match(banner, /sidecar:\n.* multicast\n.* multicast --replica 127\.0\.0\.1:5567\n\n/)
+  assert.doesNotMatch(clusterWelcome([row(0, 0), row(1, 0)], config, 'key'), /multicast/)
+})
+
+test('a bare --allow-private-ips means on, --no-allow-private-ips off', () => {
+  for (const [flags, value] of [
+    [['--allow-private-ips'], 'on'],
+    [['--no-allow-private-ips'], 'off'],
+    [['--allow-private-ips', 'auto'], 'auto'],
+    [[], 'auto'],
+  ] as const) {
+    const command = addConfigFlags(newCommand('skep start', '')).parse(flags, { from: 'user' })
+    assert.equal(configOf(command, {}).config.allowPrivate, value)
+  }
+})

@@ -1,0 +1,174 @@
+// Tests the list files of real processes. They apply before the first response, block startup if they are
+// unreadable, and stay active if the file later breaks.
+
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import {
+  closeSync,
+  existsSync,
+  mkdtempSync,
+  openSync,
+  rmdirSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { freePorts } from '@skep/testing/harness/processes.ts'
+import { ctlCommand } from '../../commands/ctl/main.ts'
+import { announce, answering, folder, get, HASH, LOCAL, skep } from './process.case.ts'
+
+const POSIX = process.platform === 'win32' ? { skip: 'posix: Windows has no named pipes' } : {}
+const HANGS =
+  process.getuid?.() === 0 && existsSync('/dev/fuse') && existsSync('/bin/mount')
+    ? {}
+    : { skip: 'fuse: needs root and /dev/fuse' }
+
+test('a deny list applies from the very first response', async (t) => {
+  const path = join(folder(t), 'deny.txt')
+  writeFileSync(path, `${HASH}\n`)
+  const [port] = (await freePorts(1)) as [number]
+  const args = ['tracker', ...LOCAL, `--data-dir=${folder(t)}`, `--http-port=${port}`, `--deny-list=${path}`]
+  const { line, text } = skep(t, args)
+  const serving = line(/^answering$/).then(() => true)
+  for (let done = false; !done; ) {
+    done = await Promise.race([serving, new Promise<false>((resolve) => setImmediate(() => resolve(false)))])
+    const { text: body } = await get(port, announce(7001)).catch(() => ({ text: '' }))
+    assert.doesNotMatch(body, /8:complete/, text())
+    if (done) assert.match(body, /failure reason/)
+  }
+  assert.match(text(), /--deny-list: list in force.*\n(.*\n)*.*"answering"/)
+})
+
+test(
+  'an unreadable or invalid list prevents startup, and the error names the file and line',
+  POSIX,
+  async (t) => {
+    const dir = folder(t)
+    const [missing, bad, pipe] = [join(dir, 'none'), join(dir, 'bad'), join(dir, 'pipe')]
+    writeFileSync(bad, `# mine\n${HASH}\n${HASH.slice(1)}\n`)
+    execFileSync('mkfifo', [pipe])
+    const start = (...more: string[]) => skep(t, ['tracker', ...LOCAL, `--data-dir=${dir}/data`, ...more])
+    for (const [tracker, expected] of [
+      [start(`--deny-list=${missing}`), /--deny-list .*none: the file is not there/],
+      [start(`--allow-list=${bad}`), /--allow-list .*bad, line 3: .*1234.* is not an info_hash/],
+      [start(`--deny-list=${pipe}`), /--deny-list .*pipe: it is a named pipe/],
+      [start('--deny-list=/dev/zero'), /--deny-list \/dev\/zero: it is a device/],
+    ] as const) {
+      assert.equal((await tracker.ended).code, 64, tracker.text())
+      assert.match(tracker.text(), expected)
+    }
+  },
+)
+
+test(
+  'a list stays active when its file breaks, the error is reported, and shutdown does not block',
+  POSIX,
+  async (t) => {
+    const dataDir = folder(t)
+    const path = join(dataDir, 'deny.txt')
+    writeFileSync(path, `${HASH}\n`)
+    const tracker = await answering(t, dataDir, `--deny-list=${path}`)
+    rmSync(path)
+    execFileSync('mkfifo', [path])
+    await tracker.line(/deny.txt: it is a named pipe.*the list stays as it is/)
+    assert.match((await tracker.get(announce(7001))).text, /failure reason/)
+    const ready = await tracker.get('/readyz')
+    assert.deepEqual([ready.status, /deny.txt: it is a named pipe/.test(ready.text)], [200, true], ready.text)
+    assert.match((await tracker.get('/metrics')).text, /^skep_access_list_error\{list="deny"\} 1$/m)
+    let status = ''
+    const out = (text: string): void => {
+      status += text
+    }
+    const statusArgs = ['status', `--control-port=${tracker.control}`, `--data-dir=${dataDir}`]
+    await ctlCommand(statusArgs, { environment: {}, out, err: out })
+    assert.match(status, /deny.txt: it is a named pipe/)
+    tracker.child.kill('SIGTERM')
+    assert.equal((await tracker.ended).code, 0)
+  },
+)
+
+test('the tracker keeps serving and stops cleanly when the file system of a list hangs', HANGS, async (t) => {
+  const dataDir = folder(t)
+  const [link, good] = [join(dataDir, 'link'), join(dataDir, 'good')]
+  writeFileSync(good, `${HASH}\n`)
+  symlinkSync(good, link)
+  const tracker = await answering(t, dataDir, `--deny-list=${link}`)
+  const mount = hanging(t)
+  rmSync(link)
+  symlinkSync(join(mount, 'list'), link)
+  await tracker.line(/link: its file system has not answered for 10 s; the list stays/)
+  assert.match((await tracker.get(announce(7001))).text, /failure reason/)
+  tracker.child.kill('SIGTERM')
+  assert.equal((await tracker.ended).code, 0)
+  assert.match(tracker.text(), /"msg":"stopped"\}\n$/)
+})
+
+test(
+  'the network key stays valid and shutdown does not block when its file becomes a pipe or hangs',
+  HANGS,
+  async (t) => {
+    const dir = folder(t)
+    const [link, pipe] = [join(dir, 'link'), join(dir, 'pipe')]
+    writeFileSync(join(dir, 'good'), `${'0123456789abcdef'.repeat(4)}\n`)
+    execFileSync('mkfifo', [pipe])
+    symlinkSync(join(dir, 'good'), link)
+    const tracker = await answering(t, join(dir, 'data'), `--network-key-file=${link}`)
+    const status = async (): Promise<string> => {
+      let output = ''
+      const out = (text: string): void => {
+        output += text
+      }
+      const statusArgs = [
+        'status',
+        `--control-port=${tracker.control}`,
+        `--network-key-file=${join(dir, 'good')}`,
+      ]
+      await ctlCommand(statusArgs, { environment: {}, out, err: out })
+      return output
+    }
+    for (const [target, pattern] of [
+      [pipe, /link: it is a named pipe.*What was read before stays in force/],
+      [
+        join(hanging(t), 'key'),
+        /link: its file system has not answered for 10 s.*What was read before stays/,
+      ],
+    ] as const) {
+      rmSync(link)
+      symlinkSync(target, link)
+      while (!pattern.test(await status())) assert.equal((await tracker.get('/livez')).status, 200)
+    }
+    tracker.child.kill('SIGTERM')
+    assert.equal((await tracker.ended).code, 0)
+    assert.match(tracker.text(), /"msg":"stopped"\}\n$/)
+  },
+)
+
+test('a key file that hangs at startup causes a temporary failure instead of a hang', HANGS, async (t) => {
+  const [dir, mount] = [folder(t), hanging(t)]
+  const key = `--network-key-file=${mount}/key`
+  const tracker = skep(t, ['tracker', ...LOCAL, `--data-dir=${dir}/data`, key])
+  const ctl = skep(t, ['ctl', 'status', key])
+  assert.equal((await tracker.ended).code, 75, tracker.text())
+  assert.match(tracker.text(), /network key .*key: its file system has not answered for 10 s/)
+  assert.equal((await ctl.ended).code, 1)
+  assert.match(ctl.text(), /network key .*key: its file system has not answered for 10 s/)
+})
+
+/** Mounts a FUSE file system that never responds, and returns its path. */
+function hanging(t: TestContext): string {
+  const mount = mkdtempSync(join(tmpdir(), 'skep-hangs-'))
+  const fuse = openSync('/dev/fuse', 'r+')
+  const options = 'fd=3,rootmode=40000,user_id=0,group_id=0'
+  execFileSync('mount', ['-i', '-t', 'fuse', '-o', options, 'skep-test', mount], {
+    stdio: ['ignore', 'ignore', 'inherit', fuse],
+  })
+  t.after(() => {
+    closeSync(fuse)
+    execFileSync('umount', ['-l', mount])
+    rmdirSync(mount)
+  })
+  return mount
+}

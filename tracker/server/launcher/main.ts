@@ -1,0 +1,235 @@
+// Entry points of `skep tracker` and `skep start`. They read the configuration, run a replica until a signal
+// or stop request, and turn every failure into a log message and an exit code.
+
+import { CertificateError } from '@skep/cli/tls/certificates.ts'
+import { newCommand } from '@skep/cli/command.ts'
+import { complain } from '@skep/cli/errors.ts'
+import { INTERNAL, OK, REMOVED, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
+import { type Logger, openLogger } from '@skep/cli/log.ts'
+import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
+import { catchSignals, ForcedExitError, type Signals } from '@skep/cli/signals.ts'
+import { InvalidListError } from '../../admin/access/lists.ts'
+import { readOverrides, Setup } from '../../config/overrides.ts'
+import type { TrackerConfig } from '../../config/types.ts'
+import { addConfigFlags, configOf } from '../../config/table.ts'
+import { HttpOpenError } from '../../frontend/http/open-error.ts'
+import { FolderError } from '../../admin/keys/data-dir.ts'
+import { NetworkKeyError, networkKeyPath } from '../../admin/keys/network-key.ts'
+import { type Running, run } from '../startup/replica.ts'
+import { exitIfReadsHang } from '../startup/exit.ts'
+import { UdpEngineUnavailable } from '../startup/components.ts'
+import type { StandbyReplica } from '../listeners/standby.ts'
+import { ReplicaFailed } from '../../replica/thread/handle.ts'
+import { addAgentFlags, agentArgs, announceUrls, type LocalAgent, startAgent } from './agent.ts'
+import { addReplicasFlag, type ReplicaReady, replicasOf, runCluster } from './cluster.ts'
+import { offerXdp } from '../startup/xdp-engine.ts'
+import { startingMessage, version, welcome } from './banner.ts'
+import { UdpOpenError } from '../../frontend/udp/start.ts'
+
+/** Runs `skep tracker`, the server command. It logs its addresses in one line when it is ready. */
+export const trackerCommand = (args: string[]): Promise<number> =>
+  command(
+    'skep tracker',
+    'Run one tracker replica as a service.',
+    args,
+    'auto',
+    (running, id, config, log) => {
+      const { ports, hosts } = running
+      log.info({ id, ...ports, hosts, dataDir: config.dataDir }, 'answering')
+      const { allowPrivate, passkeys } = running.settings()
+      // `skep start --replicas` waits for this message.
+      process.send?.({ id, ...ports, hosts, allowPrivate, passkeys } satisfies ReplicaReady)
+    },
+  )
+
+/** Runs `skep start`, the interactive command. It prints a welcome banner followed by the log. */
+export const startCommand = (args: string[]): Promise<number> =>
+  command(
+    'skep start',
+    'Run a tracker in this terminal. Ctrl-C stops it.',
+    args,
+    'pretty',
+    (running, id, config) => {
+      STANDARD_OUTPUT.write(welcome(running, id, config))
+    },
+  )
+
+/** Called once the replica is serving. `id` is its short ID (`--id`). */
+type Greet = (running: Running, id: number, config: TrackerConfig, log: Logger) => void
+
+async function command(
+  name: string,
+  what: string,
+  args: string[],
+  format: 'auto' | 'pretty',
+  greet: Greet,
+): Promise<number> {
+  const parsed = addConfigFlags(newCommand(name, what))
+  if (format === 'pretty') addAgentFlags(addReplicasFlag(parsed))
+  await parsed.parseAsync(args, { from: 'user' })
+  const configured = configOf(parsed, process.env, readOverrides)
+  const { config, print, warnings } = configured
+  if (print !== null) {
+    for (const warning of warnings) complain(warning)
+    process.stdout.write(print)
+    return OK
+  }
+  const replicas = format === 'pretty' ? replicasOf(parsed) : 1
+  const agent = format === 'pretty' ? agentArgs(parsed, configured, process.env) : null
+  if (replicas > 1) {
+    for (const warning of warnings) complain(warning)
+    return await runCluster(configured, replicas, agent)
+  }
+  process.title = `skep ${config.name}`
+  const logFormat = config.logFormat === 'auto' ? format : config.logFormat
+  const log = openLogger({ level: config.logLevel, format: logFormat, name: config.name })
+  for (const warning of warnings) log.warn(warning)
+  const signals = catchSignals()
+  if (format === 'pretty') STANDARD_OUTPUT.write(startingMessage(config))
+  if (signals.opening.aborted) {
+    log.info('stopped')
+    return OK
+  }
+  const xdp = await offerXdp(config, configured.file, signals.opening)
+  let localAgent: LocalAgent | null = null
+  try {
+    const { opening: signal } = signals
+    const running = await Promise.race([
+      run({ setup: new Setup(configured), version: version(), log, signal, xdp }),
+      signals.second,
+    ])
+    const early = Promise.race([running.failed, running.asked, signals.first]).then(() => false)
+    if (await Promise.race([early, running.serving.then(() => !signals.opening.aborted)])) {
+      for (const warning of running.warnings) log.warn(warning)
+      greet(running, await running.number(), config, log)
+      if (agent !== null) {
+        const { hosts, ports } = running
+        const { allowPrivate, passkeys } = running.settings()
+        const networkKeyFile = networkKeyPath(config.dataDir, config.networkKeyFile)
+        const urls = announceUrls(hosts[0]!, ports.udp, allowPrivate)
+        localAgent = await startAgent(agent, urls, { ...config, ...ports, passkeys, networkKeyFile })
+      }
+    }
+    return await exitIfReadsHang(await untilEnd(running, localAgent, config, signals, log))
+  } catch (error) {
+    if (error instanceof ReplicaFailed && error.kind === 'stopped') {
+      log.info('stopped')
+      return await exitIfReadsHang(OK)
+    }
+    return await exitIfReadsHang(explain(error, config, log))
+  }
+}
+
+/**
+ * Runs until a signal, a stop request or a failure, including any restarts from standby. Returns the exit
+ * code.
+ */
+async function untilEnd(
+  running: Running,
+  localAgent: LocalAgent | null,
+  config: TrackerConfig,
+  signals: Signals,
+  log: Logger,
+): Promise<number> {
+  const end = await Promise.race([
+    signals.first.then((signal) => ({ why: signal, purge: config.purgeOnStop, stays: false })),
+    running.asked.then((request) => {
+      const { purge, keepControl: stays } = { keepControl: false, purge: false, ...request }
+      return { why: 'control API', purge: purge || (config.purgeOnStop && !stays), stays }
+    }),
+    running.failed,
+  ])
+  if (end instanceof Error) {
+    // The caller exits the process, which also stops the parts that are still running.
+    return explain(end, config, log)
+  }
+  log.info({ why: end.why, purge: end.purge }, 'stopping')
+  if (end.stays) {
+    const next = await waitInStandby(await running.rest(), signals, log)
+    if (next instanceof Error) return explain(next, config, log)
+    if (next !== null) return await untilEnd(next, localAgent, config, signals, log)
+    await Promise.race([localAgent?.stop(), signals.second])
+    log.info('stopped')
+    return OK
+  }
+  // Stop the agent first, so that the tracker still receives its `stopped` announces.
+  await Promise.race([localAgent?.stop(), signals.second])
+  await Promise.race([running.stop({ purge: end.purge }), signals.second])
+  log.info('stopped')
+  // A distinct exit code tells a supervisor not to restart a removed replica.
+  return running.removed() !== '' && !end.purge ? REMOVED : OK
+}
+
+/** Waits in standby. Returns the restarted replica, an error, or null if it was told to exit. */
+async function waitInStandby(
+  standby: StandbyReplica<Running>,
+  signals: Signals,
+  log: Logger,
+): Promise<Running | Error | null> {
+  log.info('stopped, but for the control API, probes and the page: skep ctl start starts it again')
+  for (;;) {
+    const event = await Promise.race([signals.first, standby.asked, standby.failed])
+    if (event instanceof Error) return event
+    if (typeof event === 'string' || event.what === 'stop') {
+      await Promise.race([standby.stop(), signals.second])
+      return null
+    }
+    try {
+      const running = await Promise.race([standby.start(), signals.second])
+      void running.serving.then(() => log.info(running.ports, 'answering'))
+      return running
+    } catch (error) {
+      if (error instanceof ForcedExitError) throw error
+      log.error(`it does not start: ${(error as Error).message}`)
+    }
+  }
+}
+
+/** Logs a fatal error and returns the exit code for its cause. */
+function explain(error: unknown, config: TrackerConfig, log: Logger): number {
+  const { code, syscall } = error as NodeJS.ErrnoException
+  if (error instanceof ReplicaFailed && error.kind === 'port') {
+    const certified = config.replicaTlsCert !== null && error.message.includes(`:${config.replicaTlsPort}`)
+    const [port, flag] = certified
+      ? [config.replicaTlsPort, '--replica-tls-port']
+      : [config.replicaPort, '--replica-port']
+    const why = `cannot be opened: ${error.message}`
+    log.fatal(`replica port ${port} of ${config.replicaHost} ${why}; ${flag} and --replica-host move it`)
+    return UNAVAILABLE
+  }
+  if (error instanceof ReplicaFailed) {
+    const bug = error.exitCode === INTERNAL
+    log.fatal(bug ? { err: error } : {}, `${error.message}${bug ? ' Please report this.' : ''}`)
+    return error.exitCode
+  }
+  if (
+    error instanceof UdpOpenError ||
+    error instanceof HttpOpenError ||
+    error instanceof UdpEngineUnavailable
+  ) {
+    log.fatal(error.message)
+    return UNAVAILABLE
+  }
+  if (
+    error instanceof FolderError ||
+    error instanceof InvalidListError ||
+    error instanceof NetworkKeyError ||
+    error instanceof CertificateError
+  ) {
+    log.fatal(error.message)
+    return error.exitCode
+  }
+  if (error instanceof ForcedExitError) {
+    log.fatal(error.message)
+    return OK + 130
+  }
+  if (syscall === 'listen' || syscall === 'getaddrinfo') {
+    const why = code === 'EADDRINUSE' ? 'is taken by another program' : `cannot be opened: ${code}`
+    log.fatal(
+      `control API port ${config.controlPort} of ${config.controlHost} ${why}; --control-port and --control-host move it`,
+    )
+    return UNAVAILABLE
+  }
+  log.fatal({ err: error }, 'a part of the replica ended by a bug')
+  return INTERNAL
+}

@@ -1,0 +1,128 @@
+// Tests `--peers-file` with real processes: joining despite a dead address, rejecting a replica with the
+// wrong key, and finding members that moved.
+
+import assert from 'node:assert/strict'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { ctlCommand } from '../../commands/ctl/main.ts'
+import { networkKeyName } from '../../admin/keys/network-key.ts'
+import { announce, folder, freeStep, get, LOCAL, type Skep, skep } from './process.case.ts'
+
+type Member = { readonly name: string; readonly number: number; readonly connection: string }
+type Refused = {
+  readonly from: string
+  readonly name: string
+  readonly key: string
+  readonly outgoing: boolean
+}
+type Status = {
+  readonly raft?: { readonly members: Member[]; readonly refusedDials: Refused[] }
+  readonly warnings: readonly string[]
+  readonly bootstrapPendingReason: string
+}
+
+const KEYS = { right: 'r'.repeat(40), wrong: 'w'.repeat(40) }
+
+function replicas(t: TestContext) {
+  const dir = folder(t)
+  for (const [name, key] of Object.entries(KEYS)) writeFileSync(join(dir, name), key, { mode: 0o600 })
+  const start = (name: string, port: number, more: readonly string[], key = 'right'): Skep =>
+    skep(t, [
+      ...['tracker', ...LOCAL, `--name=${name}`, `--data-dir=${join(dir, name)}`, '--keepalive=300ms'],
+      ...['--replica-host=127.0.0.1', `--replica-port=${port}`, `--network-key-file=${join(dir, key)}`],
+      ...more,
+    ])
+  const status = async (control: unknown, key = 'right'): Promise<Status> => {
+    let text = ''
+    const out = (more: string): void => {
+      text += more
+    }
+    const where = [`--control-port=${control}`, `--network-key-file=${join(dir, key)}`]
+    await ctlCommand(['status', '--json', ...where], { environment: {}, out, err: out })
+    return JSON.parse(text) as Status
+  }
+  /** Polls the status until `is` returns true. Each request takes time, so no delay is needed. */
+  const until = async (control: unknown, is: (status: Status) => boolean, key = 'right'): Promise<Status> => {
+    for (;;) {
+      const now = await status(control, key)
+      if (is(now)) return now
+    }
+  }
+  return { dir, start, until }
+}
+
+test('a replica joins through a peers file, and one with the wrong key is rejected and reported', {
+  timeout: 90_000,
+}, async (t) => {
+  const { dir, start, until } = replicas(t)
+  const port = await freeStep()
+  const first = start('r0', port, [`--initial-members=r0=127.0.0.1:${port}`])
+  const { http, control } = await first.line(/^answering$/)
+
+  // The first address in the file is unreachable.
+  const peers = join(dir, 'peers.json')
+  writeFileSync(peers, `["127.0.0.1:1", {"name": "r0", "address": "127.0.0.1:${port}"}]`)
+  const joined = start('r1', port + 10, [`--peers-file=${peers}`, '--id=7'])
+  assert.equal((await joined.line(/^answering$/)).id, 7)
+
+  const outsider = start('r2', port + 20, [`--peers-file=${peers}`], 'wrong')
+  const waits = await outsider.line(/^waiting: /)
+  const its = await until(waits.control, (s) => /another network key/.test(s.bootstrapPendingReason), 'wrong')
+  assert.match(
+    its.bootstrapPendingReason,
+    new RegExp(`"127.0.0.1:${port}": another network key. The same --network-key-file`),
+  )
+  const ours = await until(control, (s) => s.raft!.refusedDials.length > 0 && s.raft!.members.length === 2)
+  const { from, name, key, outgoing } = ours.raft!.refusedDials[0]!
+  assert.deepEqual([from, name, key, outgoing], ['127.0.0.1', 'r2', networkKeyName(KEYS.wrong), false])
+  const warning = ours.warnings.find((w) => /which calls itself r2: wrong network key/.test(w))
+  assert.match(
+    warning ?? '',
+    new RegExp(`${networkKeyName(KEYS.wrong)}; here it is ${networkKeyName(KEYS.right)}`),
+  )
+  assert.ok(![...Object.values(KEYS)].some((secret) => JSON.stringify([ours, its]).includes(secret)))
+
+  // The cluster is unaffected: it keeps serving, and both members have the expected IDs.
+  assert.deepEqual(ours.raft!.members.map((m) => [m.name, m.number]).sort(), [
+    ['r0', 1],
+    ['r1', 7],
+  ])
+  assert.match((await get(http, announce(7001))).text, /8:interval/)
+  outsider.child.kill('SIGTERM')
+  assert.equal((await outsider.ended).code, 0)
+
+  // An ID that another member already has is a permanent error.
+  const twice = start('r3', port + 20, [`--peers-file=${peers}`, '--id=7'])
+  assert.equal((await twice.ended).code, 64)
+  assert.match(twice.text(), /the ID 7 is that of r1: start r3 with another --id, or with none/)
+})
+
+test('members that all moved find each other through the peers file, and an invalid file is reported', {
+  timeout: 90_000,
+}, async (t) => {
+  const { dir, start, until } = replicas(t)
+  const port = await freeStep()
+  const [at0, at1] = [`127.0.0.1:${port}`, `127.0.0.1:${port + 10}`]
+  const members = `--initial-members=r0=${at0},r1=${at1}`
+  const before = [start('r0', port, [members]), start('r1', port + 10, [members])]
+  for (const one of before) await one.line(/^answering$/)
+  for (const one of before) one.child.kill('SIGTERM')
+  for (const one of before) await one.ended
+
+  const next = await freeStep()
+  const peers = join(dir, 'peers.json')
+  writeFileSync(peers, `["127.0.0.1:${next}", "127.0.0.1:${next + 10}"]`)
+  const after = [0, 1].map((i) => start(`r${i}`, next + 10 * i, [`--peers-file=${peers}`]))
+  const [{ control }] = await Promise.all(after.map((one) => one.line(/^answering$/)) as [Promise<never>])
+  const whole = await until(control, (s) =>
+    s.raft!.members.every((m) => ['', 'connected'].includes(m.connection)),
+  )
+  assert.equal(whole.raft!.members.length, 2)
+  writeFileSync(peers, '["127.0.0.1"]')
+  const warned = await until(control, (s) => s.warnings.some((w) => /peers file/.test(w)))
+  assert.match(
+    warned.warnings.join(),
+    /entry 1: "127\.0\.0\.1" is no address.*What was read before stays in force/,
+  )
+})

@@ -1,0 +1,123 @@
+// Tests real replicas with `--replica-tls=required`: bootstrap, joining by snapshot, recovery from quorum
+// loss, and rejection of a certificate from another CA.
+
+import assert from 'node:assert/strict'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { ctlCommand } from '../../commands/ctl/main.ts'
+import { clusterCa, foreignCa, replicaPem } from '../../replica/thread/papers.case.ts'
+import { announce, folder, freeStep, get, LOCAL, type Skep, skep } from './process.case.ts'
+
+type Status = {
+  readonly raft?: {
+    readonly members: readonly {
+      readonly name: string
+      readonly self?: boolean
+      readonly connectionDetail: string
+    }[]
+    readonly refusedDials: readonly {
+      readonly reason: string
+      readonly outgoing: boolean
+      readonly name: string
+    }[]
+  }
+  readonly warnings: readonly string[]
+  readonly bootstrapPendingReason: string
+}
+
+function replicas(t: TestContext) {
+  const dir = folder(t)
+  const key = join(dir, 'network.key')
+  writeFileSync(key, 'k'.repeat(40), { mode: 0o600 })
+  const tls = (name: string, pem = replicaPem(name)): string[] =>
+    (['cert', 'key', 'ca'] as const).map((what) => {
+      const path = join(dir, `${name}.${what}`)
+      writeFileSync(path, pem[what], { mode: 0o600 })
+      return `--replica-tls-${what}=${path}`
+    })
+  const start = (name: string, port: number, more: readonly string[], by = tls(name)): Skep =>
+    skep(t, [
+      ...['tracker', ...LOCAL, `--name=${name}`, `--data-dir=${join(dir, name)}`, '--keepalive=300ms'],
+      ...['--replica-host=127.0.0.1', `--replica-port=${port}`, `--network-key-file=${key}`],
+      ...[...by, '--replica-tls=required', `--replica-tls-port=${port + 1}`, ...more],
+    ])
+  const ctl = async (...args: string[]): Promise<{ code: number; text: string }> => {
+    let text = ''
+    const out = (more: string): void => {
+      text += more
+    }
+    return { code: await ctlCommand([...args], { environment: {}, out, err: out }), text }
+  }
+  const asked = (control: unknown): string[] => [`--control-port=${control}`, `--network-key-file=${key}`]
+  /** Polls the status until `is` returns true. Each request takes time, so no delay is needed. */
+  const until = async (control: unknown, is: (status: Status) => boolean): Promise<Status> => {
+    for (;;) {
+      const now = JSON.parse((await ctl('status', '--json', ...asked(control))).text) as Status
+      if (is(now)) return now
+    }
+  }
+  return { dir, start, tls, ctl, asked, until }
+}
+
+test('with replica TLS required, a cluster bootstraps, grows by snapshot, rejects a foreign CA and recovers', {
+  timeout: 400_000,
+}, async (t) => {
+  const { dir, start, tls, ctl, asked, until } = replicas(t)
+  const port = await freeStep()
+  const named = `--initial-members=r0=127.0.0.1:${port},r1=127.0.0.1:${port + 10}`
+  const first = start('r0', port, [named])
+  await first.line(/^waiting: /)
+  const second = start('r1', port + 10, [named])
+  const [a, b] = await Promise.all([first.line(/^answering$/), second.line(/^answering$/)])
+
+  // Announces at either replica must reach both, and also a new member through a snapshot.
+  for (const [i, { http }] of [a, b].entries())
+    assert.match((await get(http, announce(7001 + i))).text, /8:interval/)
+  for (const { control } of [a, b]) assert.equal((await ctl('snapshot', 'take', ...asked(control))).code, 0)
+  const third = start('r2', port + 20, [`--join=127.0.0.1:${port}`])
+  const c = await third.line(/^answering$/)
+  assert.match((await get(c.http, announce(7003))).text, /8:completei3e/)
+  const { raft } = await until(
+    a.control,
+    (s) => s.raft!.members.filter((m) => m.connectionDetail === 'connected by certificate').length === 2,
+  )
+  assert.deepEqual(raft!.refusedDials, [])
+
+  // This certificate comes from a different CA.
+  const by = tls('r3', replicaPem('r3', foreignCa))
+  const outsider = start('r3', port + 5, [`--join=127.0.0.1:${port}`], by)
+  const waits = await outsider.line(/^waiting: /)
+  const its = await until(waits.control, (s) =>
+    /--replica-tls-ca does not have/.test(s.bootstrapPendingReason),
+  )
+  assert.match(its.bootstrapPendingReason, /the certificate for r0 comes from an authority/)
+  const rejected = await until(a.control, (s) => s.raft!.refusedDials.length > 0)
+  assert.match(
+    rejected.raft!.refusedDials[0]!.reason,
+    /the certificate for r3 comes from an authority that --replica-tls-ca/,
+  )
+  assert.ok(rejected.warnings.some((w) => /turned away 127\.0\.0\.1: the certificate for r3/.test(w)))
+  outsider.child.kill('SIGKILL')
+
+  // Lose two of the three replicas permanently.
+  for (const { child } of [second, third]) child.kill('SIGKILL')
+  first.child.kill('SIGTERM')
+  await first.ended
+  assert.equal((await ctl('recover', '--force', `--data-dir=${join(dir, 'r0')}`)).code, 0)
+  const alone = await start('r0', port, [named]).line(/^answering$/)
+  assert.match((await get(alone.http, announce(7004))).text, /8:completei4e/)
+})
+
+test('a replica does not start with a certificate that the others would reject', async (t) => {
+  const { start, tls } = replicas(t)
+  const members = '--initial-members=r0=127.0.0.1:1'
+  for (const [pem, expected] of [
+    [replicaPem('r7'), /it is for r7, and this replica is r0/],
+    [replicaPem('r0', foreignCa, [clusterCa]), /none of the authorities in --replica-tls-ca has issued it/],
+  ] as const) {
+    const refused = start('r0', 1, [members], tls('r0', pem))
+    assert.equal((await refused.ended).code, 64)
+    assert.match(refused.text(), expected)
+  }
+})

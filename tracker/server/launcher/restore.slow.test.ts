@@ -1,0 +1,256 @@
+// Tests restoring a backup into running clusters of real processes, including a down replica, a slow replica,
+// and a leader that is killed before the restore is activated.
+
+import assert from 'node:assert/strict'
+import { copyFileSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { setTimeout as wait } from 'node:timers/promises'
+import { clusterClient } from '../../commands/ctl/common/client.ts'
+import { ctlCommand } from '../../commands/ctl/main.ts'
+import { controlToken } from '../../admin/keys/network-key.ts'
+import { chunksIn } from '../../replica/snapshot/export.ts'
+import { bootstrappedTable } from '../../swarm/bootstrap.case.ts'
+import { PUT, SEEDER } from '../../swarm/table/change.ts'
+import { type Difference, differenceOf } from '../../swarm/snapshot/difference.ts'
+import { BatchWriter, batchEntry } from '../../swarm/entry.ts'
+import { limitsFor } from '../../swarm/table/layout.ts'
+import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
+import { tableOf } from '../../swarm/snapshot/snapshot-keys.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import { announce, answering, folder, freeStep, HASH, LOCAL, skep } from './process.case.ts'
+
+const OTHER = 'f'.repeat(40)
+const KEY = 'k'.repeat(40)
+
+async function ctl(...args: string[]): Promise<{ code: number; text: string }> {
+  let text = ''
+  const write = (more: string): void => {
+    text += more
+  }
+  return { code: await ctlCommand(args, { environment: {}, out: write, err: write }), text }
+}
+
+test('restoring into a running cluster previews the loss and requires the cluster ID', async (t) => {
+  const dir = folder(t)
+  const [file, data] = [join(dir, 'table.skep'), join(dir, 'data')]
+  const { control, get } = await answering(t, data)
+  const here = [`--data-dir=${data}`, `--control-port=${control}`]
+  for (const port of [7001, 7002, 7003]) await get(announce(port))
+  assert.equal((await ctl('snapshot', 'save', file, ...here)).code, 0)
+  await get(announce(7001, '').replace('event=started', 'event=stopped'))
+  await get(announce(7004))
+  await get(announce(7005, '', OTHER))
+  const restore = (...more: string[]) => ctl('snapshot', 'restore', file, ...here, ...more)
+
+  const dry = await restore('--dry-run')
+  assert.deepEqual(
+    [dry.code, /forgets 2 peers .*, keeps 2 and gets 1 more/.test(dry.text)],
+    [0, true],
+    dry.text,
+  )
+  assert.match(
+    dry.text,
+    new RegExp(`${HASH} +loses 1 peer: 127.0.0.1:7004\n +${OTHER} +loses 1 peer: 127.0.0.1:7005\n$`),
+  )
+  const unnamed = await restore()
+  assert.deepEqual(
+    [unnamed.code, /nothing was changed.*--yes-replace/.test(unnamed.text)],
+    [1, true],
+    unnamed.text,
+  )
+  // A directory with only the cluster's key, as with `skep start --replicas`, must not become a second
+  // cluster.
+  const beside = join(dir, 'beside')
+  mkdirSync(beside)
+  copyFileSync(join(data, 'network.key'), join(beside, 'network.key'))
+  const there = await restore(`--data-dir=${beside}`)
+  assert.deepEqual([there.code, readdirSync(beside)], [1, ['network.key']], there.text)
+  const wrong = await restore(`--yes-replace=${'0'.repeat(32)}`)
+  assert.deepEqual([wrong.code, /not the ID.*skep ctl status/s.test(wrong.text)], [64, true], wrong.text)
+  assert.match((await get(`/scrape?info_hash=${OTHER.replace(/../g, '%$&')}`)).text, /8:completei1e/)
+
+  const { clusterId } = JSON.parse((await get('/stats')).text) as { clusterId: string }
+  const done = await restore(`--yes-replace=${clusterId}`)
+  assert.deepEqual([done.code, /1 torrent and 3 peers now/.test(done.text)], [0, true], done.text)
+  assert.match((await get(announce(7006))).text, /8:completei4e/)
+  assert.doesNotMatch((await get(`/scrape?info_hash=${OTHER.replace(/../g, '%$&')}`)).text, /8:completei1e/)
+
+  // An empty cluster needs no confirmation.
+  const fresh = await answering(t, join(dir, 'fresh'))
+  const into = await ctl(
+    ...['snapshot', 'restore', file],
+    ...[`--data-dir=${join(dir, 'fresh')}`, `--control-port=${fresh.control}`],
+  )
+  assert.equal(into.code, 0, into.text)
+  assert.match((await fresh.get(announce(7006))).text, /8:completei4e/)
+})
+
+test('--restore-from initializes a new cluster, is ignored by an existing one, and rejects an invalid file', async (t) => {
+  const dir = folder(t)
+  const [saves, data] = [join(dir, 'saves'), join(dir, 'data')]
+  mkdirSync(saves)
+  const before = await answering(t, join(dir, 'from'), `--backup-dir=${join(dir, 'nowhere')}`)
+  for (const port of [7001, 7002, 7003]) await before.get(announce(port))
+  const here = [`--data-dir=${join(dir, 'from')}`, `--control-port=${before.control}`]
+  while (
+    !/^warning +saving to .* fails: the folder is not there$/m.test((await ctl('status', ...here)).text)
+  );
+  before.child.kill('SIGTERM')
+  await before.ended
+  const from = await answering(t, join(dir, 'from'), `--backup-dir=${saves}`)
+  while (!readdirSync(saves).some((name) => /^\d{8}T\d{6}Z-r0.skep$/.test(name))) await wait(20)
+  const file = join(saves, readdirSync(saves)[0]!)
+  while (!/^skep_backup_bytes [1-9]/m.test((await from.get('/metrics')).text));
+
+  const to = await answering(t, data, `--restore-from=${file}`)
+  assert.match((await to.get(announce(7004))).text, /8:completei4e/)
+  to.child.kill('SIGTERM')
+  await to.ended
+  const again = await answering(t, data, `--restore-from=${file}`)
+  await again.line(/--restore-from .* is left alone: this data folder belongs to a cluster already/)
+  assert.match((await again.get(announce(7005))).text, /8:completei5e/)
+  writeFileSync(file, 'no table')
+  const refused = skep(t, ['tracker', ...LOCAL, `--data-dir=${join(dir, 'none')}`, `--restore-from=${file}`])
+  assert.deepEqual(await refused.ended, { code: 64, signal: null }, refused.text())
+  assert.match(refused.text(), /--restore-from .*: this is no usable snapshot file/)
+})
+
+/** Returns a table with `peers` peers in 100 swarms. */
+function tableWith(peers: number): Store {
+  const { store, apply } = bootstrappedTable(limitsFor(16 << 20, false))
+  const writer = new BatchWriter(1 << 20)
+  const words = new Int32Array(24 * 1000)
+  for (let batch = 0; batch * 1000 < peers; batch++) {
+    for (let i = 0; i < 1000; i++) {
+      const at = i * 24
+      words[at] = PUT | SEEDER | (i << 16)
+      words[at + 1] = 0x01010101 + batch
+      words.fill(i % 100, at + 5, at + 10)
+    }
+    writer.begin(1, 1, batch + 1)
+    writer.addChanges(0, { words, at: (n) => n * 24 }, 0, 1000)
+    apply.apply(batchEntry(0, [writer.bytes()]))
+  }
+  return store
+}
+
+/** Starts three replicas that can be killed and restarted. */
+async function three(t: TestContext, ...all: string[]) {
+  const dir = folder(t)
+  const port = await freeStep()
+  const key = join(dir, 'key')
+  writeFileSync(key, KEY, { mode: 0o600 })
+  const members = [0, 1, 2].map((i) => `r${i}=127.0.0.1:${port + 10 * i}`).join(',')
+  const start = async (i: number) => {
+    const own = [`--name=r${i}`, `--replica-port=${port + 10 * i}`, `--initial-members=${members}`]
+    const cluster = [
+      '--replica-host=127.0.0.1',
+      '--keepalive=500ms',
+      '--prefer-highest=off',
+      '--allow-faults',
+    ]
+    const more = [...all, ...own, ...cluster, `--network-key-file=${key}`]
+    const running = await answering(t, join(dir, `r${i}`), ...more)
+    const client = clusterClient(`http://127.0.0.1:${running.control}`, [controlToken(KEY)])
+    const kill = async (): Promise<void> => {
+      running.child.kill('SIGKILL')
+      await running.ended
+    }
+    return { ...running, client, kill, i }
+  }
+  return { start, replicas: await Promise.all([0, 1, 2].map(start)) }
+}
+
+type Replica = Awaited<ReturnType<Awaited<ReturnType<typeof three>>['start']>>
+
+async function leaderOf(replicas: readonly Replica[]): Promise<Replica> {
+  for (;;)
+    for (const replica of replicas) if ((await replica.client.status({})).raft?.role === 4) return replica
+}
+
+/** Returns the difference between a replica's table and the expected one. */
+async function differenceAt({ client }: Replica, expected: Store): Promise<Difference> {
+  const pieces = async function* () {
+    for await (const { chunk: piece } of client.saveSnapshot({})) yield piece
+  }
+  return differenceOf(await tableOf(chunksIn(pieces())), expected, 1)
+}
+
+test('a restore interrupted by killing the leader changes nothing, and a retry reaches all three replicas', {
+  timeout: 300_000,
+}, async (t) => {
+  const { start, replicas } = await three(t)
+  const table = tableWith(20_000)
+  const sheets = [...restoreChunksOf(table)].map((sheet) => new Uint8Array(sheet.buffer))
+  assert.ok(sheets.length > 1)
+  const first = await leaderOf(replicas)
+  for (const port of [7001, 7002]) await first.get(announce(port))
+  const replaceClusterId = (await first.client.status({})).raft!.clusterId
+  const [away, slow] = replicas.filter((replica) => replica !== first) as [Replica, Replica]
+  await away.kill()
+  await first.client.injectFault({ member: `r${slow.i}`, delayMs: 30, durationMs: 60_000 })
+
+  const indexBefore = (await first.client.status({})).raft!.appliedIndex
+  const cut = first.client.restoreSwarms(
+    (async function* () {
+      for (const sheet of sheets.slice(0, -1)) yield { replaceClusterId, chunk: sheet }
+      // Wait until the chunks sent so far are applied, then kill the leader before the restore completes.
+      while ((await first.client.status({})).raft!.appliedIndex < indexBefore + BigInt(sheets.length - 1))
+        await wait(20)
+      await first.kill()
+      yield { replaceClusterId, chunk: sheets.at(-1)! }
+    })(),
+  )
+  await assert.rejects(cut)
+  const back = await start(away.i)
+  const second = await leaderOf([back, slow])
+  assert.match((await second.get(announce(7003))).text, /8:completei3e/)
+  assert.equal((await second.client.status({})).table!.torrents, 1n)
+
+  const other = second === back ? slow : back
+  const refused = other.client.restoreSwarms(
+    (async function* () {
+      yield { replaceClusterId, chunkCount: 0 }
+    })(),
+  )
+  await assert.rejects(refused, /does not lead: ask r\d/)
+  await second.client.injectFault({ member: `r${other.i}`, delayMs: 30, durationMs: 60_000 })
+  const response = await second.client.restoreSwarms(
+    (async function* () {
+      for (const sheet of sheets) yield { replaceClusterId, chunk: sheet }
+      yield { replaceClusterId, chunkCount: sheets.length }
+    })(),
+  )
+  assert.deepEqual([response.torrents, response.peers], [100n, 20_000n])
+  const third = await start(first.i)
+  const { appliedIndex } = (await second.client.status({})).raft!
+  const expected = { forgotten: 0, fresh: 0, kept: 20_000, torrents: 0, first: [] }
+  for (const replica of [second, other, third]) {
+    while ((await replica.client.status({})).raft!.appliedIndex < appliedIndex) await wait(20)
+    assert.deepEqual(await differenceAt(replica, table), expected)
+  }
+  // Replaying the log after a restart gives the same table.
+  await other.kill()
+  const again = await start(other.i)
+  assert.deepEqual(await differenceAt(again, table), expected)
+})
+
+test('with --restore-from, all initial members form one cluster that holds the loaded table', {
+  timeout: 300_000,
+}, async (t) => {
+  const dir = folder(t)
+  const from = await answering(t, join(dir, 'from'))
+  for (const port of [7001, 7002]) await from.get(announce(port))
+  const file = join(dir, 'table.skep')
+  const here = [`--data-dir=${join(dir, 'from')}`, `--control-port=${from.control}`]
+  assert.equal((await ctl('snapshot', 'save', file, ...here)).code, 0)
+  const { replicas } = await three(t, `--restore-from=${file}`)
+  for (const replica of replicas) while ((await replica.client.status({})).table?.peers !== 2n) await wait(50)
+  const ids = await Promise.all(replicas.map(async ({ client }) => (await client.status({})).raft!.clusterId))
+  assert.equal(new Set(ids).size, 1)
+  const voters = async () =>
+    (await replicas[0]!.client.status({})).raft!.members.filter((m) => m.voter).length
+  while ((await voters()) < 3) await wait(50)
+  assert.match((await (await leaderOf(replicas)).get(announce(7003))).text, /8:completei3e/)
+})

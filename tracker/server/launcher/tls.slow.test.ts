@@ -1,0 +1,104 @@
+// Tests certificate renewal under load. HTTP/1.1, HTTP/2 and WebSocket clients must see no errors and no
+// closed connections.
+
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { renameSync, utimesSync, writeFileSync } from 'node:fs'
+import { connect as connectHttp2 } from 'node:http2'
+import { Agent, get } from 'node:https'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { connect } from 'node:tls'
+import { createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
+import { WebSocket } from 'ws'
+import { announce, folder, LOCAL, skep } from './process.case.ts'
+
+const ROUNDS = 50
+const authority = createCertificateAuthority('Test', 2)
+const ca = authority.pair.cert
+
+/** Installs certificate number `n` by replacing the key and then the certificate, as renewal tools do. */
+function renew(path: string, n: number): void {
+  const pair = authority.issue({ names: [`n${n}`, '127.0.0.1'], days: 1 })
+  for (const part of ['key', 'cert'] as const) {
+    writeFileSync(`${path}.new`, pair[part])
+    // Backdate the file, so that the replica does not wait for further writes.
+    utimesSync(`${path}.new`, 1000 + n, 1000 + n)
+    renameSync(`${path}.new`, `${path}.${part}`)
+  }
+}
+
+test(`${ROUNDS} certificate renewals under load cause no failed requests or closed connections`, async (t) => {
+  const home = folder(t)
+  const path = join(home, 'tls')
+  renew(path, 0)
+  const replica = skep(t, [
+    ...['tracker', ...LOCAL, `--data-dir=${home}`, '--allow-private-ips=on'],
+    ...[`--tls-cert=${path}.cert`, `--tls-key=${path}.key`, '--tls=required'],
+  ])
+  const port = Number((await replica.line(/answering/)).http)
+  const target = { host: '127.0.0.1', port, ca }
+  const done = { fresh: 0, kept: 0, http2: 0, webSocket: 0 }
+  let stopped = false
+  const loop = async (kind: keyof typeof done, send: (n: number) => Promise<unknown>): Promise<void> => {
+    while (!stopped) await send(++done[kind])
+  }
+
+  const byHttp = (agent: Agent | false, n: number): Promise<void> =>
+    new Promise((resolve, reject) => {
+      get({ ...target, path: announce(1000 + (n % 1000)), agent }, (response) => {
+        assert.equal(response.statusCode, 200)
+        response.resume().once('end', resolve).once('error', reject)
+      }).once('error', reject)
+    })
+  const agent = new Agent({ keepAlive: true, maxSockets: 1 })
+  const kept = new Set<unknown>()
+  agent.on('free', (socket) => kept.add(socket))
+
+  const session = connectHttp2(`https://127.0.0.1:${port}`, { ca })
+  const byHttp2 = async (n: number): Promise<void> => {
+    const stream = session.request({ ':path': announce(3000 + (n % 1000)) })
+    const [headers] = await once(stream, 'response')
+    assert.equal(headers[':status'], 200)
+    await once(stream.resume(), 'end')
+  }
+
+  const browser = new WebSocket(`wss://127.0.0.1:${port}/announce`, { ca })
+  await once(browser, 'open')
+  const id = '-WW0000-000000000000'
+  const text = JSON.stringify({ action: 'announce', info_hash: id, peer_id: id, numwant: 0, left: 0 })
+  const byWebSocket = async (): Promise<void> => {
+    browser.send(text)
+    const [reply] = await once(browser, 'message')
+    assert.equal(JSON.parse(String(reply)).complete, 1)
+  }
+
+  const load = Promise.all([
+    ...[1, 2, 3].map(() => loop('fresh', (n) => byHttp(false, n))),
+    loop('kept', (n) => byHttp(agent, n)),
+    loop('http2', byHttp2),
+    loop('webSocket', byWebSocket),
+  ])
+  const servedName = async (): Promise<string> => {
+    const socket = connect(target)
+    await once(socket, 'secureConnect')
+    const name = String(socket.getPeerCertificate().subject.CN)
+    socket.destroy()
+    return name
+  }
+  const replace = async (): Promise<void> => {
+    for (let n = 1; n <= ROUNDS; n++) {
+      renew(path, n)
+      let name: string
+      do name = await servedName()
+      while (name !== `n${n}`)
+    }
+    stopped = true
+  }
+  await Promise.all([replace(), load])
+  assert.equal(kept.size, 1, 'the kept connection was ended')
+  t.diagnostic(`${ROUNDS} certificates, 0 failed of ${JSON.stringify(done)}`)
+  agent.destroy()
+  session.destroy()
+  browser.terminate()
+})

@@ -1,0 +1,265 @@
+// A replica's control API listener, which is open from the start of the process. Until the replica is a
+// cluster member, it serves only status, drain and stop. After that it delegates to the running member.
+
+import { setTimeout as wait } from 'node:timers/promises'
+import { create } from '@bufbuild/protobuf'
+import type { Logger } from '@skep/cli/log.ts'
+import { CertificateSchema, State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type { Setup } from '../../config/overrides.ts'
+import type { AuditRecord } from '../../admin/control/audit.ts'
+import {
+  type ControlledReplica,
+  clusterRoutes,
+  type LifecycleRequest,
+  type MemberOperations,
+  type StatusMessage,
+} from '../../admin/control/cluster.ts'
+import { tokenLookup } from '../../admin/control/credentials.ts'
+import { passkeyMetrics } from '../../admin/control/passkey-metrics.ts'
+import {
+  type ControlCounts,
+  type ControlServer,
+  controlCounts,
+  startControlServer,
+} from '../../admin/control/server.ts'
+import { Tokens } from '../../admin/auth/tokens.ts'
+import type { Probe } from '../../frontend/http/health.ts'
+import { controlToken, networkKeyName, type WatchedKeys } from '../../admin/keys/network-key.ts'
+import type { ReplicaHandle } from '../../replica/thread/handle.ts'
+import type { CertificateFigures } from '../stats/metrics.ts'
+import { controlNamesOf } from '../startup/components.ts'
+import type { Tls } from './tls.ts'
+
+/** The running member that the control API delegates to. */
+export type RunningMember = MemberOperations & {
+  status(): Promise<StatusMessage>
+  readonly live: () => Probe
+  readonly ready: () => Probe
+  readonly replica: Pick<ReplicaHandle, 'drain' | 'note'>
+}
+
+type Watched = {
+  readonly fault: string
+  /** Returns all warnings about the file, including `fault`. */
+  warnings?(): string[]
+  stop(): void
+}
+
+const STOPPED = 'it was stopped, and waits to be started again (skep ctl start)'
+
+class ControlListener implements ControlledReplica {
+  private readonly name: string
+  private readonly version: string
+  private readonly tls: Tls | null
+  /** The active network keys. They stay valid if their file becomes unreadable. */
+  readonly keys: WatchedKeys
+  /** Tokens that the control API accepts. */
+  readonly tokens = new Tokens()
+  private readonly log: Logger
+  private stopController = new AbortController()
+  private lifecycleRequest = Promise.withResolvers<LifecycleRequest>()
+  watched: Watched[] = []
+  readonly setup: Setup
+  /** The certificate for connections to other replicas, or null if only the network key is used. */
+  replicaTls: CertificateFigures | null = null
+  private runningMember: RunningMember | null = null
+  private pendingReason = 'the log is being read'
+  /** True if the replica is in standby: stopped, but able to start again. */
+  private standby = false
+  /** Error of the last failed start, or ''. */
+  private startError = ''
+  /** True once a final stop has been requested. */
+  private ended = false
+  /** The control server, or null until it is listening. */
+  server: ControlServer | null = null
+  /** True while draining before a shutdown. The replica fails readiness but keeps serving. */
+  draining = false
+
+  constructor(setup: Setup, version: string, keys: WatchedKeys, tls: Tls | null, log: Logger) {
+    this.tls = tls
+    this.setup = setup
+    this.name = setup.config.name
+    this.version = version
+    this.keys = keys
+    // Log audit records at info level, whatever the configured level, unless logging is silent.
+    this.log = log.level === 'silent' ? log : log.child({}, { level: 'info' })
+    const take = (now: readonly string[]): void => this.tokens.setRoot(now.map(controlToken))
+    take(keys.keys)
+    keys.follow(take)
+  }
+
+  /** Resolves when a stop or start is requested through the control API. */
+  get asked(): Promise<LifecycleRequest> {
+    return this.lifecycleRequest.promise
+  }
+
+  /** Aborted when a stop is requested. */
+  get ending(): AbortSignal {
+    return this.stopController.signal
+  }
+
+  /**
+   * Enters standby after the member has stopped. Tokens that were valid at that time stay valid. `fault` is
+   * the error of a failed start, or ''.
+   */
+  rest(startError: string): void {
+    const { runningMember: behind } = this
+    if (behind !== null) this.tokens.setKept(tokenLookup(behind.changes.credentials.list('token')))
+    for (const file of this.watched) file.stop()
+    this.watched = []
+    this.runningMember = null
+    this.replicaTls = null
+    this.draining = false
+    this.standby = true
+    if (!this.ended) {
+      this.lifecycleRequest = Promise.withResolvers()
+      this.stopController = new AbortController()
+    }
+    this.startError = startError === '' ? '' : `the last start failed: ${startError}`
+    this.pendingReason = startError === '' ? STOPPED : `${STOPPED}; ${this.startError}`
+  }
+
+  /** Sets the reason why this replica is not a member yet. '' means that it is only reading its log. */
+  note(reason: string): void {
+    this.pendingReason = reason === '' ? 'the log is being read' : reason
+  }
+
+  /** Registers a watched file. Its errors appear in the status, and it is watched until the replica stops. */
+  watch(file: Watched): void {
+    this.watched.push(file)
+  }
+
+  /** Returns the active certificates, keyed by purpose. */
+  certificates(): Readonly<Record<string, CertificateFigures>> {
+    return {
+      ...(this.tls === null ? {} : { public: this.tls.certificate }),
+      ...(this.replicaTls === null ? {} : { replica: this.replicaTls }),
+    }
+  }
+
+  /** Attaches the running member, which enables the full API. */
+  open(runningMember: RunningMember): void {
+    this.runningMember = runningMember
+    this.tokens.setKept(runningMember.changes.credentials.token)
+    if (this.draining) void runningMember.replica.drain(true).catch(() => {})
+  }
+
+  /** Records an attempted change in the audit log. */
+  audit(record: AuditRecord): void {
+    const { who, from, what, outcome } = record
+    this.log.info({ audit: true, ...record }, 'asked by the control API')
+    const result = outcome === 'done' ? '' : `: ${outcome}`
+    // Do not replicate denied attempts: an unauthorized caller must not cause disk writes on every replica.
+    this.runningMember?.replica.note(`${who} from ${from}: ${what}${result}`, outcome !== 'permission_denied')
+  }
+
+  /** Returns the control server's counters. */
+  counts(): Readonly<ControlCounts> {
+    return this.server?.counts ?? controlCounts()
+  }
+
+  born(): MemberOperations | null {
+    return this.runningMember
+  }
+
+  awaits(): string {
+    return this.runningMember === null ? this.pendingReason : ''
+  }
+
+  live(): Probe {
+    return this.runningMember?.live() ?? { ok: true, reason: 'alive' }
+  }
+
+  ready(): Probe {
+    return this.runningMember?.ready() ?? { ok: false, reason: this.pendingReason }
+  }
+
+  async status(): Promise<StatusMessage> {
+    const certificates = Object.entries(this.certificates()).map(([use, { expiresAt, fault }]) =>
+      create(CertificateSchema, { use, error: fault, expiresAt: BigInt(Math.floor(expiresAt / 1000)) }),
+    )
+    const networkKeys = this.keys.keys.map(networkKeyName)
+    const own = { networkKeys, certificates, draining: this.draining }
+    const warnings = [this.keys, ...this.watched].flatMap(
+      (file: Watched) =>
+        file.warnings?.() ??
+        (file.fault === '' ? [] : [`${file.fault}. What was read before stays in force`]),
+    )
+    warnings.push(...(this.tls?.certificate.warnings() ?? []), ...(this.server?.warnings() ?? []))
+    if (this.runningMember === null)
+      return {
+        ...own,
+        name: this.name,
+        version: this.version,
+        uptimeSeconds: process.uptime(),
+        state: this.standby ? State.STOPPED : State.STARTING,
+        notReady: this.pendingReason,
+        bootstrapPendingReason: this.pendingReason,
+        warnings: this.startError === '' ? warnings : [this.startError, ...warnings],
+      }
+    const status = await this.runningMember.status()
+    return { ...status, ...own, warnings: [...(status.warnings ?? []), ...warnings] }
+  }
+
+  async drain(forMs: number, undo: boolean, signal: AbortSignal): Promise<string> {
+    this.draining = !undo
+    if (this.runningMember === null)
+      return 'this replica is no member of a cluster yet: there is nothing to hand over'
+    const result = await this.runningMember.replica.drain(!undo)
+    if (undo) return result
+    await wait(forMs, undefined, { signal, ref: false }).catch(() => {})
+    return `${result}; this replica is not ready, and answers until it is stopped`
+  }
+
+  stopped(): boolean {
+    return this.standby
+  }
+
+  stop(purge: boolean, keepControl: boolean): void {
+    if (keepControl && this.standby) return
+    this.ended = !keepControl
+    this.lifecycleRequest.resolve({ what: 'stop', purge, keepControl })
+    this.stopController.abort()
+  }
+
+  start(): void {
+    this.standby = false
+    this.startError = ''
+    this.pendingReason = 'the log is being read'
+    this.lifecycleRequest.resolve({ what: 'start' })
+    this.lifecycleRequest = Promise.withResolvers()
+  }
+}
+
+export type OpenControlListener = ControlListener & { readonly port: number; close(): Promise<void> }
+
+/** Starts the control API listener. Rejects with the error from `listen`. */
+export async function openControlListener(
+  setup: Setup,
+  version: string,
+  keys: WatchedKeys,
+  tls: Tls | null,
+  log: Logger,
+): Promise<OpenControlListener> {
+  const { config } = setup
+  const listener = new ControlListener(setup, version, keys, tls, log)
+  const server = await startControlServer({
+    ...config,
+    names: controlNamesOf(config),
+    tls,
+    tokens: listener.tokens,
+    audit: (audited) => listener.audit(audited),
+    routes: clusterRoutes(listener),
+    live: () => listener.live(),
+    passkeyMetrics: () =>
+      passkeyMetrics(
+        (slot) => listener.born()?.changes.credentials.page('passkey', slot) ?? { found: [], next: 0 },
+      ),
+  })
+  listener.server = server
+  const close = (): Promise<void> => {
+    for (const file of listener.watched) file.stop()
+    return server.stop()
+  }
+  return Object.assign(listener, { port: server.port, close })
+}

@@ -1,0 +1,102 @@
+// Tests authorization and routing of control API calls relayed through the HTTP port.
+
+import assert from 'node:assert/strict'
+import { type TestContext, test } from 'node:test'
+import { TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { ROOT, world } from '../../admin/control/world.case.ts'
+import { parseAddress } from '../../frontend/http/address.ts'
+import type { CallRequest } from '../../frontend/http/service.ts'
+import { Relay } from './control-relay.ts'
+
+type CallOptions = {
+  readonly token: string
+  readonly call?: string
+  readonly from?: string
+  readonly secure?: boolean
+  readonly fields?: Readonly<Record<string, string>>
+}
+
+/** Starts two replicas with a control API each, and a relay on r0. */
+async function relayed(t: TestContext) {
+  const [r0, r1] = [await world(t, { status: { name: 'r0' } }), await world(t, { status: { name: 'r1' } })]
+  const tokens = new Map<string, string>()
+  for (const [name, role] of [
+    ['anna', TokenRole.READER],
+    ['otto', TokenRole.ADMIN],
+  ] as const)
+    tokens.set(name, (await r0.root.addToken({ name, role })).text)
+  const relay = new Relay({
+    tokens: r0.tokens,
+    rightOf: () => 'wrong',
+    own: `127.0.0.1:${r0.port}`,
+    members: async () => [
+      { name: 'r0', self: true, controlAddress: '' },
+      { name: 'r1', self: false, controlAddress: `127.0.0.1:${r1.port}` },
+      { name: 'r2', self: false, controlAddress: '127.0.0.1:1' },
+    ],
+    certificate: null,
+  })
+  t.after(() => relay.stop())
+  const ask = async ({
+    token,
+    call = 'Status',
+    from = '127.0.0.1',
+    secure = false,
+    fields = {},
+  }: CallOptions) => {
+    const all = { 'content-type': 'application/json', host: 'tracker.example:8168', ...fields }
+    const request: CallRequest = {
+      ...{ httpVersion: '1.1', method: 'POST', path: `/skep.cluster.v1.Cluster/${call}`, secure },
+      fields: Object.entries({ ...all, authorization: `Bearer ${tokens.get(token) ?? token}` }),
+      ...{ body: Buffer.from('{}'), asker: parseAddress(from), signal: new AbortController().signal },
+    }
+    const { status, body } = await relay.call(request)
+    const text = Buffer.concat(await Array.fromAsync(body instanceof Uint8Array ? [body] : body)).toString()
+    return { status, said: JSON.parse(text) as { name?: string; code?: string; message?: string } }
+  }
+  return { ask, r0, r1 }
+}
+
+test('routes to this replica or the named member, and reports unreachable or unknown members', async (t) => {
+  const { ask } = await relayed(t)
+  assert.equal((await ask({ token: 'anna' })).said.name, 'r0')
+  assert.equal((await ask({ token: 'anna', fields: { 'skep-member': 'r0' } })).said.name, 'r0')
+  // In this test r1 belongs to another cluster, so it rejects the token.
+  assert.equal((await ask({ token: 'anna', fields: { 'skep-member': 'r1' } })).status, 401)
+  assert.equal((await ask({ token: 'anna', fields: { 'skep-member': 'r2' } })).said.code, 'unavailable')
+  assert.equal((await ask({ token: 'anna', fields: { 'skep-member': 'r9' } })).said.code, 'not_found')
+})
+
+test("enforces the token's role and audits the original client address", async (t) => {
+  const { ask, r0 } = await relayed(t)
+  assert.equal((await ask({ token: 'anna', call: 'Stop' })).said.code, 'permission_denied')
+  assert.equal((await ask({ token: 'otto', call: 'Stop', from: '192.0.2.7', secure: true })).status, 200)
+  assert.deepEqual(
+    r0.audits.filter(({ what }) => what === 'Stop').map(({ who, from }) => [who, from]),
+    [
+      ['anna', '127.0.0.1 by 127.0.0.1'],
+      ['otto', '192.0.2.7 by 127.0.0.1'],
+    ],
+  )
+})
+
+test('rejects remote plaintext calls, the root token, unknown tokens and cross-origin calls', async (t) => {
+  const { ask } = await relayed(t)
+  const rejectionMessage = async (callOptions: CallOptions): Promise<string | undefined> => {
+    const { status, said } = await ask(callOptions)
+    assert.ok(status >= 400)
+    return said.message
+  }
+  assert.match((await rejectionMessage({ token: 'otto', from: '192.0.2.7' }))!, /by https only/)
+  assert.match(
+    (await rejectionMessage({ token: 'otto', fields: { 'x-forwarded-for': '192.0.2.7' } }))!,
+    /by https only/,
+  )
+  assert.match((await rejectionMessage({ token: ROOT }))!, /network key/)
+  assert.match((await rejectionMessage({ token: 'nobody' }))!, /skep ctl token add/)
+  assert.match(
+    (await rejectionMessage({ token: 'otto', fields: { origin: 'http://evil.example' } }))!,
+    /other origins/,
+  )
+  assert.equal((await ask({ token: 'otto', fields: { origin: 'http://tracker.example:8168' } })).status, 200)
+})

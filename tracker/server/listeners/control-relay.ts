@@ -1,0 +1,168 @@
+// Relays control API calls from the web UI through the HTTP port. Each call is forwarded with the caller's
+// token to this replica's control API, or to that of the member it names, which authorizes it. Rejects
+// plaintext calls from other machines, tokens derived from the network key, and cross-origin requests.
+
+import { Agent, type IncomingMessage, request as requestPlain } from 'node:http'
+import { request as requestSecure } from 'node:https'
+import type { WatchedCertificate } from '@skep/cli/tls/certificates.ts'
+import { pinnedAgent } from '@skep/cli/tls/pinned-agent.ts'
+import { MEMBER_HEADER, RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
+import { parseBearerToken } from '../../admin/auth/guard.ts'
+import { ROOT, type Tokens } from '../../admin/auth/tokens.ts'
+import { addressText } from '../../frontend/http/address.ts'
+import type { RpcPermission } from '../../frontend/http/rights.ts'
+import { type CallRequest, type CallResponse, errorCallResponse } from '../../frontend/http/service.ts'
+
+/**
+ * Maximum number of concurrent calls. It is below the control API's limit, to leave capacity for `skep ctl`.
+ */
+const MAX_CONCURRENT_CALLS = 40
+/** Idle timeout of outgoing connections. It is shorter than the server's, so that this side closes first. */
+const IDLE_MS = 30_000
+const LOOPBACK = /^127\.|^::1$/
+/** Request headers that are forwarded to the control API. */
+const FORWARDED_HEADERS = /^(authorization|content-type|accept|connect-.*|x-grpc-web|grpc-timeout)$/
+const STREAMING_CONTENT_TYPES = /^application\/(connect\+|grpc-web)/
+
+type Member = { readonly name: string; readonly self: boolean; readonly controlAddress: string }
+
+export type RelayOptions = {
+  readonly tokens: Pick<Tokens, 'shown'>
+  /** Returns a token's permission, and counts invalid tokens per address. */
+  readonly rightOf: (authorization: string, address: string) => RpcPermission
+  /** host:port of this replica's control API. */
+  readonly own: string
+  readonly members: () => Promise<readonly Member[]>
+  /** If set, members on other machines are called over TLS and must present this same certificate. */
+  readonly certificate: Pick<WatchedCertificate, 'pem'> | null
+}
+
+export class Relay {
+  private readonly o: RelayOptions
+  private readonly plain = new Agent({ keepAlive: true, timeout: IDLE_MS })
+  private readonly secure: Agent | null
+  private inFlight = 0
+
+  constructor(options: RelayOptions) {
+    this.o = options
+    const { certificate } = options
+    this.secure =
+      certificate === null
+        ? null
+        : pinnedAgent(() => [certificate.pem.cert], { keepAlive: true, timeout: IDLE_MS })
+  }
+
+  /** Forwards one call. Failures become error responses, so it never rejects. */
+  async call(request: CallRequest): Promise<CallResponse> {
+    const rejection = this.checkAccess(request)
+    if (rejection !== null) return rejection
+    if (this.inFlight >= MAX_CONCURRENT_CALLS)
+      return errorCallResponse(
+        429,
+        'resource_exhausted',
+        `${MAX_CONCURRENT_CALLS} calls are under way: wait for one`,
+      )
+    const name = headerOf(request, MEMBER_HEADER)
+    const endpoint = name === '' ? this.o.own : await this.endpointOf(name)
+    if (typeof endpoint !== 'string') return endpoint
+    this.inFlight++
+    return await this.forward(endpoint, request, () => this.inFlight--)
+  }
+
+  stop(): void {
+    this.plain.destroy()
+    this.secure?.destroy()
+  }
+
+  /** Returns an error response if the call is not allowed, or null if it may be forwarded. */
+  private checkAccess(request: CallRequest): CallResponse | null {
+    const address = request.asker === null ? '' : addressText(request.asker)
+    // A request from a local proxy may have originated anywhere.
+    const proxied = headerOf(request, 'x-forwarded-for') !== '' || headerOf(request, 'forwarded') !== ''
+    if (request.secure !== true && (proxied || !LOOPBACK.test(address)))
+      return denied('from other machines the cluster is asked by https only')
+    const origin = headerOf(request, 'origin')
+    const host = headerOf(request, 'host') || headerOf(request, ':authority')
+    if (origin !== '' && URL.parse(origin)?.host !== host)
+      return denied('web pages of other origins may not ask the control API')
+    const authorization = headerOf(request, 'authorization')
+    const shown = this.o.tokens.shown(parseBearerToken(authorization) ?? '')
+    if (shown === null) {
+      if (this.o.rightOf(authorization, address) === 'wrong again')
+        return errorCallResponse(429, 'resource_exhausted', 'too many wrong tokens from your address')
+      return errorCallResponse(
+        401,
+        'unauthenticated',
+        'the cluster is shown to who has a token: skep ctl token add',
+      )
+    }
+    if (shown.caller.name === ROOT)
+      return denied(
+        'a token made from the network key opens everything for ever and is not taken here: skep ctl token add makes one for a person',
+      )
+    if (request.method === 'POST') return null
+    return errorCallResponse(405, 'unimplemented', 'calls are made by POST')
+  }
+
+  private async endpointOf(name: string): Promise<string | CallResponse> {
+    const members = await this.o.members().catch(() => [])
+    const member = members.find((each) => each.name === name)
+    if (member === undefined) return errorCallResponse(404, 'not_found', `there is no member ${name}`)
+    if (member.self) return this.o.own
+    if (member.controlAddress !== '') return member.controlAddress
+    return errorCallResponse(
+      503,
+      'unavailable',
+      `${name} has not said where its control API is reached from here`,
+    )
+  }
+
+  private forward(endpoint: string, request: CallRequest, done: () => void): Promise<CallResponse> {
+    const { hostname, port } = new URL(`http://${endpoint}`)
+    const host = hostname.replace(/^\[(.*)\]$/, '$1')
+    const headers = Object.fromEntries(request.fields.filter(([name]) => FORWARDED_HEADERS.test(name)))
+    if (request.asker !== null) headers[RELAYED_HEADER] = addressText(request.asker)
+    const { path, body, signal } = request
+    const useTls = this.secure !== null && !LOOPBACK.test(host) && host !== 'localhost'
+    const agent = useTls ? this.secure! : this.plain
+    const { promise, resolve } = Promise.withResolvers<CallResponse>()
+    const upstream = (useTls ? requestSecure : requestPlain)(
+      { host, port, path, method: 'POST', headers, agent, signal },
+      (response) => resolve(toCallResponse(response)),
+    )
+    upstream.once('close', done)
+    upstream.on('error', ({ message }) =>
+      resolve(
+        errorCallResponse(503, 'unavailable', `the control API at ${endpoint} does not answer: ${message}`),
+      ),
+    )
+    upstream.end(body)
+    return promise
+  }
+}
+
+const denied = (message: string): CallResponse => errorCallResponse(403, 'permission_denied', message)
+
+const headerOf = ({ fields }: CallRequest, name: string): string =>
+  fields.find((each) => each[0] === name)?.[1] ?? ''
+
+async function toCallResponse(response: IncomingMessage): Promise<CallResponse> {
+  const type = response.headers['content-type'] ?? ''
+  const header = new Headers({ 'content-type': type, 'cache-control': 'no-store' })
+  const head = { status: response.statusCode ?? 502, header, trailer: null }
+  const chunks = chunksOf(response)
+  if (STREAMING_CONTENT_TYPES.test(type)) return { ...head, body: chunks }
+  return { ...head, body: Buffer.concat(await Array.fromAsync(chunks)) }
+}
+
+/**
+ * Yields the response body. If the member goes away, the stream just stops, and clients detect the missing
+ * end-of-stream message.
+ */
+async function* chunksOf(response: IncomingMessage): AsyncGenerator<Uint8Array<ArrayBuffer>> {
+  try {
+    yield* response as AsyncIterable<Buffer<ArrayBuffer>>
+  } catch {
+    response.destroy()
+  }
+}

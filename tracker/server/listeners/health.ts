@@ -1,0 +1,39 @@
+// Opens the dedicated port for health probes. An explicit `--health-port` must be available. The default port
+// is skipped with a warning if it is in use or equals another port of this replica.
+
+import type { Source } from '@skep/cli/options/layers.ts'
+import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
+import { type Health, type Probes, startHealth } from '../../frontend/http/health.ts'
+import { HttpOpenError } from '../../frontend/http/open-error.ts'
+
+export type OpenHealth = Health & { readonly warnings: readonly string[] }
+
+/** Returns a placeholder with a warning, for when the default port is unavailable. */
+const withoutHealthPort = (warning: string): OpenHealth => ({
+  port: 0,
+  failed: new Promise(() => {}),
+  close: async () => {},
+  warnings: [`${warning}; until then probes are answered on --http-port alone`],
+})
+
+/** Starts the health listener. Rejects with HttpOpenError if an explicit `--health-port` cannot be bound. */
+export async function openHealth(
+  config: TrackerConfig,
+  sources: ReadonlyMap<ConfigKey, Source>,
+  hosts: readonly string[],
+  probes: () => Probes,
+): Promise<OpenHealth> {
+  const { healthPort: port } = config
+  const explicit = sources.get('healthPort') !== 'default'
+  const own = [config.httpPort, config.controlPort, config.replicaPort]
+  if (!explicit && own.includes(port))
+    return withoutHealthPort(
+      `port ${port}, that of probes, has another use here; --health-port gives them one`,
+    )
+  try {
+    return { ...(await startHealth({ hosts, port }, probes)), warnings: [] }
+  } catch (error) {
+    if (explicit || !(error instanceof HttpOpenError)) throw error
+    return withoutHealthPort(error.message.replace('moves the tracker', 'moves the probes'))
+  }
+}

@@ -1,0 +1,102 @@
+// Opens the HTTP port and wires up its services: publishing through the Raft log, the swarm listing thread,
+// token permissions, and the WebSocket front end for browsers. The HTTP and WebSocket front ends stop
+// together. A failure of the listing thread does not stop the replica.
+
+import type { MessagePort } from 'node:worker_threads'
+import type { Logger } from '@skep/cli/log.ts'
+import { endpointText } from '@skep/cli/options/values.ts'
+import type { TrackerConfig } from '../../config/types.ts'
+import type { Tokens } from '../../admin/auth/tokens.ts'
+import type { RpcPermission } from '../../frontend/http/rights.ts'
+import { type HttpFrontEnd, type HttpOptions, startHttp } from '../../frontend/http/server.ts'
+import type { WatchedKeys } from '../../admin/keys/network-key.ts'
+import { startListing } from '../../frontend/listing/start.ts'
+import type { ReplicaHandle } from '../../replica/thread/handle.ts'
+import type { ProducerBuffers } from '../../threads/producer.ts'
+import { startWebFrontEnd } from '../../frontend/ws/front-end.ts'
+import { webUiFile } from './web-ui.ts'
+import { Callers } from './api-auth.ts'
+import { Relay, type RelayOptions } from './control-relay.ts'
+import type { Tls } from './tls.ts'
+
+type Options = Omit<
+  HttpOptions,
+  'publish' | 'list' | 'app' | 'cluster' | 'rightOf' | 'webSockets' | 'tls'
+> & {
+  readonly tls: Tls | null
+  readonly controlHost: string
+  readonly log: Logger
+  /** Ring buffers that carry browser peers' changes to the replica thread. */
+  readonly web: ProducerBuffers
+  readonly relayAgents: TrackerConfig['relayAgents']
+  readonly relays: MessagePort
+}
+
+/** `webCounters` returns the WebSocket front end's counters. */
+type HttpPort = HttpFrontEnd & { warnings(): string[]; webCounters(): Record<string, number> }
+
+type ControlAccess = {
+  readonly keys: WatchedKeys
+  readonly tokens: Pick<Tokens, 'shown'>
+  /** Port of the control API. */
+  readonly port: number
+}
+
+export type Member = Awaited<ReturnType<RelayOptions['members']>>[number]
+
+/** Creates the token permission check and the relay from the HTTP port to the control API of any member. */
+export function createControlRelay(
+  { tls, controlHost }: Pick<Options, 'tls' | 'controlHost'>,
+  { keys, tokens, port }: ControlAccess,
+  members: () => Promise<readonly Member[]>,
+) {
+  const callers = new Callers(keys, tokens)
+  const rightOf = (authorization: string, address: string): RpcPermission =>
+    callers.rightOf(authorization, address)
+  const relay = new Relay({
+    ...{ tokens, rightOf, certificate: tls?.certificate ?? null, members },
+    own: endpointText({ host: reachable(controlHost), port }),
+  })
+  return { relay, rightOf, warnings: () => callers.warnings() }
+}
+
+/** Starts the HTTP and WebSocket front ends. Rejects with the same errors as `startHttp`. */
+export async function openHttp(
+  { log, ...options }: Options,
+  controlAccess: ControlAccess,
+  replica: ReplicaHandle,
+): Promise<HttpPort> {
+  const { relay, rightOf, warnings } = createControlRelay(
+    options,
+    controlAccess,
+    async () => (await replica.status()).members,
+  )
+  const listing = startListing(replica.store, (error) =>
+    log.error({ err: error }, 'the thread that lists swarms ended; the next list begins another one'),
+  )
+  const web = await startWebFrontEnd({ ...options, producer: options.web })
+  const http = await startHttp({
+    ...options,
+    publish: replica.publish,
+    list: (request) => listing.call(request),
+    app: webUiFile,
+    cluster: (request) => relay.call(request),
+    rightOf,
+    webSockets: web.take,
+  })
+  return {
+    ...{ port: http.port, hosts: http.hosts, failed: http.failed, counters: () => http.counters() },
+    webCounters: () => web.counters(),
+    warnings,
+    stop: async () => {
+      await web.stop()
+      await listing.finish()
+      await http.stop()
+      await listing.stop()
+      relay.stop()
+    },
+  }
+}
+
+/** Returns the local address at which a server bound to `host` can be reached. */
+const reachable = (host: string): string => (host === '0.0.0.0' ? '127.0.0.1' : host === '::' ? '::1' : host)

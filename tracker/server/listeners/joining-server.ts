@@ -1,0 +1,97 @@
+// Temporary server on the HTTP port while a replica waits to become a member or reads its log. `/livez`
+// succeeds, and every other request gets a 503 with the reason for the wait. It closes when the front end
+// takes over the port, and never opens if startup is fast.
+
+import { createServer, type RequestListener, type Server } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { HttpOpenError } from '../../frontend/http/open-error.ts'
+
+/** Delay before the server opens. A faster startup never opens it. */
+const OPEN_DELAY_MS = 300
+const REQUEST_TIMEOUT_MS = 5000
+const MAX_CONNECTIONS = 64
+
+export type StartupServer = {
+  /** Closes the server. Resolves with its port, or 0 if it never opened. */
+  close(): Promise<number>
+}
+
+export type StartupServerOptions = {
+  readonly hosts: readonly string[]
+  /** Port to listen on. 0 picks a free port, the same one on all hosts. */
+  readonly port: number
+  /** Returns a description of what startup is waiting for. */
+  readonly awaits: () => string
+  /** Called once the server is listening. */
+  readonly opened: (port: number) => void
+}
+
+/**
+ * Schedules the temporary server. `failed` rejects with HttpOpenError if the port cannot be bound, and never
+ * resolves.
+ */
+export function openStartupServer(
+  options: StartupServerOptions,
+): StartupServer & { readonly failed: Promise<never> } {
+  const { promise: failed, reject } = Promise.withResolvers<never>()
+  failed.catch(() => {})
+  const servers: Server[] = []
+  let opening: Promise<void> | null = null
+  const timer = setTimeout(() => {
+    opening = open(options, servers)
+    opening.then(() => options.opened(portOf(servers)), reject)
+  }, OPEN_DELAY_MS)
+  return {
+    failed,
+    async close() {
+      clearTimeout(timer)
+      await opening?.catch(() => {})
+      const port = portOf(servers)
+      await Promise.all(servers.map(closed))
+      return port
+    },
+  }
+}
+
+const portOf = (servers: readonly Server[]): number =>
+  (servers[0]?.address() as AddressInfo | null | undefined)?.port ?? 0
+
+const closed = (server: Server): Promise<void> =>
+  new Promise((resolve) => {
+    server.close(() => resolve())
+    server.closeAllConnections()
+  })
+
+async function open({ hosts, port, awaits }: StartupServerOptions, servers: Server[]): Promise<void> {
+  const handleRequest: RequestListener = (request, response) => {
+    const alive = (request.url ?? '').replace(/\?.*$/, '') === '/livez'
+    response.writeHead(alive ? 200 : 503, {
+      'Content-Type': 'text/plain; charset=utf-8',
+      'Cache-Control': 'no-store',
+      Connection: 'close',
+      ...(alive ? {} : { 'Retry-After': '5' }),
+    })
+    response.end(request.method === 'HEAD' ? undefined : `${alive ? 'ok' : awaits()}\n`)
+  }
+  for (const host of hosts) {
+    const server = createServer(
+      { headersTimeout: REQUEST_TIMEOUT_MS, requestTimeout: REQUEST_TIMEOUT_MS },
+      handleRequest,
+    )
+    server.maxConnections = MAX_CONNECTIONS
+    // Respond to clients that have half-closed the connection.
+    Object.assign(server, { httpAllowHalfOpen: true })
+    const at = portOf(servers) || port
+    try {
+      await new Promise<void>((resolve, reject) => {
+        server.once('error', reject)
+        server.listen({ host, port: at, ipv6Only: host === '::' && hosts.includes('0.0.0.0') }, resolve)
+      })
+      servers.push(server)
+    } catch (error) {
+      const code = (error as NodeJS.ErrnoException).code ?? 'unknown'
+      if (hosts.length > 1 && ['EAFNOSUPPORT', 'EADDRNOTAVAIL'].includes(code)) continue
+      throw new HttpOpenError(code, host, at)
+    }
+  }
+}

@@ -1,0 +1,29 @@
+// Loads and watches the TLS certificate shared by the HTTP port and the control API. For connections between
+// replicas, see tracker/server/startup/replica-tls.ts.
+
+import { openCertificate, type WatchedCertificate } from '@skep/cli/tls/certificates.ts'
+import type { Logger } from '@skep/cli/log.ts'
+import type { TrackerConfig } from '../../config/types.ts'
+
+/** Same shape as the HTTP front end's `TlsOptions`. */
+export type Tls = {
+  /** With `required`, plaintext connections are rejected. */
+  readonly mode: 'optional' | 'required'
+  readonly certificate: WatchedCertificate
+  readonly hsts: boolean
+}
+
+/** Loads the certificate. Returns null if TLS is off. Rejects with CertificateError. */
+export async function openTls(
+  { tls, tlsCert, tlsKey, hsts }: TrackerConfig,
+  log: Logger,
+  signal: AbortSignal,
+): Promise<Tls | null> {
+  if (tls === 'off' || tlsCert === null || tlsKey === null) return null
+  const tell = (warning: string): void => log.warn(warning)
+  const certificate = await openCertificate({ cert: tlsCert, key: tlsKey }, { signal, tell })
+  certificate.follow(({ names, expiresAt }) =>
+    log.info({ names, until: new Date(expiresAt).toISOString() }, 'another TLS certificate is in force'),
+  )
+  return { mode: tls, certificate, hsts }
+}

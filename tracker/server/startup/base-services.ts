@@ -1,0 +1,67 @@
+// A replica's base services: the data directory and network key, TLS, the control API and the health port.
+// They start before the replica is a member and keep running in standby. The Raft log, the swarm table and
+// the front ends are started separately.
+
+import type { Logger } from '@skep/cli/log.ts'
+import type { Setup } from '../../config/overrides.ts'
+import type { XdpOffer } from './xdp-engine.ts'
+import { type OpenControlListener, openControlListener } from '../listeners/control-listener.ts'
+import { openDataDir } from './data-dir.ts'
+import { type OpenHealth, openHealth } from '../listeners/health.ts'
+import { hostsOf } from './components.ts'
+import { openTls, type Tls } from '../listeners/tls.ts'
+
+export type RunOptions = {
+  readonly setup: Setup
+  readonly version: string
+  readonly log: Logger
+  /** Aborts a startup that is still waiting for other replicas. */
+  readonly signal: AbortSignal
+  /** AF_XDP setup for `--udp-engine xdp`. */
+  readonly xdp: XdpOffer | null
+}
+
+export type BaseServices = {
+  readonly networkKey: Awaited<ReturnType<typeof openDataDir>>
+  readonly tls: Tls | null
+  readonly door: OpenControlListener
+  readonly health: OpenHealth
+  close(): Promise<void>
+}
+
+/** Starts the base services. If one fails, stops those already started and rejects. */
+export async function openBaseServices(options: RunOptions): Promise<BaseServices> {
+  const { setup, version, log, signal } = options
+  const { config, sources } = setup
+  const hosts = hostsOf(config, sources)
+  const stops: (() => unknown)[] = []
+  const close = async (): Promise<void> => {
+    for (const each of stops.splice(0).reverse()) await each()
+  }
+  try {
+    // The data directory comes first, because control API tokens are derived from the network key in it.
+    const networkKey = await openDataDir(config, log, signal)
+    stops.push(networkKey.stop)
+    const tls = await openTls(config, log, signal)
+    stops.push(() => tls?.certificate.stop())
+
+    // The control API starts early so that it can report what startup is waiting for. It closes late so that
+    // it can respond to Stop.
+    const door = await openControlListener(setup, version, networkKey.watched, tls, log)
+    stops.push(() => door.close())
+
+    // Health probes have their own port and thread, so work on this thread cannot delay them.
+    const health = await openHealth(config, sources, hosts, () => ({
+      live: door.live(),
+      ready: door.ready(),
+    }))
+    stops.push(health.close)
+
+    const native = await import('../../native/release-memory.ts').catch(() => null)
+    if (native !== null) stops.push(native.startMemoryTrimming())
+    return { networkKey, tls, door, health, close }
+  } catch (error) {
+    await close()
+    throw error
+  }
+}

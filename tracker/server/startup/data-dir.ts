@@ -1,0 +1,33 @@
+// Prepares the data directory at startup: restricts its permissions, loads the network key and collects
+// warnings about weak keys. The checks are in keys/folder.ts and keys/network-key.ts.
+
+import type { Logger } from '@skep/cli/log.ts'
+import type { TrackerConfig } from '../../config/types.ts'
+import { prepareFolder } from '../../admin/keys/data-dir.ts'
+import { type NetworkKey, openNetworkKey, WatchedKeys } from '../../admin/keys/network-key.ts'
+import { keyWarnings } from '../../admin/keys/key-warnings.ts'
+import { ReplicaFailed } from '../../replica/thread/handle.ts'
+
+type Opened = NetworkKey & {
+  /** The active network keys. They stay valid if their file becomes unreadable. */
+  readonly watched: WatchedKeys
+  readonly warnings: readonly string[]
+  stop(): void
+}
+
+/**
+ * Opens the data directory and the network key. Rejects with FolderError or NetworkKeyError, or with
+ * ReplicaFailed if `signal` aborts first.
+ */
+export async function openDataDir(
+  { dataDir, networkKeyFile }: TrackerConfig,
+  log: Logger,
+  signal: AbortSignal,
+): Promise<Opened> {
+  const fixedFiles = prepareFolder(dataDir)
+  if (fixedFiles > 0) log.info({ files: fixedFiles }, `${dataDir} was open to other users: it is closed now`)
+  const key = await openNetworkKey(dataDir, networkKeyFile, signal)
+  if (key.keys.length === 0) throw new ReplicaFailed('stopped', 'stopped before it answered')
+  const watched = new WatchedKeys(key)
+  return { ...key, watched, warnings: keyWarnings(key), stop: () => watched.stop() }
+}

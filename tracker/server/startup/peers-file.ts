@@ -1,0 +1,77 @@
+// Parses and watches `--peers-file`: a JSON array of replica addresses, or of objects with an address and a
+// name. Any listed replica with the same network key introduces this one to the other members. A file with
+// any error is rejected as a whole, and the previous contents stay active.
+
+import { SettledFile } from '@skep/cli/files/settled-file.ts'
+import { WatchedFile } from '@skep/cli/files/watched-file.ts'
+import { addressOf } from '../../replica/directory/directory.ts'
+import { ReplicaFailed } from '../../replica/thread/handle.ts'
+
+/** Maximum number of addresses in the file. */
+const MAX_PEERS = 64
+const MAX_FILE_BYTES = 64 * 1024
+
+/** Returns the `host:port` addresses in the file. Throws an error that names the problem and its position. */
+export function readPeers(text: string, path: string): readonly string[] {
+  const fail = (what: string): never => {
+    throw new Error(`peers file ${path}: ${what}`)
+  }
+  let all: unknown
+  try {
+    all = JSON.parse(text)
+  } catch (error) {
+    return fail(`this is no JSON: ${(error as Error).message}`)
+  }
+  if (!Array.isArray(all)) return fail('an array is needed, such as ["10.0.0.1:5560", "10.0.0.2:5560"]')
+  if (all.length === 0) return fail('the array is empty: at least one address is needed')
+  if (all.length > MAX_PEERS) return fail(`${all.length} entries, ${MAX_PEERS} are the most`)
+  const addresses = all.map((entry: unknown, i) =>
+    addressIn(entry, (what) => fail(`entry ${i + 1}: ${what}`)),
+  )
+  const duplicate = addresses.findIndex((address, i) => addresses.indexOf(address) !== i)
+  return duplicate < 0
+    ? addresses
+    : fail(`entry ${duplicate + 1}: ${addresses[duplicate]} stands there twice`)
+}
+
+function addressIn(entry: unknown, fail: (what: string) => never): string {
+  const shown = (value: unknown): string => JSON.stringify(value)?.slice(0, 80) ?? 'nothing'
+  if (typeof entry === 'string')
+    return addressOf(entry) === null
+      ? fail(`${shown(entry)} is no address: host:port of a replica port is needed`)
+      : entry
+  if (typeof entry !== 'object' || entry === null || Array.isArray(entry))
+    return fail(`${shown(entry)} is neither "host:port" nor {"name": ..., "address": "host:port"}`)
+  const { address, name, ...rest } = entry as Record<string, unknown>
+  const unknownField = Object.keys(rest)[0]
+  if (unknownField !== undefined)
+    return fail(`there is no field ${shown(unknownField)}, only "name" and "address"`)
+  // The name is only documentation. Each replica reports its own name.
+  if (name !== undefined && typeof name !== 'string') return fail(`"name" is ${shown(name)}, and no text`)
+  if (typeof address !== 'string') return fail('it has no "address": host:port of a replica port')
+  return addressIn(address, fail)
+}
+
+/**
+ * Reads the peers file and watches it for changes. Returns null if `path` is null. Rejects with
+ * ReplicaFailed.
+ */
+export async function openPeersFile(
+  path: string | null,
+  signal: AbortSignal,
+): Promise<WatchedFile<readonly string[]> | null> {
+  if (path === null) return null
+  const found = await new SettledFile(path, MAX_FILE_BYTES).now(signal)
+  if (found.kind === 'fault') throw new ReplicaFailed('refused', `peers file ${path}: ${found.fault}`)
+  if (found.kind !== 'text') throw new ReplicaFailed('stopped', 'stopped before it answered')
+  const read = (text: string): readonly string[] => readPeers(text, path)
+  try {
+    const value = read(found.text)
+    return new WatchedFile({
+      ...{ what: 'peers file', paths: [path], mostBytes: MAX_FILE_BYTES, read, value },
+      stamps: [found.stamp],
+    })
+  } catch (error) {
+    throw new ReplicaFailed('refused', (error as Error).message)
+  }
+}

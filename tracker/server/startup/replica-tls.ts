@@ -1,0 +1,120 @@
+// Loads and watches the certificate, key and trusted CAs for connections between replicas
+// (`--replica-tls-cert`, `--replica-tls-key`, `--replica-tls-ca`). Rejects a certificate that the other
+// replicas would reject, so that the error is reported locally.
+
+import { X509Certificate } from 'node:crypto'
+import { CertificateError, openCertificate } from '@skep/cli/tls/certificates.ts'
+import { replicaAddressOf } from '../../config/validation.ts'
+import type { TrackerConfig } from '../../config/types.ts'
+import { addressOf } from '../../replica/directory/directory.ts'
+import {
+  certificatesIn,
+  dnsNamesOf,
+  type MemberName,
+  namesMatchMember,
+  type Pem,
+} from '../../replica/transport/auth/certificates.ts'
+
+export type OpenReplicaTls = {
+  /** The active certificate, key and CAs. */
+  readonly pem: Pem
+  /** Expiry of the certificate, in Unix milliseconds. */
+  readonly expiresAt: number
+  /** Number of trusted CA certificates. */
+  readonly authorities: number
+  /** The reason why the current files could not be activated, or '' if they are active. */
+  readonly fault: string
+  warnings(): string[]
+  follow(take: (pem: Pem) => void): void
+  stop(): void
+}
+
+/** Loads the replica certificate. Returns null if none is configured. Rejects with CertificateError. */
+export async function openReplicaTls(
+  config: TrackerConfig,
+  signal: AbortSignal,
+): Promise<OpenReplicaTls | null> {
+  const { name, replicaTlsCert: cert, replicaTlsKey: key, replicaTlsCa: ca } = config
+  if (cert === null || key === null || ca === null) return null
+  const identity = { name, host: addressOf(replicaAddressOf(config) ?? '')?.host ?? '' }
+  const watched = await openCertificate({ cert, key, ca }, { signal })
+  const errorOf = (pem: Pem): string => {
+    const fault = replicaCertificateError(pem, identity)
+    return fault === '' ? '' : `replica certificate ${cert}: ${fault}`
+  }
+  let pem = watched.pem as Pem
+  let fault = errorOf(pem)
+  if (fault !== '') {
+    watched.stop()
+    throw new CertificateError(fault)
+  }
+  const listeners = new Set<(pem: Pem) => void>()
+  watched.follow(({ pem: next }) => {
+    fault = errorOf(next as Pem)
+    const same = next.cert === pem.cert && next.key === pem.key && next.ca === pem.ca
+    if (fault !== '' || same) return
+    pem = next as Pem
+    for (const take of listeners) take(pem)
+  })
+  return {
+    get pem() {
+      return pem
+    },
+    get expiresAt() {
+      return new X509Certificate(pem.cert).validToDate.getTime()
+    },
+    get authorities() {
+      return certificatesIn(pem.ca).length
+    },
+    get fault() {
+      return watched.fault || fault
+    },
+    warnings: () => [
+      ...watched.warnings(),
+      ...(fault === '' ? [] : [`${fault}; the certificate that was read before stays in force`]),
+    ],
+    follow: (take) => void listeners.add(take),
+    stop: () => watched.stop(),
+  }
+}
+
+/** Required extended key usages (RFC 5280, section 4.2.1.12). Every replica is both a client and a server. */
+const USAGES = { serverAuth: '1.3.6.1.5.5.7.3.1', clientAuth: '1.3.6.1.5.5.7.3.2' }
+
+/**
+ * Returns the reason why replicas that trust the same CAs would reject this certificate, or '' if they would
+ * accept it.
+ */
+export function replicaCertificateError(pem: Pem, identity: MemberName): string {
+  const [leaf, ...intermediates] = certificatesIn(pem.cert)
+  const names = dnsNamesOf(leaf!.subjectAltName)
+  if (!namesMatchMember(names, identity))
+    return (
+      `it is for ${names.join(', ') || 'no DNS name'}, and this replica is ${identity.name}: one of its names must be ` +
+      `${identity.name}, or begin with "${identity.name}." (skep ctl certs makes such)`
+    )
+  const usages = leaf!.keyUsage as readonly string[] | undefined
+  for (const [usage, id] of Object.entries(USAGES))
+    if (usages !== undefined && !usages.includes(id)) return `its extended key usage lacks ${usage}`
+  return chainsTo(leaf!, intermediates, certificatesIn(pem.ca))
+    ? ''
+    : 'none of the authorities in --replica-tls-ca has issued it, so the other replicas would not believe it'
+}
+
+function chainsTo(
+  leaf: X509Certificate,
+  intermediates: readonly X509Certificate[],
+  authorities: readonly X509Certificate[],
+): boolean {
+  const by = (issuer: X509Certificate): boolean => leaf.checkIssued(issuer) && leaf.verify(issuer.publicKey)
+  if (authorities.some(by)) return true
+  const next = intermediates.find(by)
+  return (
+    next !== undefined &&
+    chainsTo(
+      next,
+      intermediates.filter((one) => one !== next),
+      authorities,
+    )
+  )
+}

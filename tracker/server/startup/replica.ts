@@ -1,0 +1,152 @@
+// Composition root of a replica: starts its threads and servers, connects them, and stops them in reverse
+// order. If any part fails, the whole replica stops.
+
+import { accessFiles } from '../../admin/access/lists.ts'
+import { talkersBuffer } from '../../ratelimit/top-talkers.ts'
+import { changesOf } from '../../admin/control/changes.ts'
+import type { LifecycleRequest } from '../../admin/control/cluster.ts'
+import { redirectToLeader } from '../../admin/control/membership-handlers.ts'
+import { topOf } from '../../admin/control/top.ts'
+import { NamedPeers } from '../../frontend/http/named.ts'
+import { startNotices } from '../../notices/start.ts'
+import { type BaseServices, openBaseServices, type RunOptions } from './base-services.ts'
+import { openHttp } from '../listeners/http.ts'
+import { openMember, ownMemberNumber } from './member.ts'
+import {
+  bootstrapWarnings,
+  hostsOf,
+  httpLimitsOf,
+  sharedMemoryOf,
+  udpOptionsOf,
+  udpWarnings,
+} from './components.ts'
+import { enterStandby, type StandbyReplica } from '../listeners/standby.ts'
+import { startPeriodicBackups } from '../backups/periodic.ts'
+import { startReport } from '../stats/report.ts'
+import type { Settings } from '../../swarm/table/settings.ts'
+import { Store } from '../../swarm/table/store.ts'
+import { monotonicMs, SERVING } from '../../threads/state.ts'
+import { startUdpWorkers, type UdpPorts } from '../../frontend/udp/start.ts'
+
+export type Running = {
+  readonly ports: UdpPorts & {
+    readonly http: number
+    readonly control: number
+    /** The dedicated probe port, or 0 if there is none. */
+    readonly health: number
+  }
+  /** The addresses that were actually bound. */
+  readonly hosts: readonly string[]
+  readonly networkKey: { readonly path: string; readonly made: boolean }
+  readonly warnings: readonly string[]
+  /** Resolves with this replica's short ID (`--id`) as agreed by the cluster, or 0 if it is not known yet. */
+  number(): Promise<number>
+  /** Returns the active cluster settings, which may differ from the options. */
+  settings(): Settings
+  /** Resolves once the replica serves announces. */
+  readonly serving: Promise<void>
+  /** Resolves with a lifecycle request received through the control API. */
+  readonly asked: Promise<LifecycleRequest>
+  /** Returns why this replica was removed from its cluster, or '' while it is a member. */
+  removed(): string
+  /** Resolves with the error when any part fails. */
+  readonly failed: Promise<Error>
+  stop(options: { readonly purge: boolean }): Promise<void>
+  /**
+   * Puts the replica in standby: stops everything except the control API, probes and web UI, so that it can
+   * be restarted.
+   */
+  rest(): Promise<StandbyReplica<Running>>
+}
+
+/**
+ * Starts a replica. If a part fails to start, stops those already started and rejects. When restarting from
+ * standby, the second argument holds the base services that are still running; they stay up on failure.
+ */
+export async function run(options: RunOptions, existingBase: BaseServices | null = null): Promise<Running> {
+  const base = existingBase ?? (await openBaseServices(options))
+  const { setup, version, log, signal } = options
+  const { config, sources } = setup
+  const hosts = hostsOf(config, sources)
+  const { door, health, networkKey, tls } = base
+  const stops: ((purge: boolean) => unknown)[] = []
+  const stop = async (purge: boolean): Promise<void> => {
+    for (const each of stops.splice(0).reverse()) await each(purge)
+  }
+  try {
+    const lists = await accessFiles(config, log, signal)
+    stops.push(lists.stop)
+
+    // Memory shared by all threads: a few control words, and three ring buffers for each front end.
+    const { buffer, control, workers, main, relays, useDgram, close } = await sharedMemoryOf(config)
+    stops.push(close)
+
+    // The replica thread runs Raft, the log and the transport. Only it writes to the swarm table.
+    const producers = [...workers, main.producer, main.web]
+    const opening = { config, hosts, version, log, signal, door, control: buffer, producers, relays, lists }
+    const { replica, httpPort } = await openMember(opening)
+    stops.push((purge) => replica.stop({ purge }))
+    const store = new Store(replica.store)
+    const [talkers, named] = [talkersBuffer(), new NamedPeers()]
+    const shared = { talkers, store: replica.store, buffers: replica.store, control: buffer, hosts, version }
+
+    // UDP workers respond from the table. Requests that change it wait for their commit.
+    const xdp = options.xdp?.take() ?? null
+    const udp = await startUdpWorkers({ ...shared, ...udpOptionsOf(config, sources, workers), useDgram, xdp })
+    stops.push(() => udp.stop())
+
+    // Metrics, status, probes and the once-per-second tick.
+    const warnings = [
+      ...[networkKey, health].flatMap((part) => part.warnings),
+      ...udpWarnings(config, udp, options.xdp?.why),
+      ...bootstrapWarnings(config, sources, store),
+    ]
+    const saves = startPeriodicBackups(config, replica, () => control.state === SERVING, log)
+    stops.push(saves.stop)
+    const report = startReport({
+      ...{ config, version, store, control, replica, saves },
+      ...{ udp: udp.counters, floods: udp.floods },
+      controlApi: () => door.counts(),
+      ...{ log, warnings, certificates: () => door.certificates() },
+      drained: () => door.draining,
+      listFaults: lists.faults,
+    })
+    stops.push(report.stop)
+
+    // HTTP and WebSocket run on the main thread and serve announces, the web UI and probes.
+    const limits = { ...httpLimitsOf(config), port: httpPort, udpPort: udp.ports.udp, ...main, log, tls }
+    const http = await openHttp({ ...config, ...shared, ...report.pages, ...limits, named }, door, replica)
+    report.countHttp(http, udp.ports.udp)
+    const notices = startNotices({ ...config, keys: networkKey.watched, store, control, log })
+    stops.push(notices.stop, () => http.stop())
+
+    // Enable the full control API.
+    const changes = changesOf(store, replica.propose, () => redirectToLeader(replica))
+    const top = () => topOf([...udp.talkers, talkers], named, monotonicMs())
+    const { snapshot, save } = replica
+    const reporting = { status: report.status, ...report.pages, live: report.live, top, notices }
+    door.open({ ...reporting, changes, members: replica, replica, snapshot, save })
+
+    return {
+      ports: { ...udp.ports, http: http.port, control: door.port, health: health.port },
+      hosts: http.hosts,
+      networkKey,
+      warnings,
+      serving: replica.serving,
+      ...{ settings: () => store.settings, number: () => ownMemberNumber(replica) },
+      asked: door.asked,
+      removed: replica.removed,
+      failed: Promise.race([replica.failed, udp.failed, http.failed, health.failed]),
+      stop: ({ purge }) => stop(purge).then(base.close),
+      rest: async () => {
+        const had = { ...(await replica.status()), udp: udp.ports.udp, http: http.port, hosts: http.hosts }
+        await stop(false)
+        return await enterStandby(base, options, had, () => run(options, base))
+      },
+    }
+  } catch (error) {
+    await stop(false)
+    if (existingBase === null) await base.close()
+    throw error
+  }
+}

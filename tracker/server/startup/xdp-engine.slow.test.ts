@@ -1,0 +1,105 @@
+// Tests `--udp-engine xdp` as it runs under a service manager: as a non-root user with three capabilities,
+// all of which every thread has dropped before it serves.
+
+import assert from 'node:assert/strict'
+import { spawn, spawnSync } from 'node:child_process'
+import { chownSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, test } from 'node:test'
+import { hash20, TestClient } from '../../frontend/udp/client.case.ts'
+import { ENDS, openNamespaces, SERVER_INTERFACE } from '../../frontend/udp/xdp/namespaces.case.ts'
+import { folder, LOCAL, SKEP, skep } from '../launcher/process.case.ts'
+
+const UNPRIVILEGED_UID = 65534
+const PORT = 6969
+const CAPABILITIES = ['net_admin', 'net_raw', 'bpf']
+/** Bit mask of those capabilities and CAP_PERFMON. */
+const BITS = (1n << 12n) | (1n << 13n) | (1n << 38n) | (1n << 39n)
+
+const { reason, atServer, server, close } = await openNamespaces()
+after(() => close?.())
+
+const attached = (): boolean =>
+  spawnSync('ip', ['-n', server!, 'link', 'show', SERVER_INTERFACE], { encoding: 'utf8' }).stdout.includes(
+    'xdp',
+  )
+
+/** Returns the number of UDP datagrams that the kernel delivered to sockets in the server's namespace. */
+const throughKernel = (): Promise<string> =>
+  atServer!(async () => /^Udp: (\d+)/m.exec(readFileSync('/proc/thread-self/net/snmp', 'utf8'))![1]!)
+
+/** True if the user can run Skep. A checkout in a home directory may be unreadable for others. */
+const mayRun = (uid: number): boolean =>
+  uid === 0 ||
+  spawnSync('setpriv', [`--reuid=${uid}`, '--clear-groups', process.execPath, SKEP, '--version']).status === 0
+
+for (const [who, uid] of [
+  ['nobody with three capabilities', UNPRIVILEGED_UID],
+  ['root', 0],
+] as const)
+  test(`AF_XDP as ${who}: no thread keeps the capabilities, and kill -9 detaches the program`, {
+    skip: atServer === undefined ? reason : !mayRun(uid) && 'readable-checkout: other users may not read it',
+  }, async (t) => {
+    const dataDir = folder(t)
+    chownSync(dataDir, uid, uid)
+    const networks = join(dataDir, 'networks')
+    writeFileSync(networks, `${ENDS.othersNetwork}\n`)
+    const caps = `-all,${CAPABILITIES.map((capability) => `+${capability}`).join()}`
+    const words = [
+      ...['tracker', ...LOCAL.slice(1), '--host=0.0.0.0', `--udp-port=${PORT}`, '--allow-private-ips=on'],
+      ...[`--data-dir=${join(dataDir, 'data')}`, '--udp-engine=xdp', `--udp-interface=${SERVER_INTERFACE}`],
+      `--deny-networks=${networks}`,
+    ]
+    const running = await atServer!(async () =>
+      uid === 0
+        ? skep(t, words)
+        : skep(t, words, {}, (program, args, options) =>
+            spawn(
+              'setpriv',
+              [
+                ...[`--reuid=${uid}`, `--regid=${uid}`, '--clear-groups'],
+                ...[`--inh-caps=${caps}`, `--ambient-caps=${caps}`, program, ...args],
+              ],
+              options,
+            ),
+          ),
+    )
+    const { msg } = await running.line(/udp-engine xdp|^answering/)
+    assert.match(msg, /do not pass this machine's firewall/, running.text())
+    await running.line(/^answering/)
+    assert.ok(attached())
+    const { pid } = running.child
+    for (const task of readdirSync(`/proc/${pid}/task`)) {
+      let status: string
+      try {
+        status = readFileSync(`/proc/${pid}/task/${task}/status`, 'utf8')
+      } catch {
+        continue // The thread has exited.
+      }
+      const sets = [...status.matchAll(/^Cap(Inh|Prm|Eff|Amb):\s*(\w+)$/gm)]
+      assert.equal(sets.length, 4)
+      for (const [line, , set] of sets) assert.equal(BigInt(`0x${set}`) & BITS, 0n, `thread ${task}: ${line}`)
+    }
+
+    const client = await TestClient.open(ENDS.server, PORT)
+    t.after(() => client.close())
+    const before = Number(await throughKernel())
+    await client.connect()
+    assert.equal(Number(await throughKernel()), before + 1, 'the firewall decides who may connect')
+    assert.equal((await client.announce({ infoHash: hash20(1) })).kind, 'announce')
+    assert.equal(Number(await throughKernel()), before + 1, 'the kernel has not seen the announce')
+
+    // The deny list reaches the XDP program without capabilities. Once it does, the kernel sees only one of
+    // the two datagrams.
+    const denied = await TestClient.open(ENDS.server, PORT, ENDS.other)
+    t.after(() => denied.close())
+    for (let seen = 2; seen > 1; ) {
+      const earlier = Number(await throughKernel())
+      denied.sendRaw(new Uint8Array(16))
+      await client.connect()
+      seen = Number(await throughKernel()) - earlier
+    }
+    running.child.kill('SIGKILL')
+    await running.ended
+    assert.equal(attached(), false)
+  })

@@ -1,0 +1,59 @@
+// Formats and logs warnings about rejected replica-to-replica connections, with suggested fixes.
+
+import type { Logger } from '@skep/cli/log.ts'
+import type { RefusedDial } from '../../replica/transport/transport.ts'
+import type { ReplicaStatus } from '../../replica/thread/messages.ts'
+import { monotonicMs } from '../../threads/state.ts'
+
+/** How long a rejected connection is reported in warnings. */
+const WARNING_TTL_MS = 60_000
+/** Minimum interval between log lines about rejected replicas. */
+const LOG_INTERVAL_MS = 60_000
+
+/** Returns a warning for each recently rejected connection. */
+export const refusedTexts = ({ refusedDials, networkKey }: ReplicaStatus): string[] =>
+  refusedDials
+    .filter(({ atMs }) => monotonicMs() - atMs < WARNING_TTL_MS)
+    .map((dial) => refusedText(dial, networkKey))
+
+const refusedText = (dial: RefusedDial, own: string): string => {
+  const { from, name, sentence, wrongKey, outgoing } = dial
+  const who = name === '' ? from : outgoing ? `${name} at ${from}` : `${from}, which calls itself ${name}`
+  if (!wrongKey) return outgoing ? `no connection to ${who}: ${sentence}` : `turned away ${from}: ${sentence}`
+  if (outgoing)
+    return `${who} has another network key than this replica (${own}): give both the same --network-key-file`
+  const shown = dial.key === '' || dial.key === own ? '' : ` (${dial.key}; here it is ${own})`
+  return (
+    `turned away ${who}: wrong network key${shown}, ${times(dial)}. If it is to be one of this cluster, give it ` +
+    'the same --network-key-file; if not, take the address of this replica out of its options'
+  )
+}
+
+const times = ({ count, sinceMs }: RefusedDial): string => {
+  const seconds = Math.round((monotonicMs() - sinceMs) / 1000)
+  if (count === 1) return 'once'
+  return `${count} times in ${seconds < 120 ? `${seconds} s` : `${Math.round(seconds / 60)} min`}`
+}
+
+/**
+ * Returns a function that logs each replica with a wrong network key or an invalid certificate once, with
+ * rate limiting.
+ */
+export function rejectedReplicaWarner(log: Logger): (status: ReplicaStatus) => void {
+  const logged = new Set<string>()
+  let loggedMs = Number.NEGATIVE_INFINITY
+  return ({ refusedDials, networkKey }) => {
+    const known = refusedDials
+      .filter((dial) => dial.wrongKey || dial.certificate)
+      .map((dial) => ({ dial, who: whoIs(dial) }))
+    // Forget replicas that the transport no longer lists.
+    for (const who of logged) if (!known.some((k) => k.who === who)) logged.delete(who)
+    const next = known.find(({ who }) => !logged.has(who))
+    if (next === undefined || monotonicMs() < loggedMs + LOG_INTERVAL_MS) return
+    loggedMs = monotonicMs()
+    logged.add(next.who)
+    log.warn(refusedText(next.dial, networkKey))
+  }
+}
+
+const whoIs = ({ from, name, key, outgoing }: RefusedDial): string => `${from} ${name} ${key} ${outgoing}`

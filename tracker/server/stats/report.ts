@@ -1,0 +1,123 @@
+// Connects a replica's statistics, metrics and probes (stats.ts, metrics.ts, tick.ts) to the HTTP front end
+// and to the control API's Status call.
+
+import type { Logger } from '@skep/cli/log.ts'
+import type { TrackerConfig } from '../../config/types.ts'
+import type { StatusMessage } from '../../admin/control/cluster.ts'
+import type { Probe } from '../../frontend/http/health.ts'
+import type { PeriodicBackups } from '../backups/periodic.ts'
+import type { ReplicaHandle } from '../../replica/thread/handle.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import type { Control } from '../../threads/state.ts'
+import { createPeerTotals } from './table-scan.ts'
+import { type CertificateFigures, createMetrics } from './metrics.ts'
+import { startPulse } from './tick.ts'
+import {
+  metricSourcesOf,
+  refusalsOf,
+  responseCountOf,
+  type StatsSources,
+  statsOf,
+  statusMessageOf,
+} from './stats.ts'
+
+/** The ports and addresses on which announces are accepted. */
+type Ports = { readonly udpPort: number; readonly httpPort: number; readonly hosts: string[] }
+type HttpPart = {
+  counters(): Record<string, number>
+  /** Returns warnings about clients that flood the HTTP front end. */
+  warnings(): readonly string[]
+  readonly port: number
+  webCounters(): Readonly<Record<string, number>>
+  readonly hosts: readonly string[]
+}
+type Counts = () => Readonly<Record<string, number>>
+
+export type ReportOptions = {
+  readonly config: TrackerConfig
+  readonly version: string
+  readonly store: Store
+  readonly control: Control
+  readonly replica: ReplicaHandle
+  readonly udp: Counts
+  /** Returns warnings about flooding networks. They are shown only in the authenticated status. */
+  readonly floods: () => string[]
+  /** Returns the control API server's counters. */
+  readonly controlApi: Counts
+  /** Returns the active certificates by use. */
+  readonly certificates: () => Readonly<Record<string, CertificateFigures>>
+  readonly log: Logger
+  readonly warnings: readonly string[]
+  /** True if the replica is draining. */
+  readonly drained: () => boolean
+  /** Returns each list file's load error by list, or '' if it loaded. */
+  readonly listFaults: () => Readonly<Record<string, string>>
+  readonly saves: Pick<PeriodicBackups, 'figures' | 'fault'>
+}
+
+export type Report = {
+  /** Handlers for the HTTP front end's status endpoints. */
+  readonly pages: {
+    readonly stats: () => Promise<object>
+    readonly metricsText: () => Promise<string>
+    readonly ready: () => Probe
+    readonly live: () => Probe
+    readonly onError: (error: unknown) => void
+  }
+  readonly status: () => Promise<StatusMessage>
+  readonly live: () => Probe
+  /** Registers the HTTP front end, which starts after the report is created. */
+  countHttp(http: HttpPart, udpPort: number): void
+  stop(): void
+}
+
+export function startReport(options: ReportOptions): Report {
+  const { config, store, log, udp } = options
+  let httpCounts: Counts = () => ({})
+  let webCounts: Counts = () => ({})
+  let httpWarnings = (): readonly string[] => []
+  let ports: Ports = { udpPort: 0, httpPort: 0, hosts: [] }
+  const counts = { udp, http: () => httpCounts(), web: () => webCounts() }
+  const census = createPeerTotals(store)
+  const pulse = startPulse({
+    ...config,
+    ...options,
+    census,
+    refusals: () => refusalsOf(counts),
+    answers: () => responseCountOf(counts),
+  })
+  const { status } = options.replica
+  const sources: StatsSources = {
+    ...config,
+    ...options,
+    ...counts,
+    census,
+    floods: () => [...options.floods(), ...httpWarnings()],
+    status,
+    rate: pulse.rate,
+    ready: pulse.ready,
+  }
+  const metrics = createMetrics(metricSourcesOf(sources))
+  const httpsOnly = config.tls === 'required' && 'public' in options.certificates()
+  return {
+    pages: {
+      stats: () => statsOf(sources),
+      metricsText: metrics.text,
+      ready: pulse.ready,
+      live: pulse.live,
+      onError: (err) => log.error({ err }, 'an HTTP request failed'),
+    },
+    status: async () => ({ ...(await statusMessageOf(sources)), ...ports, httpsOnly }),
+    live: pulse.live,
+    countHttp(http, udpPort) {
+      httpCounts = () => http.counters()
+      webCounts = () => http.webCounters()
+      httpWarnings = () => http.warnings()
+      ports = { udpPort, httpPort: http.port, hosts: [...http.hosts] }
+    },
+    stop() {
+      pulse.stop()
+      metrics.stop()
+    },
+  }
+}

@@ -1,0 +1,108 @@
+// Tests readiness timing, peer counts, startup warnings and the age of the connection ID key.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { layer, type Source } from '@skep/cli/options/layers.ts'
+import { OPTIONS } from '../../config/options.ts'
+import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
+import { TABLE } from '../../config/table.ts'
+import { bootstrapWarnings, udpWarnings } from '../startup/components.ts'
+import { Apply, MAX_STEP_MS } from '../../swarm/apply.ts'
+import { PUT, SEEDER } from '../../swarm/table/change.ts'
+import { batchEntry, bootstrapEntry, idKeyEntry } from '../../swarm/entry.ts'
+import { allocate, limitsFor } from '../../swarm/table/layout.ts'
+import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
+import { Store } from '../../swarm/table/store.ts'
+import { createPeerTotals } from './table-scan.ts'
+import { ID_KEY_MS, idKeyIsOld, readyForMs } from './tick.ts'
+
+function world() {
+  const limits = limitsFor(16 * 1024 * 1024, false)
+  const store = new Store(allocate(limits, true))
+  const log = new Apply(store, { part() {}, batch() {} })
+  const bootstrap = {
+    clusterId: 'c'.repeat(32),
+    hashSeed: 5,
+    idKey: [1, 2] as const,
+    limits,
+    settings: DEFAULT_SETTINGS,
+    level: 1,
+  }
+  log.apply(bootstrapEntry(bootstrap))
+  return { store, log }
+}
+
+const config = (
+  environment: Record<string, string> = {},
+): { config: TrackerConfig; sources: ReadonlyMap<ConfigKey, Source> } => {
+  const layered = layer(TABLE, { flags: new Map(), environment, file: null })
+  assert.ok(layered.ok)
+  return layered
+}
+
+test('a replica stays ready through an election, but becomes unready sooner when partitioned', () => {
+  const self = { self: true, heardMsAgo: null }
+  const heard = (...ago: (number | null)[]) => [
+    self,
+    ...ago.map((heardMsAgo) => ({ self: false, heardMsAgo })),
+  ]
+  assert.equal(readyForMs(heard(9000, 400), 1000), 10_000)
+  assert.equal(readyForMs(heard(4000, null), 1000), 3000)
+  assert.equal(readyForMs(heard(4000, 4000), 2000), 10_000, 'keepalives are rarer')
+  assert.equal(readyForMs([self], 1000), 10_000, 'alone')
+})
+
+test('the table scan counts the seeders and leechers of all torrents', () => {
+  const { store, log } = world()
+  for (let torrent = 0; torrent < 300; torrent++)
+    for (let peer = 0; peer < 3; peer++) {
+      const words = new Int32Array(24)
+      words[0] = PUT | (peer === 0 ? SEEDER : 0) | (((1000 + peer) << 16) >> 0)
+      words.fill(torrent + 1, 2, 7)
+      words[1] = 0x04030201 + (peer << 24)
+      log.table.put(words, 0)
+    }
+  assert.equal(store.torrentCount, 300)
+  const census = createPeerTotals(store)
+  census.step()
+  assert.deepEqual([census.seeders, census.leechers], [300, 600])
+})
+
+test('warns when the log overrides an explicit option, but not a default', () => {
+  const { store } = world()
+  const warningsFor = (environment: Record<string, string>) => {
+    const given = config(environment)
+    return bootstrapWarnings(given.config, given.sources, store)
+  }
+  assert.deepEqual(warningsFor({}), [])
+  assert.match(warningsFor({ SKEP_INTERVAL: '20m' })[0]!, /--interval says 1200, the cluster's log 1800/)
+  assert.match(warningsFor({ SKEP_PEER_DETAILS: 'on' })[0]!, /--peer-details/)
+})
+
+test('a small receive buffer produces a warning with a fix', () => {
+  const { config: defaults } = config()
+  const udp = {
+    xdp: { queues: 0, faults: [] },
+    receiveBufferBytes: [defaults.udpReceiveBufferBytes],
+    ports: { proxiedUdp: defaults.proxiedUdpPort },
+  }
+  assert.deepEqual(udpWarnings(defaults, udp), [])
+  assert.match(
+    udpWarnings(defaults, { ...udp, receiveBufferBytes: [212_992] })[0]!,
+    /208KiB.*rmem_max=16777216/,
+  )
+  assert.match(
+    udpWarnings(defaults, { ...udp, ports: { proxiedUdp: 0 } })[0]!,
+    /port 5557, .* is taken.*--proxied-udp-port/,
+  )
+  assert.equal(OPTIONS.udpReceiveBufferBytes.default, defaults.udpReceiveBufferBytes)
+})
+
+test('the connection ID key expires after a day of cluster time, and renewal resets its age', () => {
+  const { store, log } = world()
+  assert.equal(idKeyIsOld(store), false)
+  for (let ms = 0; ms <= ID_KEY_MS; ms += MAX_STEP_MS) log.apply(batchEntry(ms, []))
+  assert.equal(idKeyIsOld(store), true)
+  log.apply(idKeyEntry([3, 4]))
+  assert.equal(idKeyIsOld(store), false)
+})

@@ -1,0 +1,39 @@
+// Counts the seeders and leechers of all torrents. The table is scanned in small slices, one per second, so
+// that the scan never blocks requests. The totals are approximate while the table changes.
+
+import { C_TORRENT_TOP, RECORD, T_STATE } from '../../swarm/table/layout.ts'
+import type { Store } from '../../swarm/table/store.ts'
+
+/** Number of torrents per step, which takes about a millisecond. */
+const STEP_TORRENTS = 65_536
+
+export type PeerTotals = {
+  readonly seeders: number
+  readonly leechers: number
+  /** Scans the next slice. The totals are updated when a full scan completes. */
+  step(): void
+}
+
+export function createPeerTotals(store: Store): PeerTotals {
+  let at = 0
+  let seeders = 0
+  let leechers = 0
+  const totals = {
+    seeders: 0,
+    leechers: 0,
+    step() {
+      const top = store.control[C_TORRENT_TOP]!
+      const end = Math.min(top, at + STEP_TORRENTS)
+      for (; at < end; at++) {
+        if (store.torrents[at * RECORD + T_STATE] !== 1) continue
+        seeders += store.seeders(at * RECORD)
+        leechers += store.leechers(at * RECORD)
+      }
+      if (at < top) return
+      totals.seeders = seeders
+      totals.leechers = leechers
+      at = seeders = leechers = 0
+    },
+  }
+  return totals
+}

@@ -1,0 +1,214 @@
+// The main thread's once-per-second tick, and the readiness and liveness state. It adapts the announce
+// interval, advances the peer count scan and checks that the replica thread responds. On the leader it also
+// rotates the connection ID key and raises the cluster version.
+
+import { randomBytes } from 'node:crypto'
+import type { Logger } from '@skep/cli/log.ts'
+import type { Probe } from '../../frontend/http/health.ts'
+import type { ReplicaHandle } from '../../replica/thread/handle.ts'
+import type { MemberStatus, ReplicaStatus } from '../../replica/thread/messages.ts'
+import { WINDOW_MS } from '../../swarm/credentials/connection-id.ts'
+import { clusterVersionEntry, type HashKey, idKeyEntry } from '../../swarm/entry.ts'
+import { C_ID_KEYS } from '../../swarm/table/layout.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import { type Control, monotonicMs } from '../../threads/state.ts'
+import type { PeerTotals } from './table-scan.ts'
+import { type IntervalLimits, nextInterval, startInterval } from './interval.ts'
+import { rejectedReplicaWarner } from './rejected-connections.ts'
+
+const SECOND_MS = 1000
+/**
+ * A replica stays ready this long after its last lease, so that an election does not remove it from load
+ * balancers.
+ */
+const READY_FOR_MS = 10_000
+/**
+ * A replica that has heard from no other member for this many heartbeats, and at least this long, is
+ * considered partitioned and becomes unready sooner.
+ */
+const CUT_OFF_KEEPALIVES = 3
+const CUT_OFF_MS = 3000
+/** Liveness fails if the replica thread has not responded for this long. */
+const SILENT_MS = 30_000
+/** Age, in cluster time, at which the leader rotates the connection ID key. */
+export const ID_KEY_MS = 86_400_000
+/** Interval between checks of the key's age, and thus between retries of a failed rotation. */
+const KEY_CHECK_SECONDS = 60
+
+/** Minimum interval between warnings about a copied data directory. */
+const COPY_WARNING_INTERVAL_MS = 60_000
+
+/** Returns how long a replica stays ready after its last lease, in milliseconds. */
+export function readyForMs(
+  members: readonly Pick<MemberStatus, 'self' | 'heardMsAgo'>[],
+  keepaliveMs: number,
+): number {
+  const silentMs = Math.max(CUT_OFF_MS, CUT_OFF_KEEPALIVES * keepaliveMs)
+  const others = members.filter(({ self }) => !self)
+  const hears = others.some(({ heardMsAgo }) => heardMsAgo !== null && heardMsAgo < silentMs)
+  return others.length === 0 || hears ? READY_FOR_MS : Math.min(silentMs, READY_FOR_MS)
+}
+
+export type PulseOptions = {
+  readonly keepaliveMs: number
+  readonly targetAnswers: number
+  readonly log: Logger
+  readonly store: Store
+  readonly control: Control
+  readonly census: PeerTotals
+  readonly replica: Pick<ReplicaHandle, 'status' | 'propose' | 'removed' | 'unwelcome'>
+  /** Returns the number of responses since startup, across all front ends. */
+  readonly answers: () => number
+  readonly drained: () => boolean
+  /** Returns the number of announces rejected for their source address since startup. */
+  readonly refusals: () => number
+  readonly listFaults: () => Readonly<Record<string, string>>
+}
+
+export type Pulse = {
+  /** Returns responses per second, smoothed over a few seconds for display. */
+  rate(): number
+  /** Ready if the replica held a lease recently and is neither draining nor removed. */
+  ready(): Probe
+  live(): Probe
+  stop(): void
+}
+
+/** Minimum interval between warnings about rejected addresses. */
+const REFUSALS_MS = 60_000
+
+/**
+ * Returns a function that periodically warns while announces are rejected for their address. The affected
+ * clients have no way to tell the operator.
+ */
+function rejectionWarner({ refusals, log }: Pick<PulseOptions, 'refusals' | 'log'>): (nowMs: number) => void {
+  let lastWarning = { refused: 0, atMs: Number.NEGATIVE_INFINITY }
+  return (nowMs) => {
+    const refused = refusals()
+    if (refused === lastWarning.refused || nowMs - lastWarning.atMs < REFUSALS_MS) return
+    log.warn(
+      { refused: refused - lastWarning.refused },
+      'announces are refused for the address they come from; the setting allow-private-ips says whose peers are taken (skep ctl settings)',
+    )
+    lastWarning = { refused, atMs: nowMs }
+  }
+}
+
+const waitsFor = (servedMs: number): string =>
+  servedMs === Number.NEGATIVE_INFINITY
+    ? 'starting: the log is being read'
+    : 'no lease: announces wait for a leader'
+
+export function startPulse(options: PulseOptions): Pulse {
+  const { control, store, replica } = options
+  const limits = (): IntervalLimits => ({ ...store.settings, targetAnswers: options.targetAnswers })
+  let interval = startInterval({ ...limits(), intervalSeconds: control.intervalSeconds })
+  let seen = { answers: 0, atMs: monotonicMs() }
+  let rate = 0
+  let servedMs = Number.NEGATIVE_INFINITY
+  let heardMs = monotonicMs()
+  let statusPending = false
+  let readyGraceMs = READY_FOR_MS
+  const warnOfCopies = copyWarner(options.log)
+  const warnOfRejectedPeers = rejectedReplicaWarner(options.log)
+  let ticks = 0
+  const warnOfRejections = rejectionWarner(options)
+
+  const tick = (): void => {
+    const now = monotonicMs()
+    const elapsed = (now - seen.atMs) / SECOND_MS
+    const answers = options.answers() - seen.answers
+    seen = { answers: seen.answers + answers, atMs: now }
+    rate += (answers / Math.max(elapsed, 0.001) - rate) * Math.min(1, elapsed / 5)
+    if (control.mayAnswer(now)) {
+      servedMs = now
+      // Settings come from the log, so they are valid only once it has been replayed.
+      interval = nextInterval(interval, answers, elapsed, limits())
+      control.setIntervalSeconds(Math.round(interval.seconds))
+    }
+    options.census.step()
+    warnOfRejections(now)
+    if (!statusPending) {
+      statusPending = true
+      replica.status().then(
+        (status) => {
+          statusPending = false
+          heardMs = monotonicMs()
+          readyGraceMs = readyForMs(status.members, options.keepaliveMs)
+          warnOfCopies(status)
+          warnOfRejectedPeers(status)
+          if (status.role !== 'leader') return
+          if (ticks++ % KEY_CHECK_SECONDS === 0) void renewKey(options)
+          if (status.raise.to > 0) void raiseClusterVersion(options, status.level, status.raise.to)
+        },
+        () => {}, // The thread has exited; `failed` reports why.
+      )
+    }
+  }
+
+  const timer = setInterval(tick, SECOND_MS)
+  const notes = (): string =>
+    [...Object.values(options.listFaults()).filter((error) => error !== ''), ...fullNote(store)].join('; ')
+  return {
+    rate: () => rate,
+    ready() {
+      const now = monotonicMs()
+      if (control.mayAnswer(now)) servedMs = now
+      if (options.drained())
+        return { ok: false, reason: 'it is being drained: it answers, and will be stopped' }
+      if (replica.removed() !== '') return { ok: false, reason: replica.removed() }
+      if (now - servedMs < readyGraceMs) return { ok: true, reason: 'serving', note: notes() }
+      return { ok: false, reason: replica.unwelcome() || waitsFor(servedMs) }
+    },
+    live() {
+      const silent = monotonicMs() - heardMs
+      return silent < SILENT_MS
+        ? { ok: true, reason: 'alive' }
+        : { ok: false, reason: `the replica thread has not answered for ${Math.round(silent / 1000)} s` }
+    },
+    stop: () => clearInterval(timer),
+  }
+}
+
+/** Returns a function that periodically warns while a copy of a member's data directory tries to connect. */
+function copyWarner(log: Logger): (status: ReplicaStatus) => void {
+  let copies = 0
+  let lastWarningMs = Number.NEGATIVE_INFINITY
+  return ({ refusedLives, refusedLife }) => {
+    if (refusedLives <= copies) return
+    copies = refusedLives
+    if (monotonicMs() < lastWarningMs + COPY_WARNING_INTERVAL_MS) return
+    lastWarningMs = monotonicMs()
+    log.warn(`not let in: ${refusedLife}`)
+  }
+}
+
+/** True if the current connection ID key has been in use for a day of cluster time. */
+export const idKeyIsOld = (store: Store): boolean =>
+  store.timeMs - store.control[C_ID_KEYS + 4]! * WINDOW_MS >= ID_KEY_MS
+
+type Proposing = Pick<PulseOptions, 'store' | 'replica' | 'log'>
+
+async function renewKey({ store, replica, log }: Proposing): Promise<void> {
+  if (!idKeyIsOld(store)) return
+  const key = new Int32Array(new Uint8Array(randomBytes(8)).buffer)
+  const outcome = await replica.propose(idKeyEntry([key[0]!, key[1]!])).catch(() => 'unknown')
+  if (outcome === 'committed') log.info('connection-ID key renewed')
+}
+
+/** Proposes the next cluster version. It is retried on each tick while the upgrade is due. */
+async function raiseClusterVersion({ replica, log }: Proposing, from: number, to: number): Promise<void> {
+  const [a, b, c, d] = new Int32Array(new Uint8Array(randomBytes(16)).buffer) as unknown as HashKey
+  const outcome = await replica.propose(clusterVersionEntry(to, [a, b, c, d])).catch(() => 'unknown')
+  if (outcome === 'committed')
+    log.info({ from, to }, `the cluster works at level ${to} from now on: older versions cannot come back`)
+}
+
+/** Returns a note for the readiness response if the table is nearly full. It does not affect readiness. */
+const fullNote = (store: Store): string[] =>
+  store.nearlyFull
+    ? [
+        'the swarm table is nearly full: when it is full, peers of new torrents are answered but not kept, so the ' +
+          'second is not told of the first (peers_refused_full and torrents_refused_full count them)',
+      ]
+    : []

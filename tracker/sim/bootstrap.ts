@@ -1,0 +1,73 @@
+// Bootstrap of a simulated cluster: a small table that is cheap to compare, and settings drawn from the seed.
+// The table never fills up; capacity is tested elsewhere.
+
+import type { Random } from '@skep/testing/sim/random.ts'
+import type { LogStore } from '../replica/log/log.ts'
+import { Bootstrap as Newborn } from '../replica/membership/bootstrap/flow.ts'
+import type { BootstrapRecord } from '../swarm/entry.ts'
+import type { Limits } from '../swarm/table/layout.ts'
+import { DEFAULT_SETTINGS } from '../swarm/table/settings.ts'
+import type { NodeEnvironment } from './env/host.ts'
+
+/** Small enough for quick digests, and large enough for a flood. */
+export const LIMITS: Limits = {
+  torrents: 1024,
+  extensions: 64,
+  pages4: 128,
+  pages6: 64,
+  pagesTags: 64,
+  directoryWords: 4096,
+  access: 16,
+  details: false,
+}
+
+/** The minimum announce interval, for runs in which silent peers expire. */
+const SHORT_INTERVAL_SECONDS = 10
+
+export const drawBootstrapRecord = (random: Random, expires: boolean): BootstrapRecord => {
+  const short = { intervalSeconds: SHORT_INTERVAL_SECONDS, intervalMaxSeconds: SHORT_INTERVAL_SECONDS }
+  return {
+    clusterId: Buffer.from(random.bytes(16)).toString('hex'),
+    hashSeed: random.word() | 0,
+    idKey: [random.word() | 0, random.word() | 0],
+    limits: LIMITS,
+    settings: { ...DEFAULT_SETTINGS, allowPrivate: 'on', passkeys: 'optional', ...(expires ? short : {}) },
+    hashKey: [random.word() | 0, random.word() | 0, random.word() | 0, random.word() | 0],
+    level: 1,
+  }
+}
+
+/** Returns the bootstrap record for a cluster at version `level`. */
+export const bootstrapRecordAt = (
+  { hashKey, ...birth }: BootstrapRecord,
+  clusterId: string,
+  level: number,
+): BootstrapRecord => ({
+  ...birth,
+  clusterId,
+  level,
+  ...(level < 2 ? {} : { hashKey: hashKey! }),
+})
+
+/** Creates the production bootstrap flow for a simulated node. */
+export const simulatedBootstrap = (
+  place: NodeEnvironment,
+  log: LogStore,
+  ask: (address: string, question: Uint8Array) => Promise<Uint8Array>,
+  pause: (ms: number) => Promise<void>,
+): Newborn =>
+  new Newborn({
+    log,
+    name: place.name,
+    address: place.address,
+    initialMembers: place.initialMembers,
+    join: place.join,
+    learner: false,
+    ask,
+    randomWord: () => (place.canary === 'repeats-ids' && place.join !== null ? 7 : place.random.word() | 0),
+    level: place.level,
+    birth: (clusterId, level) => place.birth(clusterId, level),
+    refuses: () => null,
+    pause,
+    say: () => {},
+  })

@@ -1,0 +1,429 @@
+// A simulated member's network: the counterpart of replica-thread/network.ts, over simulated messages instead
+// of sockets. Frames use the real encoding, and connections and admission follow simplified versions of the
+// real rules. TLS is not simulated.
+
+import { MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
+import type { Directory } from '../replica/directory/directory.ts'
+import { UnknownMembers } from '../replica/membership/unknown-members.ts'
+import { type AdvertisedAddress, AdvertisedAddresses } from '../replica/membership/advertised-addresses.ts'
+import { raftType, WireClock } from '../replica/transport/frames/echo.ts'
+import {
+  BATCH,
+  clusterDigest,
+  HEADER_BYTES,
+  type Head,
+  KEEPALIVE,
+  MAX_FRAME_BYTES,
+  NOTICE,
+  RAFT,
+  STREAM_ACK,
+  STREAM_CHUNK,
+  type Stamp,
+  writeHeader,
+} from '../replica/transport/frames/frame.ts'
+import { encodeBatchHead, type IncarnationInfo, type Rejection } from '../replica/transport/frames/frame-body.ts'
+import { FrameDecoder } from '../replica/transport/frames/frame-decoder.ts'
+import { FrameWriter } from '../replica/transport/frame-writer.ts'
+import type { StreamWire } from '../replica/transport/stream.ts'
+import { APPENDS, BULK, type Self, type StreamOut } from '../replica/transport/transport.ts'
+import type { NetworkHandler } from '../replica/thread/network.ts'
+import { canarySections } from './canaries.ts'
+import { type Frame, KEEPALIVE_MS, MISSED, type NodeEnvironment } from './env/host.ts'
+import { isStream, Streams } from './streams.ts'
+import { OWN_TYPES } from './env/trace.ts'
+
+/** The identity and incarnation of a message's sender. */
+type Sender = {
+  readonly id: number
+  readonly name: string
+  readonly address: string
+  readonly life: number
+  readonly level: number
+  /** Incarnation details. Absent until the sender is a member. */
+  readonly start: IncarnationInfo | undefined
+}
+/** The admitted incarnation of another member, and its node number. */
+type AdmittedIncarnation = {
+  readonly number: number
+  readonly nonce: string
+  heardMs: number
+  left: boolean
+  /** Nonce of the competing incarnation for which this one last answered a ping. */
+  aliveFor: string
+}
+type Sent = Frame & { readonly sender: Sender } & Content
+type Content =
+  | { readonly kind: 'frame'; readonly bytes: Uint8Array }
+  | {
+      readonly kind: 'refused'
+      readonly refusal: Rejection
+      /** Nonce of the incarnation that was rejected, so that a later one ignores the rejection. */
+      readonly nonce: string | undefined
+    }
+  | { readonly kind: 'ping' | 'pong'; readonly nonce: string }
+  | { readonly kind: 'question'; readonly number: number; readonly bytes: Uint8Array }
+  | { readonly kind: 'answer'; readonly number: number; readonly bytes: Uint8Array }
+
+/** Message types for the trace, in the order of env/trace.ts. */
+const BATCHES = OWN_TYPES
+const NOTICES = OWN_TYPES + 1
+const KEEPALIVES = OWN_TYPES + 2
+const STREAMS = OWN_TYPES + 3
+const QUERIES = OWN_TYPES + 4
+const RESPONSES = OWN_TYPES + 5
+const REJECTIONS = OWN_TYPES + 6
+const STREAM_ACKS = OWN_TYPES + 7
+const PINGS = OWN_TYPES + 8
+/** Codes that reject one incarnation rather than the member. */
+const INCARNATION_CODES: readonly string[] = ['older life', 'held', 'doubled']
+/**
+ * As in the real transport, an incarnation that has been silent for longer does not conflict with a new one.
+ */
+const DEAD_MS = KEEPALIVE_MS * (MISSED + 1)
+
+/** Timeout of a query. */
+const QUERY_TIMEOUT_MS = 1000
+
+export const addressOfMember = (number: number): string => `h${number}:5560`
+export const numberOfAddress = (address: string): number => Number(/^h(\d+):/.exec(address)?.[1] ?? 0)
+
+export class SimulatedNetwork {
+  private readonly place: NodeEnvironment
+  private readonly clock: WireClock
+  private readonly writer: FrameWriter
+  private readonly decoder = new FrameDecoder(MAX_FRAME_BYTES)
+  private readonly streams: Streams
+  private readonly self: Self
+  private digest = clusterDigest('')
+  private readonly unknownMembers = new UnknownMembers()
+  private readonly advertisedAddresses = new AdvertisedAddresses((advertised) =>
+    this.place.canary === 'follows-copies' ? 'counts' : (this.handler.standing?.(advertised) ?? 'open'),
+  )
+  private directory: Directory | null = null
+  /** Node numbers of the peers, by member ID. */
+  private peers = new Map<number, number>()
+  /** Member IDs seen in messages, by node number. */
+  private readonly ids = new Map<number, number>()
+  /** The latest incarnation seen in messages, by node number. */
+  private readonly incarnations = new Map<number, number>()
+  /** Admitted incarnations by member ID. */
+  private readonly admittedById = new Map<number, AdmittedIncarnation>()
+  private readonly pendingQueries = new Map<number, (answer: Uint8Array) => void>()
+  private queryCount = 0
+  private readonly corruptSection: (section: Uint8Array) => Uint8Array
+  private id = 0
+  private handler: NetworkHandler
+
+  /** `question` handles queries until there is a member. */
+  constructor(place: NodeEnvironment, question: (bytes: Uint8Array) => Promise<Uint8Array>) {
+    this.place = place
+    this.corruptSection = canarySections(place.canary)
+    this.clock = new WireClock(place.clock.now(), place.random.unit())
+    this.handler = { ...NO_MEMBER_HANDLER, question }
+    const { name, address, life } = place
+    this.self = { clusterId: '', id: 0, name, address, level: place.level, incarnation: life }
+    this.writer = new FrameWriter(this.self, this.clock, () => place.clock.now(), {
+      stamp: (_group, to, stamp) => this.handler.stamp(to, stamp),
+    })
+    this.streams = new Streams({
+      pen: this.writer,
+      wire: (to) => this.sinkTo(to, BULK),
+      unanswered: (member) => place.breaks(this.numberOf(member), BULK),
+      begun: (begin) => this.handler.stream(begin),
+    })
+  }
+
+  /** Attaches the member, which receives all network events from now on. */
+  serve(clusterId: string, id: number, life: IncarnationInfo, handler: NetworkHandler): void {
+    this.id = id
+    this.handler = handler
+    this.digest = clusterDigest(clusterId)
+    this.writer.identify({ ...this.self, clusterId, id, life })
+  }
+
+  /** Updates the peers from the member directory. */
+  follow(directory: Directory, id: number): void {
+    this.directory = directory
+    const peers = this.unknownMembers.peers(directory, id)
+    this.peers = new Map(peers.map((p) => [p.id, numberOfAddress(`${p.address.host}:1`)]))
+  }
+
+  /**
+   * Returns the members whose advertised address differs from the directory, as in replica-thread/network.ts.
+   */
+  moved(): readonly AdvertisedAddress[] {
+    const { directory, handler: behind } = this
+    return directory === null ? [] : this.advertisedAddresses.moved(directory, behind.leader?.() ?? 0)
+  }
+
+  hear(advertised: AdvertisedAddress): void {
+    if (this.directory !== null) this.advertisedAddresses.hear(this.directory, advertised)
+  }
+
+  numberOf(id: number): number {
+    return id === this.id ? this.place.number : (this.peers.get(id) ?? 0)
+  }
+
+  send(group: number, to: number, message: Uint8Array): void {
+    this.stamped(null, RAFT, group, to, message)
+  }
+
+  sendBatch(group: number, to: number, its: number, number: number, section: Uint8Array): boolean {
+    return this.stamped(APPENDS, BATCH, group, to, this.corruptSection(section), encodeBatchHead(its, number))
+  }
+
+  sendNotice(group: number, to: number, its: number, number: number, verdict: number): void {
+    this.stamped(APPENDS, NOTICE, group, to, encodeBatchHead(its, number, verdict))
+  }
+
+  keepalive(group: number, to: number, body?: Uint8Array): void {
+    this.stamped(null, KEEPALIVE, group, to, body)
+  }
+
+  flush(): void {
+    this.writer.flush()
+  }
+
+  openStream(group: number, to: number, head: Uint8Array, totalBytes: number): StreamOut {
+    return this.streams.open(to, group, head, totalBytes)
+  }
+
+  ask(address: string, question: Uint8Array): Promise<Uint8Array> {
+    const { clock, stir } = this.place
+    const number = ++this.queryCount
+    const bytes = Uint8Array.from(question)
+    return new Promise((resolve, reject) => {
+      const timeout = clock.after(QUERY_TIMEOUT_MS, () => {
+        this.pendingQueries.delete(number)
+        stir()
+        reject(new Error('no answer'))
+      })
+      this.pendingQueries.set(number, (answer) => {
+        clock.cancel(timeout)
+        resolve(answer)
+      })
+      this.datagram(numberOfAddress(address), QUERIES, { kind: 'question', number, bytes })
+    })
+  }
+
+  receive(from: number, message: Frame): void {
+    const sent = message as Sent
+    // Drop messages from an earlier incarnation, whose connections the new one would have closed.
+    if (sent.sender.life < (this.incarnations.get(from) ?? 0)) return
+    switch (sent.kind) {
+      case 'frame':
+        if (this.admits(from, sent.sender)) this.read(sent.bytes)
+        break
+      case 'refused':
+        // A rejected member has no connection, so its streams end.
+        this.streams.refused(sent.sender.id)
+        if (sent.nonce === this.writer.self.life?.nonce) this.handler.refused(sent.sender.id, sent.refusal)
+        break
+      case 'question':
+        void this.answer(from, sent.number, sent.bytes)
+        break
+      case 'answer':
+        this.pendingQueries.get(sent.number)?.(sent.bytes)
+        this.pendingQueries.delete(sent.number)
+        break
+      case 'ping':
+        this.datagram(from, PINGS, { kind: 'pong', nonce: sent.nonce })
+        break
+      case 'pong': {
+        const admitted = this.admittedById.get(sent.sender.id)
+        if (admitted !== undefined && admitted.nonce === sent.sender.start?.nonce)
+          admitted.aliveFor = sent.nonce
+      }
+    }
+  }
+
+  /** Responds to a query. There is no response if the handler fails or the process has ended. */
+  private async answer(to: number, number: number, question: Uint8Array): Promise<void> {
+    const bytes = await this.handler.question(question).catch(() => null)
+    if (bytes !== null) this.datagram(to, RESPONSES, { kind: 'answer', number, bytes })
+  }
+
+  /** Runs the admission check. Returns true if the sender is admitted, and notifies it of some rejections. */
+  private admits(from: number, sender: Sender): boolean {
+    const { place, directory } = this
+    const { id, name, address, life: incarnation, level, start } = sender
+    const nowMs = place.clock.now()
+    const admitted = this.admittedById.get(id)
+    const known = admitted !== undefined && admitted.nonce === start?.nonce
+    // Drop messages that arrive after the sender's connections have closed.
+    if (known && admitted.left) return false
+    const other =
+      known || admitted === undefined || admitted.left || nowMs - admitted.heardMs > DEAD_MS ? null : admitted
+    const hello = {
+      ...{ clusterId: '', from: id, to: this.id, name, address, channel: 0, level, incarnation, dial: 1 },
+      ...(start === undefined || known ? {} : { life: start }),
+    }
+    const rival = other === null ? null : { alive: other.aliveFor === start?.nonce }
+    const refusal = this.handler.admit(hello, rival)
+    if (refusal !== null) {
+      const shouldNotify =
+        INCARNATION_CODES.includes(refusal.code) ||
+        (refusal.code === 'removed member' && from !== place.number)
+      if (shouldNotify) this.datagram(from, REJECTIONS, { kind: 'refused', refusal, nonce: start?.nonce })
+      if (refusal.code === 'held' && other !== null && start !== undefined)
+        this.datagram(other.number, PINGS, { kind: 'ping', nonce: start.nonce })
+      return false
+    }
+    if (known) admitted.heardMs = nowMs
+    else
+      this.admittedById.set(id, {
+        number: from,
+        nonce: start?.nonce ?? '',
+        heardMs: nowMs,
+        left: false,
+        aliveFor: '',
+      })
+    this.meets(from, sender)
+    if (start !== undefined && !known)
+      this.hear({ id, address, incarnation: start.incarnation, nonce: start.nonce, seen: true })
+    if (directory !== null && this.unknownMembers.came(directory, hello)) this.follow(directory, this.id)
+    return true
+  }
+
+  private meets(from: number, { id, life }: Sender): void {
+    const before = this.incarnations.get(from) ?? 0
+    this.incarnations.set(from, life)
+    this.ids.set(from, id)
+    if (life === before) return
+    this.streams.broken(id)
+    this.handler.started(id)
+    this.handler.connected(id)
+  }
+
+  /** Forgets a member's admitted incarnation because it was superseded. */
+  turnOut(id: number): void {
+    this.admittedById.delete(id)
+  }
+
+  /** Returns true if this incarnation of the member is connected. */
+  isHere(id: number, nonce: string): boolean {
+    const admitted = this.admittedById.get(id)
+    return admitted?.left === false && admitted.nonce === nonce
+  }
+
+  /** Called when the process on node `member` has ended. */
+  left(member: number): void {
+    for (const admitted of this.admittedById.values()) admitted.left ||= admitted.number === member
+  }
+
+  private read(bytes: Uint8Array): void {
+    const { decoder, clock, place, digest } = this
+    decoder.push(bytes)
+    const frame = decoder.next()
+    if (frame === null) throw new Error(`a frame that is none: ${decoder.fault}`)
+    if (frame.to !== this.id || frame.clusterHigh !== digest.high || frame.clusterLow !== digest.low) return
+    frame.echoMs =
+      frame.echoUs < 0 ? Number.NEGATIVE_INFINITY : clock.fromWire(frame.echoUs, place.clock.now())
+    if (isStream(frame.kind)) this.streams.receive(frame, bytes)
+    else {
+      this.handler.frame(frame)
+      this.handler.received()
+    }
+  }
+
+  private stamped(
+    channel: number | null,
+    kind: number,
+    group: number,
+    to: number,
+    body?: Uint8Array,
+    prefix?: Uint8Array,
+  ): boolean {
+    const sinkTo = this.sinkTo(to, channel)
+    return sinkTo !== null && this.writer.stamped(sinkTo, kind, group, to, body, prefix)
+  }
+
+  /**
+   * Returns a sink for frames to a member, or null if it is unreachable. Frames are ordered if `channel` is
+   * set.
+   */
+  private sinkTo(toId: number, channel: number | null): StreamWire | null {
+    const { place } = this
+    const to = this.locate(toId)
+    const down = (): boolean => channel !== null && place.isDown(to!, channel)
+    if (to === undefined || down()) return null
+    return {
+      push: (head, stamp, body, prefix = EMPTY) => {
+        if (down()) return false
+        const bytes = frameOf(head, stamp, body, prefix)
+        const label = labelOf(head.kind, stamp.term, body, prefix)
+        place.send(to, { ...this.from(), kind: 'frame', bytes, label, channel } as Sent)
+        return true
+      },
+      flush: () => {},
+      below: () => Promise.resolve(),
+    }
+  }
+
+  /** Returns a member's node number, trying its advertised address if the usual node is down. */
+  private locate(id: number): number | undefined {
+    const usual = this.peers.get(id)
+    if (usual === undefined || !this.place.isDown(usual, APPENDS)) return usual
+    const { directory, handler: behind } = this
+    const advertised = this.advertisedAddresses
+      .dialled(directory!, behind.leader?.() ?? 0)
+      .findLast((m) => m.id === id)
+    const elsewhere = numberOfAddress(advertised?.address ?? '')
+    return elsewhere === 0 || this.place.isDown(elsewhere, APPENDS) ? usual : elsewhere
+  }
+
+  private datagram(to: number, type: number, content: Content): void {
+    if (to === 0) return
+    const reply = content.kind !== 'question'
+    this.place.send(to, { ...this.from(), ...content, label: [type, 0, 0, 0], channel: null, reply } as Sent)
+  }
+
+  private from(): { sender: Sender } {
+    const { name, address, life, level } = this.place
+    return { sender: { id: this.id, name, address, life, level, start: this.writer.self.life } }
+  }
+
+  /** Called when a connection breaks. Frames sent on it may have been lost. */
+  broken(member: number, channel: number): void {
+    if (channel === BULK) this.streams.broken(this.ids.get(member) ?? 0)
+  }
+
+  /** Called when a broken connection is reestablished. */
+  connected(member: number, channel: number): void {
+    if (channel !== APPENDS) return
+    for (const [id, number] of this.peers) if (number === member) this.handler.connected(id)
+  }
+}
+
+const NO_MEMBER_HANDLER: Omit<NetworkHandler, 'question'> = {
+  frame: () => {},
+  received: () => {},
+  stamp: () => {},
+  admit: () => ({ code: 'no cluster yet', sentence: 'no member yet' }),
+  connected: () => {},
+  started: () => {},
+  refused: () => {},
+  stream: () => ({ code: 'no cluster yet', sentence: 'no member yet' }),
+}
+
+const EMPTY = new Uint8Array(0)
+
+const frameOf = (head: Head, stamp: Stamp, body: Uint8Array, prefix: Uint8Array): Uint8Array => {
+  const bytes = new Uint8Array(HEADER_BYTES + prefix.length + body.length)
+  writeHeader(new DataView(bytes.buffer), 0, head, stamp, prefix.length + body.length)
+  bytes.set(prefix, HEADER_BYTES)
+  bytes.set(body, HEADER_BYTES + prefix.length)
+  return bytes
+}
+
+const labelOf = (kind: number, term: number, body: Uint8Array, prefix: Uint8Array): Frame['label'] => {
+  if (kind === BATCH) return [BATCHES, term, prefix.length + body.length, 0]
+  if (kind === NOTICE) return [NOTICES, term, 0, 0]
+  if (kind === KEEPALIVE) return [KEEPALIVES, term, 0, 0]
+  if (isStream(kind))
+    return [kind === STREAM_ACK ? STREAM_ACKS : STREAMS, 0, 0, kind === STREAM_CHUNK ? 1 : 0]
+  const type = raftType(body)
+  if (type === MSG_SNAP) return [type, term, 0, 0]
+  const info = messageInfo(body)!
+  return [type, info.term, info.index, info.entries]
+}

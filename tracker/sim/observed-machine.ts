@@ -1,0 +1,38 @@
+// Wraps a simulated member's state machine to report each applied entry and restored snapshot to the
+// checkers, and to inject the selected canary.
+
+import type { Machine } from '../replica/machine.ts'
+import type { Replica } from '../replica/replica.ts'
+import { canaryMachine, canaryOrder } from './canaries.ts'
+import type { NodeEnvironment } from './env/host.ts'
+
+/** `member` returns null during startup, when a restore is of the member's own snapshot. */
+export const observedMachine = (
+  environment: NodeEnvironment,
+  swarm: Machine,
+  member: () => { readonly replica: Replica } | null,
+): Machine => {
+  const { witness } = environment
+  const machine = canaryMachine(environment.canary, environment.store, swarm)
+  return canaryOrder(environment.canary, {
+    apply: (index, term, data) => {
+      machine.apply(index, term, data)
+      witness.applied(index, term, data)
+    },
+    applied: (index) => machine.applied(index),
+    get keeps() {
+      return machine.keeps ?? Number.POSITIVE_INFINITY
+    },
+    snapshot: () => {
+      environment.note('snapshot', member()?.replica.applied ?? 0)
+      return machine.snapshot()
+    },
+    restore: async (chunks) => {
+      await machine.restore(chunks)
+      const installing = member()?.replica.installing ?? null
+      if (installing === null) return
+      environment.note('installed', installing.index)
+      witness.restored(installing.index)
+    },
+  })
+}

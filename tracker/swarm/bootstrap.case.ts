@@ -1,0 +1,23 @@
+// Creates a table bootstrapped at the newest cluster version, with its state machine. For tests and fuzzers.
+
+import { Apply } from './apply.ts'
+import { bootstrapEntry } from './entry.ts'
+import { allocate, type Limits } from './table/layout.ts'
+import { MAX_CLUSTER_VERSION } from './table/cluster-version.ts'
+import { DEFAULT_SETTINGS } from './table/settings.ts'
+import { Store } from './table/store.ts'
+
+export function bootstrappedTable(limits: Limits): { readonly store: Store; readonly apply: Apply } {
+  const store = new Store(allocate(limits, true))
+  const apply = new Apply(store, { part: () => {}, batch: () => {} })
+  const keys = { hashSeed: 1, hashKey: [1, 2, 3, 4], idKey: [1, 2] } as const
+  const bootstrap = {
+    clusterId: 'b'.repeat(32),
+    ...keys,
+    limits,
+    settings: DEFAULT_SETTINGS,
+    level: MAX_CLUSTER_VERSION,
+  }
+  apply.apply(bootstrapEntry(bootstrap))
+  return { store, apply }
+}

@@ -1,0 +1,365 @@
+// Write side of per-passkey traffic accounting, used only by the state machine. Each announce with a passkey
+// is counted once, in log order and identically on every member (docs/decisions/0020-credentials.md).
+// Repeated totals add nothing, whether they come from a retry, from both IPv4 and IPv6, or from both
+// info_hashes of a hybrid torrent (BEP 52). A restarted client counts from 0 again. Ignores physically
+// implausible amounts, and enforces a passkey's limit on peers per torrent.
+
+import {
+  A_CHAINED,
+  A_CLIENT,
+  A_DOWN,
+  A_ENDPOINT,
+  A_HASH,
+  A_PASSKEY,
+  A_REPORT_HASH,
+  A_STAMP,
+  A_UP,
+  Accounts,
+  clientOf,
+  downloadedIn,
+  PASSKEY_NUMBER,
+  PEER_ID,
+  passkeyTag,
+  reportHashOf,
+  uploadedIn,
+} from './accounts.ts'
+import { DETAILS, HAS_PASSKEY, IPV6, peerTag, STARTED } from '../table/change.ts'
+import {
+  PASSKEYS_OFF,
+  PASSKEYS_REQUIRED,
+  passkeyMode,
+  R_ANNOUNCES,
+  R_DOWN,
+  R_KIND,
+  R_MAX_PEERS,
+  R_PEERS,
+  R_SEEN,
+  R_UP,
+  recordOf,
+  TOKEN,
+} from './credentials.ts'
+import {
+  ACCOUNT_WORDS,
+  accountsFrom,
+  BUCKET_MS,
+  C_ACCOUNTS,
+  C_BUCKET,
+  C_REVOKED,
+  CREDENTIAL_WORDS,
+  RECENT_REPORT_SLOTS,
+  RECENT_REPORT_WORDS,
+} from '../table/layout.ts'
+import { bufferNumber, type Store } from '../table/store.ts'
+
+const TOP = C_ACCOUNTS
+const FREE = C_ACCOUNTS + 1
+const IN_USE = C_ACCOUNTS + 2
+const SWEEP = C_ACCOUNTS + 3
+
+/**
+ * Bytes that a 100 Gbit/s link carries in one time bucket. Faster growth of a total is ignored as
+ * implausible.
+ */
+const MAX_BYTES_PER_BUCKET = (12.5e9 * BUCKET_MS) / 1000
+/**
+ * Number of time buckets within which a delayed older announce can still arrive. A connection ID is valid for
+ * two minutes.
+ */
+const MAX_DELAY_BUCKETS = 8
+/** The two announces of a hybrid torrent arrive within this many time buckets. */
+const HYBRID_WINDOW_BUCKETS = 1
+/** Approximate duration of a full sweep over the accounts, in milliseconds of cluster time. */
+const SWEEP_ROUND_MS = 60_000
+const MIN_SWEEP_ACCOUNTS = 1024
+/** Accounts checked per second after a passkey is revoked, until all have been checked. */
+const SWEEP_REVOKED = 65_536
+/** Maximum number of peers of revoked passkeys that are evicted in one step. */
+const MAX_EVICTIONS_PER_STEP = 1024
+const ACCOUNTS = bufferNumber('accounts')
+const CREDENTIALS = bufferNumber('credentials')
+/**
+ * Maximum fraction of all accounts for one passkey, so that one user cannot stop accounting for the others.
+ */
+const MAX_PASSKEY_SHARE = 0.25
+/** Time buckets of traffic that a peer's first announce may plausibly report: two hours. */
+const FIRST_BUCKETS = 450
+
+export class Accounting extends Accounts {
+  private readonly totals: Float64Array<SharedArrayBuffer>
+  private readonly reportKey = new Int32Array(4)
+
+  constructor(store: Store) {
+    super(store)
+    this.totals = new Float64Array(store.buffers.credentials)
+  }
+
+  /**
+   * True if the peer of the logged record at words[at] may join or stay. Called only when passkeys are
+   * enabled. `hash` is the offset of the record's info_hash.
+   */
+  admits(words: Int32Array, at: number, hash: number): boolean {
+    if ((words[at]! & HAS_PASSKEY) === 0) return passkeyMode(this.store) !== PASSKEYS_REQUIRED
+    const r = this.credentialOf(words, at, hash)
+    if (r < 0) return false
+    const C = this.store.credentials
+    const maxPeers = C[r + R_MAX_PEERS]!
+    // If the passkey is below the limit over all torrents, it is below it in this one.
+    if (maxPeers === 0 || C[r + R_PEERS]! < maxPeers) return true
+    return (
+      this.find(words, hash, clientOf(words, hash + PEER_ID)) >= 0 || this.hasRoom(words, at, hash, maxPeers)
+    )
+  }
+
+  /**
+   * True if a passkey limited to `maxPeers` clients per torrent can admit one more. At the limit, a new
+   * client with the address and port of an existing one replaces it, because that client has restarted
+   * without announcing `stopped`.
+   */
+  private hasRoom(words: Int32Array, at: number, hash: number, maxPeers: number): boolean {
+    const A = this.words
+    const passkey = words[hash + PASSKEY_NUMBER]!
+    const endpoint = endpointHashOf(words, at)
+    let former = -1
+    let clients = 0
+    for (let a = this.after(this.headOf(words, hash, passkey, 0)); a >= 0; a = this.after(a)) {
+      if (A[a + A_PASSKEY] !== passkey || A[a + A_HASH] !== words[hash]) continue
+      clients++
+      if (A[a + A_ENDPOINT] === endpoint) former = a
+    }
+    if (clients < maxPeers) return true
+    if (former >= 0) this.close(former)
+    return former >= 0
+  }
+
+  /**
+   * Returns the word offset of the record's credential, or -1 if it has none or the credential is no longer
+   * valid.
+   */
+  private credentialOf(words: Int32Array, at: number, hash: number): number {
+    if ((words[at]! & (HAS_PASSKEY | DETAILS)) !== (HAS_PASSKEY | DETAILS)) return -1
+    const r = recordOf(this.store, words[hash + PASSKEY_NUMBER]!)
+    return r >= 0 && (this.store.credentials[r + R_KIND]! & 0xff) !== TOKEN ? r : -1
+  }
+
+  /** Accounts for the applied record at words[at]. `leaving` is true if the peer stopped. */
+  count(words: Int32Array, at: number, hash: number, leaving: boolean): void {
+    const r = this.credentialOf(words, at, hash)
+    if (r < 0) return
+    const client = clientOf(words, hash + PEER_ID)
+    let a = this.find(words, hash, client)
+    const known = a >= 0
+    if (!known && leaving) return
+    if (!known) a = this.open(words, hash, client, r)
+    if (a < 0) {
+      this.store.count('accounts_refused_full')
+      return
+    }
+    this.guardAccount(a)
+    this.words[a + A_ENDPOINT] = endpointHashOf(words, at)
+    this.add(a, r, words, hash, known, (words[at]! & STARTED) !== 0)
+    if (leaving) this.close(a)
+  }
+
+  private add(a: number, r: number, words: Int32Array, hash: number, known: boolean, started: boolean): void {
+    const { store, amounts } = this
+    const A = this.words
+    const now = store.control[C_BUCKET]!
+    const [d, u] = [(a + A_DOWN) / 2, (a + A_UP) / 2]
+    const [hadDown, hadUp] = [amounts[d]!, amounts[u]!]
+    const idleBuckets = known ? (now - A[a + A_STAMP]!) & 0xffff : FIRST_BUCKETS
+    const down = this.plausibleAmount(downloadedIn(words, hash), hadDown, idleBuckets + 2)
+    const up = this.plausibleAmount(uploadedIn(words, hash), hadUp, idleBuckets + 2)
+    // Lower totals mean a delayed announce, data that failed its hash check, or a restarted client.
+    const fewer = down < hadDown || up < hadUp
+    const half = idleBuckets > MAX_DELAY_BUCKETS && down <= hadDown / 2 && up <= hadUp / 2
+    const restarted = known ? fewer && (started || half) : started
+    const [fromDown, fromUp] = restarted ? [0, 0] : known ? [hadDown, hadUp] : [down, up]
+    const gotDown = Math.max(0, down - fromDown)
+    const gotUp = Math.max(0, up - fromUp)
+    const reportHash = reportHashOf(words, hash)
+    const again = known && A[a + A_REPORT_HASH] === reportHash && A[a + A_STAMP] === now
+    const hybridDuplicate =
+      gotDown + gotUp > 0 && this.isHybridDuplicate(a, reportHash, mixOf(fromDown, fromUp))
+    amounts[d] = restarted ? down : Math.max(fromDown, down)
+    amounts[u] = restarted ? up : Math.max(fromUp, up)
+    A[a + A_REPORT_HASH] = reportHash
+    A[a + A_STAMP] = now
+    if (!again && !hybridDuplicate) this.credit(r, gotDown, gotUp)
+  }
+
+  /** Returns `amount`, or the previous total if no link could have carried the difference in `buckets`. */
+  private plausibleAmount(amount: number, had: number, buckets: number): number {
+    if (amount - had <= MAX_BYTES_PER_BUCKET * buckets) return amount
+    this.store.count('implausible_byte_counts')
+    return had
+  }
+
+  /**
+   * True if the same client has just reported the same previous and current totals for another torrent, which
+   * means one hybrid torrent with two info_hashes. Otherwise records this report for the next comparison.
+   */
+  private isHybridDuplicate(a: number, reportHash: number, before: number): boolean {
+    const A = this.words
+    const { reportKey: told } = this
+    told[0] = A[a + A_PASSKEY]!
+    told[1] = A[a + A_CLIENT]!
+    told[2] = reportHash
+    told[3] = before
+    const what = this.store.hashing.words(told, 0, 4)
+    const at = this.heads + (what & (RECENT_REPORT_SLOTS - 1)) * RECENT_REPORT_WORDS
+    const now = this.store.control[C_BUCKET]!
+    const torrent = A[a + A_HASH]!
+    if (A[at] === what && A[at + 1] !== torrent && ((now - A[at + 2]!) & 0xffff) <= HYBRID_WINDOW_BUCKETS)
+      return true
+    this.guard(at, RECENT_REPORT_WORDS)
+    A[at] = what
+    A[at + 1] = torrent
+    A[at + 2] = now
+    return false
+  }
+
+  private credit(r: number, down: number, up: number): void {
+    const { store, totals: sums } = this
+    const C = store.credentials
+    this.guardCredential(r)
+    Atomics.add(C, r, 1)
+    sums[(r + R_DOWN) / 2]! += down
+    sums[(r + R_UP) / 2]! += up
+    C[r + R_ANNOUNCES]!++
+    C[r + R_SEEN] = Math.floor(store.timeMs / 1000) + 1
+    Atomics.add(C, r, 1)
+  }
+
+  private countPeer(r: number, by: number): void {
+    this.guardCredential(r)
+    this.store.credentials[r + R_PEERS]! += by
+  }
+
+  /**
+   * Opens an empty account and returns its offset. Returns -1 if the table is full or the passkey has used up
+   * its share.
+   */
+  private open(words: Int32Array, hash: number, client: number, r: number): number {
+    const mayHave = this.store.credentials[r + R_PEERS]! < this.heads * MAX_PASSKEY_SHARE
+    const a = mayHave ? this.take() : -1
+    if (a < 0) return -1
+    const A = this.words
+    const passkey = words[hash + PASSKEY_NUMBER]!
+    A[a + A_PASSKEY] = passkey
+    for (let i = 0; i < 5; i++) A[a + A_HASH + i] = words[hash + i]!
+    A[a + A_CLIENT] = client
+    this.chain(a)
+    this.countPeer(r, 1)
+    return a
+  }
+
+  private chain(a: number): void {
+    const A = this.words
+    A[a + A_CHAINED] = this.chainedBy(A[a + A_PASSKEY]!, A[a + A_CLIENT]!)
+    const head = this.headOf(A, a + A_HASH, A[a + A_PASSKEY]!, A[a + A_CHAINED]!)
+    this.guard(head, 1)
+    A[a] = A[head]!
+    A[head] = this.numberOf(a)
+    this.store.control[IN_USE]!++
+  }
+
+  /** Allocates a zeroed account and returns its word offset, or -1 if none is free. */
+  private take(): number {
+    const c = this.store.control
+    let number = c[FREE]!
+    if (number === 0 && c[TOP]! >= this.heads) return -1
+    if (number === 0) number = ++c[TOP]!
+    else c[FREE] = this.words[this.offsetOf(number)]!
+    const a = this.offsetOf(number)
+    this.guardAccount(a)
+    this.words.fill(0, a, a + ACCOUNT_WORDS)
+    return a
+  }
+
+  /** Frees the account of a peer that has left. */
+  private close(a: number): void {
+    const A = this.words
+    const c = this.store.control
+    const number = this.numberOf(a)
+    let from = this.headOf(A, a + A_HASH, A[a + A_PASSKEY]!, A[a + A_CHAINED]!)
+    while (A[from] !== number) from = this.after(from)
+    this.guard(from, 1)
+    this.guardAccount(a)
+    A[from] = A[a]!
+    const r = recordOf(this.store, A[a + A_PASSKEY]!)
+    if (r >= 0) this.countPeer(r, -1)
+    A.fill(0, a, a + ACCOUNT_WORDS)
+    A[a] = c[FREE]!
+    c[FREE] = number
+    c[IN_USE]!--
+  }
+
+  /**
+   * Closes the accounts of expired peers and of revoked passkeys. If passkeys are enabled, calls `evict` with
+   * the info_hash and tag of each peer whose passkey was revoked.
+   */
+  sweep(stepMs: number, lifeBuckets: number, evict: (hash: Int32Array, tag: number) => void): void {
+    const A = this.words
+    const c = this.store.control
+    const top = c[TOP]!
+    if (c[IN_USE] === 0) return
+    const share = Math.max(MIN_SWEEP_ACCOUNTS, Math.ceil((top * stepMs) / SWEEP_ROUND_MS))
+    const passkeysEnabled = passkeyMode(this.store) !== PASSKEYS_OFF
+    let remaining = Math.min(top, c[C_REVOKED] === 0 ? share : Math.max(share, SWEEP_REVOKED))
+    let evictionsLeft = MAX_EVICTIONS_PER_STEP
+    let at = c[SWEEP]! % top
+    for (; remaining > 0 && evictionsLeft > 0; remaining--, at = (at + 1) % top) {
+      if (c[C_REVOKED]! > 0) c[C_REVOKED]!--
+      const a = this.offsetOf(at + 1)
+      const passkey = A[a + A_PASSKEY]!
+      if (passkey === 0) continue
+      const revoked = recordOf(this.store, passkey) < 0
+      if (revoked && passkeysEnabled) {
+        evict(A.subarray(a + A_HASH, a + A_CLIENT), passkeyTag(A[a + A_CLIENT]!, passkey))
+        evictionsLeft--
+      }
+      if (revoked || ((c[C_BUCKET]! - A[a + A_STAMP]!) & 0xffff) > lifeBuckets) this.close(a)
+    }
+    c[SWEEP] = at
+  }
+
+  /** Copies all accounts into a table that has no readers yet and uses another hash key (tracker/swarm/snapshot/copy.ts). */
+  copyFrom(from: Store): void {
+    const theirs = new Int32Array(from.buffers.accounts)
+    for (let number = 1; number <= from.control[TOP]!; number++) {
+      const b = this.offsetOf(number)
+      if (theirs[b + A_PASSKEY] === 0 || recordOf(this.store, theirs[b + A_PASSKEY]!) < 0) continue
+      const a = this.take()
+      this.words.set(theirs.subarray(b + 1, b + ACCOUNT_WORDS), a + 1)
+      this.chain(a)
+    }
+  }
+
+  private numberOf(a: number): number {
+    return (a - accountsFrom(this.heads)) / ACCOUNT_WORDS + 1
+  }
+
+  private guardAccount(a: number): void {
+    this.guard(a, ACCOUNT_WORDS)
+  }
+
+  private guard(from: number, count: number): void {
+    const { cow } = this.store
+    if (cow.active) cow.before(ACCOUNTS, from * 4, (from + count) * 4)
+  }
+
+  private guardCredential(r: number): void {
+    const { cow } = this.store
+    if (cow.active) cow.before(CREDENTIALS, r * 4, (r + CREDENTIAL_WORDS) * 4)
+  }
+}
+
+/** Hashes the endpoint of a logged record: address and port, or a browser's peer_id. */
+const endpointHashOf = (words: Int32Array, at: number): number => {
+  const v6 = (words[at]! & IPV6) !== 0
+  const [b, c, d] = v6 ? [words[at + 2]!, words[at + 3]!, words[at + 4]!] : [0, 0, 0]
+  return peerTag(words[at]! >>> 16, words[at + 1]!, b, c, d, 1)
+}
+
+const mixOf = (down: number, up: number): number =>
+  peerTag(down | 0, (down / 2 ** 32) | 0, up | 0, (up / 2 ** 32) | 0, 0, 1)

@@ -1,0 +1,229 @@
+// Recognizes one client at two endpoints by its tag (a hash of peer_id and key). The same tag on IPv4 and
+// IPv6 is a dual-stack client, which counts once, as a seeder if either entry is one. The same tag in one
+// family, with the same port or the same address, is a client that has moved. Small sets are scanned. A
+// torrent with a larger set keeps a tag index of (tag, endpoint hash) units. Tag 0 means no tag and never
+// matches.
+
+import { type Family, formOf, sizeOf } from './family.ts'
+import * as layout from '../table/layout.ts'
+import { WHOLE } from './pages.ts'
+import type { Store } from '../table/store.ts'
+
+const {
+  E_TAGS,
+  E_DUAL_STACK_LEECHERS: E_TWIN_LEECHERS,
+  E_DUAL_STACK_SEEDERS: E_TWIN_SEEDERS,
+  PAGE,
+  T_FLAGS,
+  T_LEECHERS,
+  T_SEEDERS,
+  TAGGED,
+} = layout
+
+/**
+ * A torrent gets a tag index when one of its sets reaches this size. Below it, a scan is cheap enough not to
+ * spend the memory.
+ */
+const INDEXED_FROM = 256
+/** The index is dropped when all sets are smaller than this. The gap prevents flapping. */
+const INDEXED_UNTIL = 128
+
+export const tagOf = (family: Family, unit: number): number => {
+  const q = unit * family.stride + family.keyLength + 1
+  return family.units[q]! | (family.units[q + 1]! << 16)
+}
+
+export type Found = { readonly unit: number; readonly seeder: boolean }
+
+/** Returns the peer with this tag in one address family, or null if there is none. */
+export function findTagged(store: Store, k: number, v6: boolean, tag: number): Found | null {
+  const base = v6 ? store.extension(k) : k
+  if (base < 0) return null
+  const family = v6 ? store.peers6 : store.peers4
+  const set = v6 ? store.extensions : store.torrents
+  const first = v6 ? base : base + T_LEECHERS
+  for (let i = 0; i < 2; i++) {
+    const at = first + 2 * i
+    const form = formOf(set[at + 1]!)
+    const unit =
+      form === 0
+        ? -1
+        : form <= WHOLE
+          ? scanTags(family, set[at]!, sizeOf(set[at + 1]!), tag)
+          : (store.torrents[k + T_FLAGS]! & TAGGED) === 0
+            ? scanLeaves(family, set, at, tag)
+            : findInLeaves(store, k, family, set, at, tag)
+    if (unit >= 0) return { unit, seeder: i === 1 }
+  }
+  return null
+}
+
+/** Scans units for a tag, which is the last word of a unit. */
+const scanTags = (family: Family, first: number, count: number, tag: number): number =>
+  family.seek(first, first + count, family.stride - 2, tag)
+
+function scanLeaves(family: Family, set: Int32Array, at: number, tag: number): number {
+  const { directory, pages } = family
+  const depth = formOf(set[at + 1]!) - 32
+  for (let slot = 0; slot < 1 << depth; ) {
+    const page = directory.words[set[at]! + slot]!
+    const unit = scanTags(family, page * PAGE, pages.count(page), tag)
+    if (unit >= 0) return unit
+    slot += 1 << Math.max(0, depth - pages.depth(page))
+  }
+  return -1
+}
+
+/** Looks up the endpoint hashes of `tag` in the tag index and searches the peer leaf of each. */
+function findInLeaves(
+  store: Store,
+  k: number,
+  family: Family,
+  set: Int32Array,
+  at: number,
+  tag: number,
+): number {
+  const e = store.extension(k)
+  if (e < 0) return -1
+  const { tags, extensions } = store
+  let first = extensions[e + E_TAGS]!
+  let count = sizeOf(extensions[e + E_TAGS + 1]!)
+  if (formOf(extensions[e + E_TAGS + 1]!) > WHOLE) {
+    // All index entries of a tag are in one leaf, because only the tag is hashed.
+    setTagKey(tags, tag, 0)
+    const leaf = tags.leafOf(extensions, e + E_TAGS, tags.hashKey())
+    first = leaf * PAGE
+    count = tags.pages.count(leaf)
+  }
+  const { words } = tags
+  for (let q = first * 2, end = q + count * 2; q < end; q += 2) {
+    if (words[q] !== tag) continue
+    const hash = words[q + 1]! >>> 0
+    const page = family.leafOf(set, at, hash)
+    for (let unit = page * PAGE + family.pages.count(page) - 1; unit >= page * PAGE; unit--)
+      if (tagOf(family, unit) === tag && family.hashOf(unit) === hash) return unit
+  }
+  return -1
+}
+
+function setTagKey(tags: Family, tag: number, hash: number): void {
+  tags.key[0] = tag
+  tags.key[1] = tag >>> 16
+  tags.key[2] = hash
+  tags.key[3] = hash >>> 16
+}
+
+/**
+ * Records the tag of a newly stored peer and updates the dual-stack counts. With tag 0, it only builds the
+ * index if one is due. Returns true if the client's entry in the other family is a seeder, which means that
+ * its download was already counted.
+ */
+export function rememberTag(
+  store: Store,
+  k: number,
+  v6: boolean,
+  tag: number,
+  seeder: boolean,
+  hash: number,
+): boolean {
+  if ((store.torrents[k + T_FLAGS]! & TAGGED) === 0) {
+    if (hasSetOf(store, k, INDEXED_FROM)) indexAll(store, k)
+  } else if (tag !== 0) addTag(store, k, tag, hash)
+  if (tag === 0) return false
+  const counterpart = findTagged(store, k, !v6, tag)
+  if (counterpart !== null) {
+    countPair(store, k, seeder, counterpart.seeder, 1)
+    store.count('dual_stack_peers')
+  }
+  return counterpart?.seeder === true
+}
+
+/** Forgets a peer's tag. Call before the peer is removed or changes its tag or state. */
+export function forgetTag(
+  store: Store,
+  k: number,
+  v6: boolean,
+  tag: number,
+  seeder: boolean,
+  hash: number,
+): void {
+  if (tag === 0) return
+  const counterpart = findTagged(store, k, !v6, tag)
+  if (counterpart !== null) countPair(store, k, seeder, counterpart.seeder, -1)
+  if ((store.torrents[k + T_FLAGS]! & TAGGED) === 0) return
+  const e = store.extension(k)
+  setTagKey(store.tags, tag, hash)
+  const unit = store.tags.find(store.extensions, e + E_TAGS)
+  if (unit >= 0) store.tags.remove(store.extensions, e + E_TAGS, unit)
+  if (!hasSetOf(store, k, INDEXED_UNTIL)) {
+    store.tags.clear(store.extensions, e + E_TAGS)
+    store.torrents[k + T_FLAGS]! &= ~TAGGED
+  }
+}
+
+function countPair(store: Store, k: number, a: boolean, b: boolean, by: number): void {
+  const e = store.extension(k)
+  store.extensions[e + (a && b ? E_TWIN_SEEDERS : E_TWIN_LEECHERS)]! += by
+}
+
+function addTag(store: Store, k: number, tag: number, hash: number): void {
+  setTagKey(store.tags, tag, hash)
+  const e = store.extension(k)
+  if (
+    store.tags.find(store.extensions, e + E_TAGS) < 0 &&
+    store.tags.insert(store.extensions, e + E_TAGS) < 0
+  )
+    store.count('tag_index_full')
+}
+
+function hasSetOf(store: Store, k: number, size: number): boolean {
+  const T = store.torrents
+  if (sizeOf(T[k + T_LEECHERS + 1]!) >= size || sizeOf(T[k + T_SEEDERS + 1]!) >= size) return true
+  const e = store.extension(k)
+  return e >= 0 && (sizeOf(store.extensions[e + 1]!) >= size || sizeOf(store.extensions[e + 3]!) >= size)
+}
+
+/** Builds the tag index of a torrent whose set has become large. */
+function indexAll(store: Store, k: number): void {
+  const e = store.extend(k)
+  if (e < 0) {
+    store.count('tag_index_full')
+    return
+  }
+  store.torrents[k + T_FLAGS]! |= TAGGED
+  const add = (family: Family, set: Int32Array, at: number) =>
+    family.each(set, at, (unit) => {
+      const tag = tagOf(family, unit)
+      if (tag !== 0) addTag(store, k, tag, family.hashOf(unit))
+    })
+  for (let i = 0; i < 2; i++) {
+    add(store.peers4, store.torrents, k + T_LEECHERS + 2 * i)
+    add(store.peers6, store.extensions, e + 2 * i)
+  }
+}
+
+/** Rebuilds the tag index after the hash function has changed. */
+export function indexTags(store: Store, k: number): void {
+  store.tags.clear(store.extensions, store.extension(k) + E_TAGS)
+  indexAll(store, k)
+}
+
+/** Recounts a swarm's dual-stack pairs after peers were added or removed without tag bookkeeping. */
+export function countPairs(store: Store, k: number): void {
+  const e = store.extension(k)
+  if (e < 0) return
+  store.extensions[e + E_TWIN_LEECHERS] = 0
+  store.extensions[e + E_TWIN_SEEDERS] = 0
+  for (const seeder of [false, true])
+    store.peers6.each(store.extensions, e + (seeder ? 2 : 0), (unit) => {
+      const tag = tagOf(store.peers6, unit)
+      const counterpart = tag === 0 ? null : findTagged(store, k, false, tag)
+      if (counterpart !== null) countPair(store, k, seeder, counterpart.seeder, 1)
+    })
+}
+
+/** Builds the tag index if needed and recounts the pairs, after peers were loaded without tag bookkeeping. */
+export function rebuildTagState(store: Store, k: number): void {
+  if (hasSetOf(store, k, INDEXED_FROM)) indexAll(store, k)
+  countPairs(store, k)
+}

@@ -1,0 +1,149 @@
+// Reference model of the swarm table, built from maps and strings, for tests and the simulator. The real
+// table must agree with it. It is slow and has no capacity limits.
+
+import { BUCKET_MS } from './table/layout.ts'
+
+export type ModelPeer = {
+  readonly address: string
+  readonly v6: boolean
+  seeder: boolean
+  tag: number
+  bucket: number
+  /** The peer_id if the table stores details, otherwise ''. */
+  readonly peerId: string
+}
+/** `homes` holds the member incarnations that have a socket of this browser, as `member/incarnation`. */
+type ModelBrowser = { seeder: boolean; readonly homes: Set<string> }
+export type ModelSwarm = {
+  readonly peers: Map<string, ModelPeer>
+  readonly browsers: Map<string, ModelBrowser>
+  completed: number
+}
+
+export class Model {
+  readonly swarms = new Map<string, ModelSwarm>()
+  bucket = 0
+  /**
+   * The cluster version. From version 2 on, a client that keeps its address and changes its port counts as
+   * moved.
+   */
+  level = 1
+
+  /** True if an announce must be committed, false if it only refreshes the peer. */
+  isChange(
+    hash: string,
+    address: string,
+    seeder: boolean,
+    tag: number,
+    event: boolean,
+    peerId: string,
+    intervalSeconds: number,
+  ): boolean {
+    const peer = this.swarms.get(hash)?.peers.get(address)
+    if (event || peer === undefined || peer.seeder !== seeder) return true
+    if (peer.tag !== tag && (peer.tag === 0 || peer.peerId !== peerId)) return true
+    // In the last quarter of the lifetime (two intervals), a lost refresh would expire the peer.
+    return (this.bucket - peer.bucket) * BUCKET_MS > intervalSeconds * 1500
+  }
+
+  put(
+    hash: string,
+    address: string,
+    v6: boolean,
+    seeder: boolean,
+    tag: number,
+    event: boolean,
+    peerId = '',
+  ): void {
+    const swarm = this.swarm(hash)
+    const old = swarm.peers.get(address)
+    let known = old !== undefined
+    let wasSeeder = old?.seeder ?? false
+    const sameTag = old !== undefined && old.tag === tag
+    let own = tag
+    if (tag !== 0 && !sameTag)
+      for (const [key, peer] of swarm.peers)
+        if (peer.tag === tag && peer.v6 === v6 && key !== address) {
+          if (!this.moved(key, address)) own = 0
+          else {
+            swarm.peers.delete(key)
+            if (!known) wasSeeder = peer.seeder
+            known = true
+          }
+        }
+    const otherFamily =
+      own === 0 ? undefined : [...swarm.peers.values()].find((p) => p.tag === own && p.v6 !== v6)
+    if (seeder && !wasSeeder && (known || event) && otherFamily?.seeder !== true) swarm.completed++
+    swarm.peers.delete(address)
+    swarm.peers.set(address, { address, v6, seeder, tag: own, bucket: this.bucket, peerId })
+  }
+
+  private swarm(hash: string): ModelSwarm {
+    const known = this.swarms.get(hash)
+    if (known !== undefined) return known
+    const created = { peers: new Map(), browsers: new Map(), completed: 0 }
+    this.swarms.set(hash, created)
+    return created
+  }
+
+  putBrowser(hash: string, peerId: string, seeder: boolean, event: boolean, owner: string): void {
+    const swarm = this.swarm(hash)
+    const old = swarm.browsers.get(peerId)
+    if (seeder && old?.seeder !== true && (old !== undefined || event)) swarm.completed++
+    swarm.browsers.set(peerId, { seeder, homes: new Set([...(old?.homes ?? []), owner]) })
+  }
+
+  leaveBrowser(hash: string, peerId: string, owner: string): void {
+    const browsers = this.swarms.get(hash)?.browsers
+    const browser = browsers?.get(peerId)
+    browser?.homes.delete(owner)
+    if (browser?.homes.size === 0) browsers!.delete(peerId)
+  }
+
+  /** Removes all sockets of a member incarnation. */
+  endHome(owner: string): void {
+    for (const [hash, { browsers }] of this.swarms)
+      for (const peerId of [...browsers.keys()]) this.leaveBrowser(hash, peerId, owner)
+  }
+
+  leave(hash: string, address: string, v6: boolean, tag: number): void {
+    const peers = this.swarms.get(hash)?.peers
+    if (peers === undefined || peers.delete(address) || this.level < 2 || tag === 0) return
+    for (const [key, peer] of peers)
+      if (peer.tag === tag && peer.v6 === v6 && this.moved(key, address)) peers.delete(key)
+  }
+
+  private moved(from: string, to: string): boolean {
+    return portOf(from) === portOf(to) || (this.level >= 2 && hostOf(from) === hostOf(to))
+  }
+
+  touch(hash: string, address: string): void {
+    const peer = this.swarms.get(hash)?.peers.get(address)
+    if (peer !== undefined) peer.bucket = this.bucket
+  }
+
+  expire(lifeBuckets: number): void {
+    for (const swarm of this.swarms.values())
+      for (const [key, peer] of swarm.peers)
+        if (this.bucket - peer.bucket > lifeBuckets) swarm.peers.delete(key)
+  }
+
+  /**
+   * Returns a swarm's counts. A dual-stack client counts once, as a seeder if either of its addresses is one.
+   */
+  counts(hash: string): { seeders: number; leechers: number; completed: number } {
+    const swarm = this.swarms.get(hash)
+    if (swarm === undefined) return { seeders: 0, leechers: 0, completed: 0 }
+    const clients = new Map<string, boolean>()
+    for (const peer of swarm.peers.values()) {
+      const clientKey = peer.tag === 0 ? peer.address : `tag ${peer.tag}`
+      clients.set(clientKey, (clients.get(clientKey) ?? false) || peer.seeder)
+    }
+    for (const [peerId, { seeder }] of swarm.browsers) clients.set(`browser ${peerId}`, seeder)
+    const seeders = [...clients.values()].filter((s) => s).length
+    return { seeders, leechers: clients.size - seeders, completed: swarm.completed }
+  }
+}
+
+const hostOf = (address: string): string => address.slice(0, address.lastIndexOf(':'))
+const portOf = (address: string): string => address.slice(address.lastIndexOf(':') + 1)

@@ -1,0 +1,62 @@
+// Tests the packed encoding of refresh words: round trips, ordering, size and validation.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import { areValidRefreshes, MAX_REFRESH_BYTES, packRefreshes, unpackRefreshes } from './refreshes.ts'
+
+const pack = (words: readonly number[]): Uint8Array => {
+  const bytes = new Uint8Array(words.length * MAX_REFRESH_BYTES)
+  return bytes.subarray(
+    0,
+    packRefreshes(Int32Array.from(words), words.length, new Uint32Array(words.length), bytes, 0),
+  )
+}
+const unpack = (bytes: Uint8Array, count: number): number[] => {
+  const words: number[] = []
+  unpackRefreshes(bytes, 0, bytes.length, count, (some, n) => void words.push(...some.subarray(0, n)))
+  return words
+}
+const ordered = (words: readonly number[]): number[] => [...words].sort((a, b) => a - b)
+
+test('round-trips arbitrary words', () => {
+  fc.assert(
+    fc.property(fc.array(fc.integer()), (words) => {
+      const bytes = pack(words)
+      assert.deepEqual(ordered(unpack(bytes, words.length)), ordered(words))
+      assert.ok(areValidRefreshes(bytes, words.length))
+      assert.ok(!areValidRefreshes(bytes, words.length + 1))
+      assert.ok(words.length === 0 || !areValidRefreshes(bytes.subarray(0, bytes.length - 1), words.length))
+    }),
+  )
+})
+
+test('orders refreshes by unit, IPv4 first', () => {
+  const refreshWord = (unit: number, v6: boolean, check: number): number =>
+    unit | (v6 ? 1 << 25 : 0) | (check << 26)
+  const words = [
+    refreshWord(7, true, 1),
+    refreshWord(900, false, 63),
+    refreshWord(3, false, 40),
+    refreshWord(2 ** 25 - 1, false, 5),
+  ]
+  assert.deepEqual(unpack(pack(words), 4), [words[2], words[1], words[3], words[0]])
+})
+
+test('uses at most 3 bytes each for 1,000 of 1,000,000 peers and 2 bytes each for 20,000 of 60,000', () => {
+  const spread = (count: number, of: number): number =>
+    pack(Array.from({ length: count }, (_, i) => Math.floor((i * of) / count) | ((i % 64) << 26))).length /
+    count
+  assert.ok(spread(1000, 1_000_000) <= 3)
+  assert.ok(spread(20_000, 60_000) <= 2)
+})
+
+test('validates arbitrary bytes and rejects malformed encodings', () => {
+  fc.assert(
+    fc.property(fc.uint8Array({ maxLength: 40 }), fc.integer({ min: -5, max: 60 }), (bytes, count) => {
+      if (areValidRefreshes(bytes, count)) assert.equal(unpack(bytes, count).length, count)
+    }),
+  )
+  assert.ok(!areValidRefreshes(Uint8Array.of(0xff, 0xff, 0xff, 0xff, 0xff, 1, 0, 0), 1))
+  assert.ok(!areValidRefreshes(new Uint8Array(8), 1))
+})

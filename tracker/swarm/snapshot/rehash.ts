@@ -1,0 +1,58 @@
+// Rebuilds every hash structure when a cluster switches to the keyed hash (tracker/swarm/table/hashing.ts). One log entry does
+// all of it, deterministically on every member. Readers keep running: each swarm is rebuilt under its
+// seqlock, and the index, the access lists and the cluster version switch together. A million peers take
+// about half a second (docs/decisions/0010-keyed-tables.md).
+
+import { rehashAccessTable } from '../table/access.ts'
+import type { HashKey } from '../entry.ts'
+import { formOf } from '../peers/family.ts'
+import {
+  C_CLUSTER_VERSION,
+  C_HASH_KEY,
+  C_TORRENT_TOP,
+  E_LEECHERS,
+  E_SEEDERS,
+  RECORD,
+  T_FLAGS,
+  T_LEECHERS,
+  T_SEEDERS,
+  T_STATE,
+  TAGGED,
+} from '../table/layout.ts'
+import { WHOLE } from '../peers/pages.ts'
+import type { Table } from '../table.ts'
+import { rehashIndex } from '../peers/torrent-index.ts'
+import { countPairs, indexTags } from '../peers/dual-stack.ts'
+
+export function rehash(table: Table, level: number, key: HashKey): void {
+  const { store } = table
+  const c = store.control
+  c.set(key, C_HASH_KEY)
+  store.hashing.begin()
+  for (let number = 0; number < c[C_TORRENT_TOP]!; number++)
+    if (store.torrents[number * RECORD + T_STATE] === 1) rehashSwarm(table, number * RECORD)
+  const activateIndex = rehashIndex(store)
+  rehashAccessTable(store, () => activateIndex(() => Atomics.store(c, C_CLUSTER_VERSION, level)))
+  store.hashing.refresh()
+}
+
+function rehashSwarm(table: Table, k: number): void {
+  const { store } = table
+  const { torrents, extensions, peers4, peers6 } = store
+  const e = store.extension(k)
+  const tagged = (torrents[k + T_FLAGS]! & TAGGED) !== 0
+  const big = (set: Int32Array, at: number): boolean => formOf(set[at + 1]!) > WHOLE
+  const big4 = big(torrents, k + T_LEECHERS) || big(torrents, k + T_SEEDERS)
+  const big6 = e >= 0 && (big(extensions, e + E_LEECHERS) || big(extensions, e + E_SEEDERS))
+  if (!big4 && !big6 && !tagged) return
+  table.enter(k)
+  let lost = peers4.relay(torrents, k + T_LEECHERS) + peers4.relay(torrents, k + T_SEEDERS)
+  if (e >= 0) lost += peers6.relay(extensions, e + E_LEECHERS) + peers6.relay(extensions, e + E_SEEDERS)
+  if (tagged) indexTags(store, k)
+  // Peers can be lost under the new hash only if the table has no free page.
+  if (lost > 0) {
+    store.count('expired', lost)
+    countPairs(store, k)
+  }
+  table.leaveSection(k)
+}

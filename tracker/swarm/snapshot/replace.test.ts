@@ -1,0 +1,301 @@
+// Tests restoring into a running cluster through the log. Afterwards the target has exactly the source's
+// swarms and keeps all its other state. Members stay byte-identical, even one that starts from a snapshot
+// taken during the restore. An abandoned restore changes nothing.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Random } from '@skep/testing/sim/random.ts'
+import { accessEntries, DENY } from '../table/access.ts'
+import { Apply } from '../apply.ts'
+import { COMPLETED, DETAILS, IPV6, LEAVE, PUT, SEEDER } from '../table/change.ts'
+import {
+  accessEntry,
+  BatchWriter,
+  batchEntry,
+  bootstrapEntry,
+  replaceEntry,
+  restoreChunkEntry,
+  settingsEntry,
+} from '../entry.ts'
+import { allocate, BUCKET_MS, type Limits, limitsFor } from '../table/layout.ts'
+import { SwarmMachine } from '../machine.ts'
+import { publicationRecord } from '../publications.ts'
+import { DEFAULT_SETTINGS } from '../table/settings.ts'
+import { RestoreChunkValidator, restoreChunksOf, torrentsOf } from './restore-chunks.ts'
+import { digest } from './snapshot.ts'
+import { Store } from '../table/store.ts'
+
+const LIMITS = limitsFor(24 << 20, false)
+const DETAILED = limitsFor(24 << 20, true)
+const WORDS = 24
+const RESTORE = [7, 8] as const
+
+/** A member with an in-memory log. */
+class Member {
+  readonly store: Store
+  readonly machine: SwarmMachine
+  readonly log = new Map<number, Uint8Array>()
+
+  constructor(limits: Limits) {
+    this.store = new Store(allocate(limits, true))
+    const events = { part: () => {}, batch: () => {} }
+    this.machine = new SwarmMachine(
+      this.store,
+      events,
+      () => {},
+      (index) => this.log.get(index) ?? null,
+    )
+  }
+
+  take(index: number, entry: Uint8Array): void {
+    this.machine.apply(index, 1, entry)
+    this.machine.applied(index)
+    // Store the entry only after applying it, because an applied entry may not be on disk yet.
+    this.log.set(index, entry)
+  }
+}
+
+class World {
+  readonly members: Member[]
+  readonly random: Random
+  private index = 0
+  private batches = 0
+  timeMs: number
+
+  constructor(seed: number, limits = LIMITS, members = 2) {
+    this.random = new Random(seed)
+    this.members = Array.from({ length: members }, () => new Member(limits))
+    this.timeMs = 0
+    const hashKey = [seed, 2, 3, 4] as const
+    const bootstrap = { clusterId: 'a'.repeat(32), hashSeed: seed, hashKey, idKey: [1, 2] as const, level: 3 }
+    this.take(
+      bootstrapEntry({ ...bootstrap, limits, settings: { ...DEFAULT_SETTINGS, intervalMaxSeconds: 3600 } }),
+    )
+  }
+
+  get store(): Store {
+    return this.members[0]!.store
+  }
+
+  take(entry: Uint8Array): void {
+    this.index++
+    for (const member of this.members) member.take(this.index, entry)
+  }
+
+  write(fill: (writer: BatchWriter) => void): void {
+    const writer = new BatchWriter(1 << 17)
+    writer.begin(9, 1, ++this.batches)
+    fill(writer)
+    this.timeMs += 1500
+    this.take(batchEntry(this.timeMs, [writer.bytes()]))
+  }
+
+  pass(buckets: number): void {
+    for (const end = this.timeMs + buckets * BUCKET_MS; this.timeMs < end; ) this.write(() => {})
+  }
+
+  /**
+   * Applies random changes: joins in both address families, colliding tags, moves, completions and leaves.
+   */
+  live(changes: number, swarms: number, detailed = false): void {
+    const { random } = this
+    for (let done = 0; done < changes; done += 500) {
+      const words = new Int32Array(WORDS * 500)
+      for (let i = 0; i < 500; i++) {
+        const at = i * WORDS
+        const v6 = random.chance(0.3)
+        words[at] = (random.chance(0.05) ? LEAVE : PUT) | ((1 + random.below(4)) << 16)
+        words[at]! |=
+          (random.chance(0.3) ? SEEDER | (random.chance(0.3) ? COMPLETED : 0) : 0) | (v6 ? IPV6 : 0)
+        words[at + 1] = 0x01010101 + random.below(3000)
+        // Most changes go to one swarm, to make it large.
+        words.fill(random.chance(0.6) ? 0 : random.below(swarms), at + 5, at + 10)
+        words[at + 10] = random.chance(0.5) ? 0 : 1 + random.below(2000)
+        if (!detailed) continue
+        words[at]! |= DETAILS
+        for (let j = 11; j < 23; j++) words[at + j] = random.word()
+      }
+      this.write((writer) => writer.addChanges(0, { words, at: (n) => n * WORDS }, 0, 500))
+    }
+  }
+
+  publish(n: number, name: string): void {
+    const hash = new Uint8Array(new Int32Array(5).fill(n).buffer)
+    const metadata = {
+      name,
+      sizeBytes: 5n,
+      pieceLengthBytes: 0,
+      filesCount: 1,
+      private: false,
+      byToken: true,
+    }
+    this.write((writer) => writer.addPublications(0, [publicationRecord(hash, metadata)], 0))
+  }
+
+  restore(restoreChunks: readonly Int32Array[], onlyEmpty = false): void {
+    this.stage(restoreChunks)
+    this.take(replaceEntry(RESTORE, restoreChunks.length, onlyEmpty))
+  }
+
+  /** Stages restore chunks, numbered from `first`. */
+  stage(restoreChunks: readonly Int32Array[], first = 0): void {
+    for (const [i, restoreChunk] of restoreChunks.entries())
+      this.take(restoreChunkEntry(RESTORE, first + i, restoreChunk))
+  }
+
+  /** Asserts that all members have identical tables. */
+  agree(): void {
+    const [first, ...others] = this.members.map(({ store }) => digest(store))
+    for (const other of others) assert.equal(other, first)
+  }
+}
+
+const wordsOf = (restoreChunks: Iterable<Int32Array>): number[][] =>
+  [...restoreChunks].map((restoreChunk) => [...restoreChunk])
+const countsOf = (store: Store): number[][] =>
+  torrentsOf(store).map((k) => [store.seeders(k), store.leechers(k), store.completed(k)])
+
+for (const [name, limits] of Object.entries({ plain: LIMITS, detailed: DETAILED }))
+  test(`${name}: replaces the swarms on every member and keeps all other state`, () => {
+    for (let seed = 1; seed <= 2; seed++) {
+      const from = new World(seed, limits, 1)
+      const to = new World(seed + 100, limits)
+      from.live(6000, 40, limits.details)
+      from.publish(3, 'three')
+      from.publish(300, 'nobody is there')
+      to.publish(3, 'other')
+      to.live(seed * 1000, 60, limits.details)
+      to.pass(20)
+      const wanted = [...restoreChunksOf(from.store)]
+      const reader = new RestoreChunkValidator()
+      for (const restoreChunk of wanted) assert.equal(reader.fault(restoreChunk), null)
+      assert.equal(reader.peers, from.store.peerCount)
+      const before = { time: to.store.timeMs, joins: to.store.counter('joins'), id: to.store.level }
+      to.restore(wanted)
+      to.agree()
+      assert.deepEqual(wordsOf(restoreChunksOf(to.store)), wordsOf(wanted))
+      assert.deepEqual(countsOf(to.store), countsOf(from.store))
+      const after = { time: to.store.timeMs, joins: to.store.counter('joins'), id: to.store.level }
+      assert.deepEqual(after, before)
+      // The restored table accepts further changes and can be emptied.
+      to.live(2000, 50, limits.details)
+      to.agree()
+      to.restore([])
+      assert.deepEqual([to.store.torrentCount, to.store.peerCount], [0, 0])
+    }
+  })
+
+test('a member started from a snapshot taken during a restore converges and can pass the snapshot on', async () => {
+  const from = new World(3, LIMITS, 1)
+  from.live(30_000, 300)
+  const restoreChunks = [...restoreChunksOf(from.store)]
+  assert.ok(restoreChunks.length > 2)
+  const to = new World(4, LIMITS, 1)
+  to.live(1000, 10)
+  to.stage(restoreChunks.slice(0, 2))
+  let last = to.members[0]!
+  for (let generation = 0; generation < 2; generation++) {
+    const joiner = new Member(LIMITS)
+    const chunks = last.machine.snapshot().chunks()
+    // Later writes must not appear in the snapshot.
+    if (generation === 0) to.live(500, 10)
+    await joiner.machine.restore(chunks)
+    if (generation === 1) {
+      to.members.push(joiner)
+      assert.equal(joiner.machine.keeps, Number.POSITIVE_INFINITY)
+    }
+    last = generation === 0 ? to.members[0]! : joiner
+  }
+  to.stage(restoreChunks.slice(2), 2)
+  assert.ok(to.members[0]!.machine.keeps < 10)
+  to.take(replaceEntry(RESTORE, restoreChunks.length, false))
+  to.agree()
+  assert.deepEqual(wordsOf(restoreChunksOf(to.store)), wordsOf(restoreChunks))
+  assert.equal(to.members[0]!.machine.keeps, Number.POSITIVE_INFINITY)
+})
+
+test('ignores a restore that is incomplete, has another ID, has expired or requires an empty table', () => {
+  const from = new World(5, LIMITS, 1)
+  from.live(30_000, 300)
+  const restoreChunks = [...restoreChunksOf(from.store)]
+  const to = new World(6)
+  to.live(1000, 10)
+  const before = wordsOf(restoreChunksOf(to.store))
+  const same = (): void => assert.deepEqual(wordsOf(restoreChunksOf(to.store)), before)
+  to.take(restoreChunkEntry(RESTORE, 0, restoreChunks[0]!))
+  to.take(restoreChunkEntry(RESTORE, 2, restoreChunks[2]!))
+  to.take(replaceEntry(RESTORE, 2, false))
+  same()
+  to.take(restoreChunkEntry(RESTORE, 1, restoreChunks[1]!))
+  to.take(replaceEntry([7, 9], 2, false))
+  same()
+  to.restore(restoreChunks, true)
+  same()
+  to.stage(restoreChunks)
+  assert.ok(to.members[0]!.machine.keeps < Number.POSITIVE_INFINITY)
+  to.pass(5)
+  assert.equal(to.members[0]!.machine.keeps, Number.POSITIVE_INFINITY)
+  to.take(replaceEntry(RESTORE, restoreChunks.length, false))
+  assert.equal(to.store.torrentCount, before.length === 0 ? 0 : torrentsOf(to.store).length)
+  assert.equal(to.store.counter('restores'), 0)
+  to.agree()
+})
+
+test('skips peers that have expired under the local settings and torrents that the access lists deny', () => {
+  const from = new World(8, LIMITS, 1)
+  from.live(1000, 5)
+  from.pass(90)
+  from.live(500, 5)
+  const to = new World(9)
+  const denied = new Uint8Array(new Int32Array(5).fill(2).buffer)
+  to.take(accessEntry(DENY, 'replace', 1, denied))
+  to.take(settingsEntry({ intervalSeconds: 300, intervalMaxSeconds: 600 }))
+  to.restore([...restoreChunksOf(from.store)])
+  to.agree()
+  assert.ok(to.store.peerCount > 0 && to.store.peerCount < from.store.peerCount)
+  assert.equal(to.store.torrent(new Int32Array(5).fill(2), 0), -1)
+  assert.equal(accessEntries(to.store, DENY).length, 1)
+  // No expired peers were restored, so the sweep removes nothing.
+  const { peerCount } = to.store
+  to.pass(3)
+  assert.equal(to.store.peerCount, peerCount)
+})
+
+test('restores a nearly full table into a nearly full table', () => {
+  const tight = { ...LIMITS, pages4: 200 }
+  const from = new World(10, tight, 1)
+  const to = new World(11, tight)
+  from.live(12_000, 2)
+  to.live(12_000, 900)
+  const restoreChunks = [...restoreChunksOf(from.store)]
+  to.restore(restoreChunks)
+  to.agree()
+  assert.deepEqual(wordsOf(restoreChunksOf(to.store)), wordsOf(restoreChunks))
+})
+
+test('the validator never throws on corrupted chunks, and the chunks that it accepts can be applied', () => {
+  const from = new World(12, LIMITS, 1)
+  from.live(2000, 30)
+  from.publish(3, 'three')
+  const [restoreChunk] = [...restoreChunksOf(from.store)]
+  const { random } = from
+  let errors = 0
+  for (let i = 0; i < 3000; i++) {
+    const altered = restoreChunk!.slice(
+      0,
+      random.chance(0.2) ? random.below(restoreChunk!.length) : restoreChunk!.length,
+    )
+    for (let n = random.below(4); n > 0 && altered.length > 0; n--)
+      altered[random.below(random.chance(0.5) ? 40 : altered.length) % altered.length] = random.pick([
+        ...[0, 1, -1, 2 ** 31 - 1, random.word()],
+      ])
+    const fault = new RestoreChunkValidator().fault(altered)
+    if (fault !== null) errors++
+    // Apply a sample of the accepted chunks.
+    if (fault !== null || i % 50 !== 0) continue
+    const to = new Apply(new Store(allocate(LIMITS, true)), { part: () => {}, batch: () => {} })
+    to.apply(restoreChunkEntry(RESTORE, 0, altered), 1)
+    to.apply(replaceEntry(RESTORE, 1, false), 2)
+  }
+  assert.ok(errors > 1000)
+})

@@ -1,0 +1,273 @@
+// Replaces a table's swarms with those in restore chunks (restore-chunks.ts), in one log entry and identically on
+// every member. Readers keep running: each swarm is built beside the old one and swapped in under its
+// seqlock, so none is ever seen half built. Peer ages are relative to this cluster's clock. Peers that have
+// expired under its settings and torrents that its access lists deny are skipped. No other state is changed.
+
+import { allowed } from '../table/access.ts'
+import { addressClass4, addressClass6, PUBLIC } from '../table/address.ts'
+import { DETAIL_WORDS } from '../table/change.ts'
+import { lifeBucketsOf } from '../expiry.ts'
+import type { Family } from '../peers/family.ts'
+import {
+  C_BUCKET,
+  C_TORRENT_TOP,
+  E_DUAL_STACK_LEECHERS,
+  E_DUAL_STACK_SEEDERS,
+  E_TAGS,
+  HAS_PRIVATE,
+  PAGE,
+  RECORD,
+  T_COMPLETED,
+  T_EMPTY_SINCE,
+  T_FLAGS,
+  T_LEECHERS,
+  T_PUBLICATION,
+  T_STATE,
+} from '../table/layout.ts'
+import { freePublication, writePublication } from '../publications.ts'
+import { AGE, DETAILED, HEAD, MORE, peerWords, recordWords, SEEDS } from './restore-chunks.ts'
+import type { Table } from '../table.ts'
+import { rebuildTagState } from '../peers/dual-stack.ts'
+import { hasWeb } from '../web-peers.ts'
+
+/** First cluster version that supports restoring into a running cluster. */
+export const REPLACED_FROM = 3
+/**
+ * A restore runs in a single pass if old and new peers together fill at most this fraction of the capacity.
+ */
+const SINGLE_PASS_FILL = 0.7
+/**
+ * Words for the sets of a swarm under construction: IPv4 leechers and seeders, then IPv6, with two words
+ * each.
+ */
+const SETS = 8
+const IPV6_SETS = 4
+
+/**
+ * Replaces all swarms. Each call of `chunks` must iterate from the first chunk. The chunks were validated
+ * before they were proposed (restore-chunks.ts).
+ */
+export function replaceSwarms(table: Table, chunks: () => Iterable<Int32Array>): void {
+  const plan = new RestorePlan(table)
+  for (const chunk of chunks()) eachRecord(chunk, (at) => plan.add(chunk, at))
+  plan.dropOthers()
+  // If space is short, restore the swarms that shrink first, to make room for those that grow.
+  for (const growing of plan.fits ? [null] : [false, true]) {
+    const builder = new SwarmBuilder(table)
+    let due = false
+    for (const chunk of chunks())
+      eachRecord(chunk, (at) => {
+        const more = (chunk[at]! & MORE) !== 0
+        if (!more) {
+          builder.finish()
+          due = plan.take(chunk, at, growing)
+          if (due) due = builder.begin(chunk, at)
+        }
+        if (due) builder.peers(chunk, at)
+      })
+    builder.finish()
+  }
+  table.store.count('restores')
+}
+
+function eachRecord(chunk: Int32Array, visit: (at: number) => void): void {
+  for (let at = 0; at < chunk.length; at += recordWords(chunk, at)) visit(at)
+}
+
+/** The plan of a restore: which torrents it contains, and how many peers each will have. */
+class RestorePlan {
+  private readonly table: Table
+  /**
+   * For each existing torrent record, its number of restored peers + 1. 0 if it will be dropped or is already
+   * done.
+   */
+  private readonly known: Uint32Array
+  private readonly added = [0, 0]
+  private last = -1
+
+  constructor(table: Table) {
+    this.table = table
+    this.known = new Uint32Array(table.store.control[C_TORRENT_TOP]!)
+  }
+
+  add(chunk: Int32Array, at: number): void {
+    const { store } = this.table
+    if (store.accessActive && !allowed(store, chunk, at + 1)) return
+    this.added[0]! += chunk[at + 8]!
+    this.added[1]! += chunk[at + 9]!
+    if ((chunk[at]! & MORE) === 0) {
+      const k = store.torrent(chunk, at + 1)
+      this.last = k < 0 ? -1 : k / RECORD
+      if (k >= 0) this.known[this.last] = 1
+    }
+    if (this.last >= 0) this.known[this.last]! += chunk[at + 8]! + chunk[at + 9]!
+  }
+
+  dropOthers(): void {
+    const { torrents } = this.table.store
+    for (let number = 0; number < this.known.length; number++)
+      if (this.known[number] === 0 && torrents[number * RECORD + T_STATE] === 1)
+        this.table.drop(number * RECORD)
+  }
+
+  get fits(): boolean {
+    const { peers4, peers6, buffers } = this.table.store
+    const { pages4, pages6 } = buffers.limits
+    const room = (family: Family, added: number, pages: number): boolean =>
+      family.inUse + added <= pages * PAGE * SINGLE_PASS_FILL
+    return room(peers4, this.added[0]!, pages4) && room(peers6, this.added[1]!, pages6)
+  }
+
+  /**
+   * True if the torrent belongs to this pass, which happens once per torrent. `growing` is null if there is
+   * only one pass.
+   */
+  take(chunk: Int32Array, at: number, growing: boolean | null): boolean {
+    const { store } = this.table
+    if (store.accessActive && !allowed(store, chunk, at + 1)) return false
+    const k = store.torrent(chunk, at + 1)
+    if (k < 0) return growing !== false
+    const number = k / RECORD
+    const peers = (this.known[number] ?? 0) - 1
+    if (peers < 0) return false
+    if (growing === false && peers > store.seeders(k) + store.leechers(k)) return false
+    this.known[number] = 0
+    return true
+  }
+}
+
+/** Builds one swarm at a time beside the existing one. */
+class SwarmBuilder {
+  private readonly table: Table
+  private readonly sets = new Int32Array(SETS)
+  private readonly lifeBuckets: number
+  /** Record offset of the torrent being built, or -1. */
+  private k = -1
+  /** The header and publication of the torrent's first record. */
+  private chunk = new Int32Array(0)
+  private flags = 0
+
+  constructor(table: Table) {
+    this.table = table
+    this.lifeBuckets = lifeBucketsOf(table.store)
+  }
+
+  /** Starts a torrent. Returns false if the torrent table is full. */
+  begin(chunk: Int32Array, at: number): boolean {
+    const { table } = this
+    const known = table.store.torrent(chunk, at + 1)
+    this.k = known >= 0 ? known : table.create(chunk, at + 1)
+    if (this.k < 0) table.store.count('torrents_refused_full')
+    this.chunk = chunk.slice(at, at + HEAD + chunk[at + 10]!)
+    this.flags = 0
+    return this.k >= 0
+  }
+
+  peers(chunk: Int32Array, at: number): void {
+    const { peers4, peers6 } = this.table.store
+    const detailed = (chunk[at]! & DETAILED) !== 0
+    let o = at + HEAD + chunk[at + 10]!
+    for (let i = chunk[at + 8]!; i > 0; i--, o += peerWords(false, detailed))
+      this.peer(peers4, chunk, o, 1, 0, detailed)
+    for (let i = chunk[at + 9]!; i > 0; i--, o += peerWords(true, detailed))
+      this.peer(peers6, chunk, o, 4, IPV6_SETS, detailed)
+  }
+
+  /**
+   * Adds one peer. `words` is the size of its address, and `first` is the offset of its family's first set.
+   */
+  private peer(
+    family: Family,
+    chunk: Int32Array,
+    o: number,
+    words: number,
+    first: number,
+    detailed: boolean,
+  ): void {
+    const { store } = this.table
+    const stateWord = chunk[o + words]!
+    const age = stateWord & AGE
+    if (age > this.lifeBuckets) return
+    for (let i = 0; i < words; i++) {
+      family.key[2 * i] = chunk[o + i]!
+      family.key[2 * i + 1] = chunk[o + i]! >>> 16
+    }
+    family.key[2 * words] = stateWord >>> 16
+    const unit = family.insert(this.sets, first + ((stateWord & SEEDS) !== 0 ? 2 : 0))
+    if (unit < 0) {
+      store.count('peers_refused_full')
+      return
+    }
+    const q = unit * family.stride + family.keyLength
+    family.units[q] = store.control[C_BUCKET]! - age
+    family.units[q + 1] = chunk[o + words + 1]!
+    family.units[q + 2] = chunk[o + words + 1]! >>> 16
+    const kind =
+      words === 1
+        ? addressClass4(chunk[o]!)
+        : addressClass6(chunk[o]!, chunk[o + 1]!, chunk[o + 2]!, chunk[o + 3]!)
+    if (kind !== PUBLIC) this.flags = HAS_PRIVATE
+    for (let i = 0; i < DETAIL_WORDS && family.details.length > 0; i++)
+      family.details[unit * DETAIL_WORDS + i] = detailed ? chunk[o + words + 2 + i]! : 0
+  }
+
+  /** Swaps the new swarm in. */
+  finish(): void {
+    const { k, table, sets, chunk: sheet } = this
+    if (k < 0) return
+    this.k = -1
+    const { store } = table
+    const { torrents, peers4, peers6 } = store
+    const old = new Int32Array(SETS)
+    table.enter(k)
+    old.set(torrents.subarray(k + T_LEECHERS, k + T_LEECHERS + IPV6_SETS))
+    torrents.set(sets.subarray(0, IPV6_SETS), k + T_LEECHERS)
+    this.extend(k, old)
+    torrents[k + T_COMPLETED] = sheet[6]!
+    torrents[k + T_FLAGS] = this.flags
+    // WebSocket peers are kept, because they are connected to this cluster.
+    const e = store.extension(k)
+    const empty = sets.every((word) => word === 0) && (e < 0 || !hasWeb(store, e))
+    // If all its peers have expired under this cluster's settings, the swarm counts as empty from now on.
+    const since = store.control[C_BUCKET]! - Math.max(0, sheet[7]! - 1)
+    torrents[k + T_EMPTY_SINCE] = empty ? (since & 0xffff) | 0x10000 : 0
+    this.publish(k)
+    rebuildTagState(store, k)
+    table.leaveSection(k)
+    for (let at = 0; at < SETS; at += 2) (at < IPV6_SETS ? peers4 : peers6).clear(old, at)
+    sets.fill(0)
+    table.dropIfUnused(k)
+  }
+
+  /** Swaps in the part that lives in the extension record: the IPv6 peers and the tag index. */
+  private extend(k: number, old: Int32Array): void {
+    const { sets } = this
+    const { store } = this.table
+    const { extensions, peers6 } = store
+    let e = store.extension(k)
+    if (e < 0 && sets.subarray(IPV6_SETS).some((word) => word !== 0)) e = store.extend(k)
+    if (e < 0) {
+      const before = peers6.inUse
+      for (let at = IPV6_SETS; at < SETS; at += 2) peers6.clear(sets, at)
+      if (before > peers6.inUse) store.count('peers_refused_full', before - peers6.inUse)
+      return
+    }
+    old.set(extensions.subarray(e, e + 4), IPV6_SETS)
+    extensions.set(sets.subarray(IPV6_SETS), e)
+    store.tags.clear(extensions, e + E_TAGS)
+    for (const word of [E_DUAL_STACK_LEECHERS, E_DUAL_STACK_SEEDERS]) extensions[e + word] = 0
+  }
+
+  private publish(k: number): void {
+    const { chunk: sheet } = this
+    const { store } = this.table
+    if (sheet[10] === 0) freePublication(store, k)
+    else if (writePublication(store, k, sheet, HEAD)) {
+      const at = (store.torrents[k + T_PUBLICATION]! - 1) * RECORD
+      store.publications[at + 6] = Math.max(0, store.publications[at + 6]! - sheet[11]!)
+    } else {
+      freePublication(store, k)
+      store.count('publications_refused_full')
+    }
+  }
+}

@@ -1,0 +1,118 @@
+// Tracks the restore chunks (restore-chunks.ts) that have been committed and wait for the entry that applies them.
+// The chunks stay in the Raft log. Only their indexes are kept here, plus the data of those that may not be
+// on disk yet. Snapshots include staged chunks, and a member restored from one keeps them in memory.
+// Out-of-order chunks are ignored, and an abandoned restore is dropped after a timeout in cluster time.
+
+import { ENTRY_WORDS } from '../entry.ts'
+import { openChunk, STAGED, sealChunk } from './snapshot.ts'
+
+/** A restore is abandoned this long after its last chunk, in milliseconds of cluster time. */
+const RESTORE_TIMEOUT_MS = 60_000
+/** Words before the data in a chunk's log entry: the entry header and the restore ID. */
+const ENTRY_HEADER_WORDS = ENTRY_WORDS + 2
+/** Words before the data in a snapshot: the restore ID and the cluster time of the last chunk. */
+const SNAPSHOT_HEADER_WORDS = 4
+
+/**
+ * Returns the entry at `index` of this member's log, or null if it is missing. The result is valid until the
+ * next call.
+ */
+export type ReadLog = (index: number) => Uint8Array | null
+
+type StagedChunk = { readonly index: number; words: Int32Array | null }
+
+export class Staging {
+  private readonly readLog: ReadLog
+  private staged: StagedChunk[] = []
+  private low = 0
+  private high = 0
+  private atMs = 0
+
+  constructor(readLog: ReadLog) {
+    this.readLog = readLog
+  }
+
+  /** Stages the chunk in log entry `index`, whose words are w[0..n). */
+  add(index: number, w: Int32Array, n: number, nowMs: number): void {
+    const number = w[ENTRY_WORDS - 1]!
+    if (number === 0) this.clear()
+    else if (!this.has(w[ENTRY_WORDS]!, w[ENTRY_WORDS + 1]!, number)) return
+    this.low = w[ENTRY_WORDS]!
+    this.high = w[ENTRY_WORDS + 1]!
+    this.atMs = nowMs
+    this.staged.push({ index, words: w.slice(ENTRY_HEADER_WORDS, n) })
+  }
+
+  /** True if exactly `count` chunks of the given restore are staged. */
+  has(low: number, high: number, count: number): boolean {
+    return count === this.staged.length && low === this.low && high === this.high
+  }
+
+  clear(): void {
+    this.staged = []
+  }
+
+  passed(nowMs: number): void {
+    if (this.staged.length > 0 && nowMs - this.atMs > RESTORE_TIMEOUT_MS) this.clear()
+  }
+
+  /**
+   * Drops the in-memory copies. Applied entries reach the disk before the next one is applied, so they can be
+   * read from the log.
+   */
+  settled(): void {
+    for (let i = this.staged.length - 1; i >= 0; i--) {
+      const item = this.staged[i]!
+      if (item.words === null || item.index === 0) return
+      item.words = null
+    }
+  }
+
+  /** The first log index that is still needed, or Infinity if there is none. */
+  get keeps(): number {
+    return this.staged.find(({ index }) => index > 0)?.index ?? Number.POSITIVE_INFINITY
+  }
+
+  /** Yields the staged chunks. Each is valid until the next is requested. */
+  *read(staged: readonly StagedChunk[] = this.staged): Generator<Int32Array> {
+    for (const { index, words } of staged) {
+      if (words !== null) {
+        yield words
+        continue
+      }
+      const entry = this.readLog(index)
+      if (entry === null) throw new Error(`entry ${index} of the log is gone, and a restore needs it`)
+      const copy = Uint8Array.from(entry)
+      yield new Int32Array(copy.buffer, ENTRY_HEADER_WORDS * 4, (copy.length >>> 2) - ENTRY_HEADER_WORDS)
+    }
+  }
+
+  /** Yields the currently staged chunks as snapshot chunks. More may be staged while they are read. */
+  chunks(): Generator<Uint8Array> {
+    const head = [this.low, this.high, this.atMs, Math.floor(this.atMs / 2 ** 32)]
+    return this.sealed(
+      head,
+      this.staged.map((item) => ({ ...item })),
+    )
+  }
+
+  private *sealed(head: readonly number[], staged: readonly StagedChunk[]): Generator<Uint8Array> {
+    let number = 0
+    for (const item of this.read(staged)) {
+      const words = new Int32Array(SNAPSHOT_HEADER_WORDS + item.length)
+      words.set(head)
+      words.set(item, SNAPSHOT_HEADER_WORDS)
+      yield sealChunk(STAGED, number++, new Uint8Array(words.buffer))
+    }
+  }
+
+  /** Stages one snapshot chunk that `chunks` produced. */
+  restore(chunk: Uint8Array): void {
+    const { data } = openChunk(chunk)
+    const words = new Int32Array(Uint8Array.from(data).buffer)
+    this.low = words[0]!
+    this.high = words[1]!
+    this.atMs = (words[2]! >>> 0) + words[3]! * 2 ** 32
+    this.staged.push({ index: 0, words: words.subarray(SNAPSHOT_HEADER_WORDS) })
+  }
+}

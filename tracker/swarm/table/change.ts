@@ -1,0 +1,112 @@
+// The change record: one peer update as a fixed sequence of 32-bit words. Front ends build it, a ring carries
+// it to the replica thread, and the log stores it in compact form. Addresses, ports, hashes and IDs stay in
+// network byte order. tracker/swarm/announce.ts classifies a record before it is logged, and tracker/swarm/apply.ts applies it
+// afterwards.
+//
+// Layout in the ring (RECORD_WORDS = 24, threads/ring.ts):
+//   word 0      kind (bits 0-2), flags (bits 3-9), port (bits 16-31)
+//   word 1-4    address: IPv4 in word 1, IPv6 in words 1-4
+//   word 5-9    info_hash
+//   word 10     tag: 32-bit hash of (peer_id, key), 0 if there is no key
+//   word 11-15  peer_id                           (only with DETAILS)
+//   word 16     key                               (only with DETAILS)
+//   word 17-18  downloaded, 64 bits, big-endian   (only with DETAILS)
+//   word 19-20  left, 64 bits, big-endian         (only with DETAILS)
+//   word 21-22  uploaded, 64 bits, big-endian     (only with DETAILS)
+//   word 23     number of the passkey or client key, see tracker/swarm/credentials/credentials.ts (only with HAS_PASSKEY)
+//
+// STARTED is logged only together with HAS_PASSKEY. A record with WEB also has IPV6. Its address and port are
+// then the last 18 bytes of the peer_id, and its tag is the first two.
+
+/**
+ * Stores the peer with the given state. Used for a join, a completion, a move, a new identity or a full
+ * refresh.
+ */
+export const PUT = 1
+/** Removes the peer (event `stopped`). */
+export const LEAVE = 2
+/**
+ * Removes all WebSocket peers of the member that proposed the batch. Only word 0 is used. Requires cluster
+ * version 3.
+ */
+export const AWAY = 3
+
+export const KIND_MASK = 7
+/** SEEDER and the following constants are bit flags of word 0. */
+export const SEEDER = 8
+/** The announce has event `completed` (BEP 3). */
+export const COMPLETED = 16
+export const IPV6 = 32
+/** Words 11-22 are present. */
+export const DETAILS = 64
+/**
+ * The announce has event `started`. Used by front ends (`hasEvent`) and by passkey accounting (tracker/swarm/credentials/accounts.ts).
+ */
+export const STARTED = 128
+/**
+ * The peer is a WebSocket client. It has no address and is connected to the member that proposed the batch.
+ * Requires cluster version 3.
+ */
+export const WEB = 256
+/**
+ * The announce has a passkey, to which its traffic is accounted. Implies DETAILS. Requires cluster version 4.
+ */
+export const HAS_PASSKEY = 512
+
+export const WORD_ADDRESS = 1
+export const WORD_HASH = 5
+export const WORD_TAG = 10
+export const WORD_DETAILS = 11
+export const DETAIL_WORDS = 12
+export const WORD_PASSKEY = 23
+
+/**
+ * True if the announce has an event. It must then be committed whatever the local table says, because that
+ * table may lag behind a response that another replica has just sent to this client.
+ */
+export const hasEvent = (word0: number): boolean =>
+  (word0 & (COMPLETED | STARTED)) !== 0 || (word0 & KIND_MASK) === LEAVE
+
+/**
+ * Returns the size of a record in the log, in words: word 0, address (1 or 4), info_hash (5), tag (1),
+ * details (0 or 12) and passkey number (0 or 1).
+ */
+export const loggedWords = (word0: number): number =>
+  7 +
+  ((word0 & IPV6) !== 0 ? 4 : 1) +
+  ((word0 & DETAILS) !== 0 ? DETAIL_WORDS : 0) +
+  ((word0 & HAS_PASSKEY) !== 0 ? 1 : 0)
+
+/** Copies a ring record into its compact log form. Returns the number of words written. */
+export function compact(from: Int32Array, at: number, to: Int32Array, out: number): number {
+  const word0 = from[at]!
+  let o = out
+  to[o++] = (word0 & HAS_PASSKEY) !== 0 ? word0 : word0 & ~STARTED
+  to[o++] = from[at + 1]!
+  if ((word0 & IPV6) !== 0) {
+    to[o++] = from[at + 2]!
+    to[o++] = from[at + 3]!
+    to[o++] = from[at + 4]!
+  }
+  for (let i = WORD_HASH; i <= WORD_TAG; i++) to[o++] = from[at + i]!
+  if ((word0 & DETAILS) !== 0) for (let i = 0; i < DETAIL_WORDS; i++) to[o++] = from[at + WORD_DETAILS + i]!
+  if ((word0 & HAS_PASSKEY) !== 0) to[o++] = from[at + WORD_PASSKEY]!
+  return o - out
+}
+
+/**
+ * Returns a peer's identity tag: a 32-bit hash of its peer_id (five words) and key. It is 0 exactly if the
+ * key is 0. Two addresses with the same tag are one dual-stack client (IPv4 and IPv6), or one client that has
+ * moved (same family and port).
+ */
+export function peerTag(p0: number, p1: number, p2: number, p3: number, p4: number, key: number): number {
+  if (key === 0) return 0
+  let h = Math.imul(key ^ 0x9e3779b1, 0x85ebca6b)
+  h = Math.imul((h ^ (h >>> 15)) + p0, 0xc2b2ae35)
+  h = Math.imul((h ^ (h >>> 13)) + p1, 0x27d4eb2f)
+  h = Math.imul((h ^ (h >>> 15)) + p2, 0x165667b1)
+  h = Math.imul((h ^ (h >>> 13)) + p3, 0x9e3779b1)
+  h = Math.imul((h ^ (h >>> 15)) + p4, 0x85ebca6b)
+  h ^= h >>> 16
+  return h === 0 ? 1 : h | 0
+}

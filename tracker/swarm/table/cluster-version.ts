@@ -1,0 +1,25 @@
+// The cluster version (`level` in flags and APIs) selects the rules by which the state machine applies the
+// log. It is replicated, never decreases, and is raised only once all members support the next one
+// (docs/decisions/0009-levels.md). Members that run different releases therefore build identical tables from
+// the same log.
+//
+//   1  release 0.1.0
+//   2  tables hash all key bytes with a cluster secret (hashing.ts); a client that keeps its address
+//      and changes its port counts as moved (tracker/swarm/table.ts)
+//   3  publications (tracker/swarm/publications.ts); restore into a running cluster (tracker/swarm/snapshot/restore-chunks.ts, tracker/swarm/snapshot/replace.ts);
+//      WebSocket peers (tracker/swarm/web-peers.ts)
+//   4  credentials and their accounting (tracker/swarm/credentials/credentials.ts, tracker/swarm/credentials/accounts.ts); denied networks
+
+/** The highest cluster version that this release supports. */
+export const MAX_CLUSTER_VERSION = 4
+
+/** The log or a snapshot needs a cluster version that this release does not support. */
+export class LevelUnknown extends Error {
+  override readonly name = 'LevelUnknown'
+  constructor(level: number) {
+    super(
+      `this cluster works at level ${level}, this version knows levels up to ${MAX_CLUSTER_VERSION}: ` +
+        'install a version at least as new as that of the other replicas',
+    )
+  }
+}

@@ -1,0 +1,320 @@
+// Tests resistance to hash flooding: adversarial key patterns spread like random keys in every structure.
+// Also tests that rehashing for a new cluster version loses no peer, count or list entry.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Random } from '@skep/testing/sim/random.ts'
+import { allowed, DENY } from './access.ts'
+import { Announcer } from '../announce.ts'
+import { Apply } from '../apply.ts'
+import { IPV6, LEAVE, PUT, SEEDER } from './change.ts'
+import {
+  accessEntry,
+  BatchWriter,
+  batchEntry,
+  bootstrapEntry,
+  clusterVersionEntry,
+  type HashKey,
+} from '../entry.ts'
+import { formOf, sizeOf } from '../peers/family.ts'
+import { mixInto } from './hashing.ts'
+import { allocate, C_INDEX_LEVEL, C_INDEX_OLD, limitsFor, RECORD, T_LEECHERS, T_STATE } from './layout.ts'
+import { DEFAULT_SETTINGS } from './settings.ts'
+import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
+import { anonymizeSnapshot, rehashSnapshot } from '../snapshot/snapshot-keys.ts'
+import { Store } from './store.ts'
+
+const SEED = 0x5eed
+const KEY = [0x12345678, 0x9abcdef0 | 0, 0x0fedcba9, 0x87654321 | 0] as const
+const LIMITS = limitsFor(64 << 20, false)
+const WORDS = 24
+
+type Peer = {
+  hash: readonly number[]
+  address: readonly number[]
+  port: number
+  seeder?: boolean
+  tag?: number
+}
+
+class World {
+  readonly store = new Store(allocate(LIMITS, true))
+  readonly apply = new Apply(this.store, { part() {}, batch() {} })
+  readonly announcer = new Announcer(this.store, 5)
+  batches = 0
+
+  constructor(level: number, key: HashKey = KEY) {
+    const { store: _, ...bootstrap } = {
+      store: 0,
+      clusterId: 'c'.repeat(32),
+      hashSeed: SEED,
+      idKey: [1, 2] as const,
+    }
+    this.apply.apply(
+      bootstrapEntry({
+        ...bootstrap,
+        limits: LIMITS,
+        settings: { ...DEFAULT_SETTINGS, allowPrivate: 'on' },
+        level,
+        ...(level < 2 ? {} : { hashKey: key }),
+      }),
+    )
+  }
+
+  record(kind: number, { hash, address, port, seeder, tag }: Peer): Int32Array {
+    const words = new Int32Array(WORDS)
+    words[0] = kind | (port << 16) | (address.length > 1 ? IPV6 : 0) | (seeder === true ? SEEDER : 0)
+    words.set(address, 1)
+    words.set(hash, 5)
+    words[10] = tag ?? 0
+    return words
+  }
+
+  change(peers: readonly Peer[], kind = PUT): void {
+    const writer = new BatchWriter(1 << 20)
+    for (let from = 0; from < peers.length; from += 500) {
+      const some = peers.slice(from, from + 500)
+      const words = new Int32Array(WORDS * some.length)
+      some.forEach((peer, i) => {
+        words.set(this.record(kind, peer), i * WORDS)
+      })
+      writer.begin(7, 1, ++this.batches)
+      writer.addChanges(0, { words, at: (n) => n * WORDS }, 0, some.length)
+      this.apply.apply(batchEntry(0, [writer.bytes()]))
+    }
+  }
+
+  /** Returns the maximum and mean number of index probes needed to find each torrent. */
+  probes(): { most: number; mean: number } {
+    const { store } = this
+    const base = 2 ** store.control[C_INDEX_LEVEL]!
+    let most = 0
+    let sum = 0
+    let count = 0
+    for (let slot = 0; slot < base; slot++) {
+      const entry = store.index[base + slot]!
+      if (entry <= 0) continue
+      const home = store.hashOf(store.torrents, (entry - 1) * RECORD) & (base - 1)
+      const probes = ((slot - home) & (base - 1)) + 1
+      most = Math.max(most, probes)
+      sum += probes
+      count++
+    }
+    return { most, mean: sum / count }
+  }
+
+  /** Returns the directory depth of a swarm's leecher set. */
+  depth(hash: readonly number[]): number {
+    const k = this.store.torrent(Int32Array.from(hash), 0)
+    return Math.max(0, formOf(this.store.torrents[k + T_LEECHERS + 1]!) - 32)
+  }
+
+  size(hash: readonly number[]): number {
+    return sizeOf(this.store.torrents[this.store.torrent(Int32Array.from(hash), 0) + T_LEECHERS + 1]!)
+  }
+
+  /** Returns the counts and all peers of a swarm, as a client would receive them. */
+  told(hash: readonly number[]): string {
+    const out = new Uint16Array(60_000)
+    const words = this.record(PUT, { hash, address: [0x01010101], port: 9 })
+    assert.ok(this.announcer.answer(words, 0, 6000, 3, out, 0))
+    const { seeders, leechers, completed, count4, count6 } = this.announcer
+    const peers: string[] = []
+    for (let i = 0; i < count4; i++) peers.push(out.subarray(i * 3, i * 3 + 3).join())
+    for (let i = 0; i < count6; i++)
+      peers.push(out.subarray(count4 * 3 + i * 9, count4 * 3 + i * 9 + 9).join())
+    return `${seeders} ${leechers} ${completed} ${peers.sort().join(' ')}`
+  }
+}
+
+/**
+ * Yields words whose version 1 hashes collide in the low bits, by brute force, as an attacker who knows the
+ * seed would.
+ */
+function* collidingWords(bits: number): Generator<number> {
+  for (let word = 0; ; word++) if ((mixInto(mixInto(SEED, 7), word) & (2 ** bits - 1)) === 0) yield word
+}
+
+const COUNT = 4000
+const random = new Random(7)
+const KEY_PATTERNS: Readonly<Record<string, (i: number) => number[]>> = {
+  'a common prefix of 16 bytes': (i) => [1, 2, 3, 4, i],
+  'a common suffix of 16 bytes': (i) => [i, 2, 3, 4, 5],
+  'differences in the top bit and a counter': (i) => [i << 20, (i & 1) << 31, 0, 0, i],
+  'single bytes that differ': (i) => {
+    const bytes = new Uint8Array(20)
+    bytes[i % 20] = i / 20
+    bytes[(i + 7) % 20]! ^= i >> 7
+    return [...new Int32Array(bytes.buffer)]
+  },
+  'counters in the third word': (i) => [0, 0, i, 0, 0],
+  chance: () => Array.from({ length: 5 }, () => random.word() | 0),
+}
+const OLD_COLLISIONS = (() => {
+  const words = collidingWords(12)
+  return (): number[] => [7, words.next().value as number, 0, 0, 0]
+})()
+
+test('finds info_hashes of any pattern within a few probes', () => {
+  for (const [name, family] of [
+    ...Object.entries(KEY_PATTERNS),
+    ['what met under the old hash', OLD_COLLISIONS] as const,
+  ]) {
+    const world = new World(2)
+    world.change(
+      Array.from({ length: COUNT }, (_, i) => ({ hash: family(i), address: [0x05060708], port: 1 })),
+    )
+    const { most, mean } = world.probes()
+    assert.ok(most <= 64 && mean < 3, `${name}: ${most} looks, ${mean.toFixed(2)} on average`)
+  }
+})
+
+test("spreads peers of any pattern evenly over a swarm's leaves", () => {
+  const hash = [9, 9, 9, 9, 9]
+  const words = (function* () {
+    for (let port = 1; port < 65536; port++)
+      for (let net = 0; net < 64; net++) {
+        const h = mixInto(mixInto(SEED, 0x05000005 | (net << 16)), port)
+        if ((h ^ (h >>> 16)) >>> 26 === 0) yield { address: [0x05000005 | (net << 16)], port }
+      }
+  })()
+  const families: Readonly<Record<string, (i: number) => { address: number[]; port: number }>> = {
+    'ports of one address': (i) => ({ address: [0x05060708], port: i + 1 }),
+    'addresses in a row': (i) => ({ address: [0x00000005 | (i << 8)], port: 6881 }),
+    'one /64': (i) => ({ address: [0x00000120, 0, i, i << 16], port: 6881 }),
+    'what met under the old hash': () => words.next().value as { address: number[]; port: number },
+  }
+  for (const [name, family] of Object.entries(families)) {
+    const world = new World(2)
+    world.change(Array.from({ length: COUNT }, (_, i) => ({ hash, ...family(i) })))
+    // At 64 peers per leaf, 4,000 random keys need a depth of 7 or 8, occasionally one more.
+    const depth = name === 'one /64' ? 0 : world.depth(hash)
+    assert.ok(depth <= 10, `${name}: ${depth} bits`)
+    assert.equal(world.store.peerCount, COUNT, name)
+  }
+})
+
+test('finds access list entries of any pattern within a few probes', () => {
+  for (const [name, family] of Object.entries(KEY_PATTERNS)) {
+    const world = new World(2)
+    const hashes = Array.from({ length: COUNT }, (_, i) => family(i))
+    world.apply.apply(accessEntry(DENY, 'replace', 1, new Uint8Array(Int32Array.from(hashes.flat()).buffer)))
+    let probeCount = 0
+    const { store } = world
+    const slots = store.access.length / 6
+    for (const hash of hashes) {
+      let slot = store.hashOf(Int32Array.from(hash), 0) & (store.access.length / 6 - 1)
+      for (probeCount++; hash.some((w, j) => store.access[slot * 6 + j] !== w); slot = (slot + 1) % slots)
+        probeCount++
+      assert.ok(!allowed(store, Int32Array.from(hash), 0))
+    }
+    assert.ok(probeCount / COUNT < 2, `${name}: ${probeCount / COUNT}`)
+  }
+})
+
+test('raising the cluster version keeps all peers, counts and lists, with identical bytes on all members', () => {
+  const rng = new Random(11)
+  const worlds = [new World(1), new World(1)]
+  const hashes = Array.from({ length: 40 }, (_, i) => [1, 2, 3, 4, i])
+  const peers: Peer[] = []
+  for (let i = 0; i < 6000; i++) {
+    const v6 = rng.chance(0.2)
+    peers.push({
+      hash: hashes[rng.chance(0.7) ? i % 3 : rng.below(40)]!,
+      address: v6 ? [0x00000120, 0, 0, i] : [0x00000005 | (i << 8)],
+      port: 1 + rng.below(60_000),
+      seeder: rng.chance(0.3),
+      tag: rng.chance(0.5) ? 1 + rng.below(3000) : 0,
+    })
+  }
+  const forbidden = [77, 1, 2, 3, 4]
+  for (const w of worlds) {
+    w.change(peers)
+    w.change(peers.slice(0, 500), LEAVE)
+    w.apply.apply(accessEntry(DENY, 'replace', 1, new Uint8Array(Int32Array.from(forbidden).buffer)))
+  }
+  const before = hashes.map((hash) => worlds[0]!.told(hash))
+  const [one, two] = worlds as [World, World]
+  // Raise one member's version while a snapshot is being read and while an older reader view exists.
+  const reader = new World(1)
+  const view = new Store(one.store.buffers)
+  assert.ok(view.torrent(Int32Array.from(hashes[0]!), 0) >= 0)
+  const was = digest(one.store)
+  const taken = takeSnapshot(one.store)
+  for (const w of worlds) w.apply.apply(clusterVersionEntry(2, KEY))
+  const restorer = new Restorer(reader.store)
+  for (const chunk of taken.chunks()) restorer.add(Uint8Array.from(chunk))
+  restorer.finish()
+  assert.equal(digest(reader.store), was, 'a snapshot is as of its beginning')
+  assert.equal(digest(one.store), digest(two.store))
+  assert.equal(one.store.level, 2)
+  assert.equal(one.store.control[C_INDEX_OLD], 0)
+  assert.deepEqual(
+    hashes.map((hash) => one.told(hash)),
+    before,
+  )
+  assert.deepEqual(
+    hashes.map((hash) => reader.told(hash)),
+    before,
+  )
+  for (const hash of hashes)
+    assert.equal(view.torrent(Int32Array.from(hash), 0), one.store.torrent(Int32Array.from(hash), 0))
+  assert.ok(!allowed(view, Int32Array.from(forbidden), 0))
+  assert.ok(allowed(view, Int32Array.from(hashes[0]!), 0))
+  // Raise the restored snapshot too. All three must then handle moves, dual-stack peers and leaves
+  // identically.
+  reader.batches = one.batches
+  reader.apply.apply(clusterVersionEntry(2, KEY))
+  for (const w of [one, two, reader]) {
+    w.change(peers.slice(400, 3000).map((p) => ({ ...p, seeder: !(p.seeder ?? false) })))
+    w.change(peers.slice(1000), LEAVE)
+  }
+  assert.equal(digest(one.store), digest(two.store))
+  assert.equal(digest(one.store), digest(reader.store))
+  const left = one.store
+  for (let k = 0; k < left.torrents.length && left.torrents[k + T_STATE] === 1; k += RECORD)
+    assert.ok(left.seeders(k) >= 0 && left.leechers(k) >= 0)
+  one.change(peers, LEAVE)
+  assert.equal(one.store.peerCount, 0)
+  assert.equal(one.store.tags.inUse, 0)
+})
+
+test('a backup is independent of the hash key', async () => {
+  const rng = new Random(3)
+  const peers: Peer[] = Array.from({ length: 5000 }, (_, i) => ({
+    hash: [1, 2, 3, 4, i < 3000 ? 0 : i % 300],
+    address: rng.chance(0.2) ? [0x00000120, 0, 0, i] : [0x00000005 | (i << 8)],
+    port: 1 + rng.below(60_000),
+    seeder: rng.chance(0.3),
+    tag: rng.chance(0.5) ? 1 + rng.below(2000) : 0,
+  }))
+  const list = new Uint8Array(
+    Int32Array.from(Array.from({ length: 500 }, (_, i) => [9, 9, 9, 9, i]).flat()).buffer,
+  )
+  const files: Buffer[] = []
+  for (const key of [KEY, [5, 6, 7, 8] as const]) {
+    const world = new World(2, key)
+    world.change(peers)
+    world.change(peers.slice(2900, 3100), LEAVE)
+    world.apply.apply(accessEntry(DENY, 'replace', 1, list))
+    const chunks: Uint8Array[] = []
+    for await (const chunk of anonymizeSnapshot(each(takeSnapshot(world.store).chunks()), 77))
+      chunks.push(Uint8Array.from(chunk))
+    files.push(Buffer.concat(chunks))
+    // A table restored from the backup has all the data.
+    const again = new World(1)
+    const restorer = new Restorer(again.store)
+    for await (const chunk of rehashSnapshot(each(chunks), { level: 2, seed: 1, key: [4, 3, 2, 1] }))
+      restorer.add(Uint8Array.from(chunk))
+    restorer.finish()
+    for (const { hash } of peers) if (rng.chance(0.05)) assert.equal(again.told(hash), world.told(hash))
+    assert.ok(!allowed(again.store, Int32Array.of(9, 9, 9, 9, 100), 0))
+    assert.ok(allowed(again.store, Int32Array.of(9, 9, 9, 9, 500), 0))
+    assert.deepEqual(again.store.counters(), world.store.counters())
+  }
+  assert.ok(files[0]!.equals(files[1]!))
+})
+
+async function* each(chunks: Iterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  for (const chunk of chunks) yield Uint8Array.from(chunk)
+}

@@ -1,0 +1,356 @@
+// Memory layout of the swarm table: its buffers, word offsets and capacities. All state, including the
+// allocators', is in these buffers. Replicas with equal buffers are therefore equal, and a snapshot is a copy
+// of the used parts.
+//
+// Torrent record (16 words, one cache line), in `torrents`:
+//   0-4    info_hash
+//   5      seqlock sequence (odd while being written)
+//   6      completed downloads
+//   7      flags
+//   8-9    set of IPv4 leechers (tracker/swarm/peers/family.ts)
+//   10-11  set of IPv4 seeders
+//   12     extension record + 1, 0 for none
+//   13     state: 0 free, 1 in use
+//   14     time bucket in which the last peer left
+//   15     free list link, or publication + 1 (tracker/swarm/publications.ts), 0 for none
+//
+// Extension record (16 words), in `extensions`, only for torrents that need one:
+//   0-1    set of IPv6 leechers
+//   2-3    set of IPv6 seeders
+//   4-5    tag index (large swarms)
+//   6      number of leechers counted twice because they are dual-stack
+//   7      number of seeders counted twice because they are dual-stack
+//   8      free list link
+//   9-10   set of WebSocket leechers
+//   11-12  set of WebSocket seeders
+//
+// Peer unit, in 16-bit elements, in `peers4` (12 bytes) and `peers6` (24 bytes): address (2 or 8), port (1),
+// time bucket of the last announce (1), tag (2).
+//
+// A WebSocket (WebRTC) peer uses an IPv6 unit (tracker/swarm/web-peers.ts). The last 18 bytes of its peer_id replace
+// address and port. The first two bytes and one bit per owning replica (tracker/swarm/peers/socket-owners.ts) replace the tag.
+//
+// Tag unit (8 bytes), in `tags`: tag (2 elements), hash of the peer's address (2).
+//
+// Publication block (16 words), in `publications`: word 0 is the next block + 1. The first block has the
+// metadata in words 1-6 and then the name. Further blocks continue the name.
+//
+// For credential records (32 words) see tracker/swarm/credentials/credentials.ts, and for accounts (16 words) see tracker/swarm/credentials/accounts.ts. Every
+// cluster has both arrays, whichever release bootstrapped it.
+
+export const RECORD = 16
+export const T_SEQUENCE = 5
+export const T_COMPLETED = 6
+export const T_FLAGS = 7
+export const T_LEECHERS = 8
+export const T_SEEDERS = 10
+export const T_EXTENSION = 12
+export const T_STATE = 13
+export const T_EMPTY_SINCE = 14
+export const T_FREE = 15
+/** Shares its word with T_FREE and is valid while the torrent is in use. */
+export const T_PUBLICATION = 15
+/** Flag in T_FLAGS: a peer with a private address has been stored since the torrent was created. */
+export const HAS_PRIVATE = 1
+/** Flag in T_FLAGS: the tag index covers every peer that has a tag. */
+export const TAGGED = 2
+
+export const E_LEECHERS = 0
+export const E_SEEDERS = 2
+export const E_TAGS = 4
+export const E_DUAL_STACK_LEECHERS = 6
+export const E_DUAL_STACK_SEEDERS = 7
+export const E_FREE = 8
+export const E_WEB_LEECHERS = 9
+export const E_WEB_SEEDERS = 11
+
+/** Units per page. Large swarms consist of whole pages. */
+export const PAGE = 64
+/** Metadata words per page: 0 kind, count and depth; 1-2 free slots; 3 next page; 4 previous page. */
+export const PAGE_WORDS = 8
+
+/** The C_ constants are word offsets in `control`, all of which is included in snapshots. */
+export const C_MAGIC = 0
+export const C_TORRENT_TOP = 1
+export const C_TORRENT_FREE = 2
+export const C_TORRENTS = 3
+export const C_INDEX_LEVEL = 4
+export const C_INDEX_OLD = 5
+export const C_INDEX_CURSOR = 6
+export const C_INDEX_SEQUENCE = 7
+export const C_TIME = 8 // float64, milliseconds: words 8-9
+export const C_BUCKET = 10
+export const C_EXTENSION_TOP = 11
+export const C_EXTENSION_FREE = 12
+export const C_SWEEP = 13
+export const C_DIRECTORY_TOP = 14
+export const C_CLUSTER_VERSION = 15
+/** Settings that front ends read (settings.ts). */
+export const C_SETTINGS = 16
+/**
+ * Connection ID keys: the current key (2 words), the previous key (2 words), and the first window of the
+ * current key.
+ */
+export const C_ID_KEYS = 48
+/** Access list state: sequence, active lists, entry counts and revisions (access.ts). */
+export const C_ACCESS = 64
+/** Event counters. The state machine updates them, so they are equal on all members. */
+export const C_COUNTERS = 80
+export const COUNTERS = [
+  'joins',
+  'leaves',
+  'completions',
+  'expired',
+  'refreshes',
+  'stale_refreshes',
+  'peers_refused_full',
+  'torrents_refused_full',
+  'changes_denied',
+  'moves',
+  'dual_stack_peers',
+  'duplicate_batches',
+  'tag_index_full',
+  'tag_clashes',
+  'publications',
+  'publications_known',
+  'publications_refused_full',
+  'restores',
+  'websocket_owners_ended',
+  'websocket_owners_refused_full',
+  'credentials_refused',
+  'peers_refused_by_passkey',
+  'accounts_refused_full',
+  'implausible_byte_counts',
+] as const
+/** Number of counters that fit before C_DIRECTORY_FREE. Newer ones are at C_FURTHER_COUNTERS. */
+const FIRST_COUNTERS = 20
+export const counterWord = (i: number): number =>
+  i < FIRST_COUNTERS ? C_COUNTERS + i : C_FURTHER_COUNTERS + i - FIRST_COUNTERS
+export type Counter = (typeof COUNTERS)[number]
+/** Free lists of directories, one per power of two: words 100-131. */
+export const C_DIRECTORY_FREE = 100
+/** Publications: high-water mark of blocks, free list, and number of published torrents. */
+export const C_PUBLICATION_TOP = 132
+export const C_PUBLICATION_FREE = 133
+export const C_PUBLICATIONS = 134
+/** ID of the last applied restore: two words. */
+export const C_RESTORED = 135
+/**
+ * Allocator state, 32 words per family: page high-water mark, free pages, units in use, and 12 lists of
+ * partly used pages.
+ */
+export const C_FAMILIES = 144
+export const FAMILY_WORDS = 32
+export const F_TOP = 0
+export const F_FREE = 1
+export const F_UNITS = 2
+export const F_PARTIAL = 4
+/** Last batch of each of up to 64 members, 4 words each: ID (low, high), incarnation, batch number. */
+export const C_BATCHES = 256
+export const BATCH_MEMBERS = 64
+/**
+ * Bootstrap data: the cluster ID in words 0-3, the hash seed in word 5, and a bootstrapped flag in word 6.
+ */
+export const C_BOOTSTRAP = 512
+/** The secret hash key, from cluster version 2 on: 4 words. */
+export const C_HASH_KEY = 520
+/**
+ * Owner slots for WebSocket peers (tracker/swarm/peers/socket-owners.ts), 4 words each, followed by bit masks of the live and the ended
+ * owners.
+ */
+export const C_SOCKET_OWNERS = 576
+export const MAX_SOCKET_OWNERS = 16
+export const C_LIVE_OWNERS = 640
+export const C_ENDED_OWNERS = 641
+/** Number of stored WebSocket peers. */
+export const C_WEB_PEERS = 642
+/** Credential table state (tracker/swarm/credentials/credentials.ts): revision, high-water mark, free list, records in use. */
+export const C_CREDENTIALS = 656
+/**
+ * Generation of the passkey signing key. C_CREDENTIAL_KEYS holds that key, its predecessor and the secret for
+ * client keys, 8 words each.
+ */
+export const C_PASSKEY_GENERATION = 660
+export const C_CREDENTIAL_KEYS = 664
+export const CREDENTIAL_KEY_WORDS = 24
+/** Passkey account state (tracker/swarm/credentials/accounts.ts): high-water mark, free list, accounts in use, sweep cursor. */
+export const C_ACCOUNTS = 688
+/** Denied networks (networks.ts): four words. */
+export const C_NETWORKS = 692
+/** Number of accounts still to be checked after a passkey was revoked. */
+export const C_REVOKED = 696
+/** The 21st and later entries of COUNTERS. */
+export const C_FURTHER_COUNTERS = 704
+export const CONTROL_WORDS = 1024
+
+export const MAGIC = 0x534b4531 // "SKE1"
+
+/** Length of a time bucket in milliseconds. Timestamps in the table are bucket numbers modulo 2^16. */
+export const BUCKET_MS = 16_000
+
+/** Table capacities as counts (not bytes), fixed at bootstrap. */
+export type Limits = {
+  readonly torrents: number
+  readonly extensions: number
+  readonly pages4: number
+  readonly pages6: number
+  readonly pagesTags: number
+  readonly directoryWords: number
+  /** Maximum number of entries in both access lists together. */
+  readonly access: number
+  /**
+   * Number of 64-byte blocks for publications. Absent in clusters bootstrapped before publications existed;
+   * see `publicationBlocks`.
+   */
+  readonly publications?: number
+  /** If true, stores peer_id, key and transfer totals for each peer, which takes 48 more bytes. */
+  readonly details: boolean
+}
+
+/** Maximum number of units per family. Clusters bootstrapped by release 0.4.0 or older have at most 2^25. */
+const MAX_UNITS = 1 << 27
+
+export type StoreBuffers = {
+  readonly limits: Limits
+  /**
+   * False on weakly ordered CPUs (not x64), where plain reads can be reordered around atomic ones. Readers
+   * then lock the swarm.
+   */
+  readonly ordered: boolean
+  readonly control: SharedArrayBuffer
+  readonly index: SharedArrayBuffer
+  readonly torrents: SharedArrayBuffer
+  readonly extensions: SharedArrayBuffer
+  readonly directory: SharedArrayBuffer
+  readonly access: SharedArrayBuffer
+  readonly peers4: SharedArrayBuffer
+  readonly pages4: SharedArrayBuffer
+  readonly details4: SharedArrayBuffer
+  readonly peers6: SharedArrayBuffer
+  readonly pages6: SharedArrayBuffer
+  readonly details6: SharedArrayBuffer
+  readonly tags: SharedArrayBuffer
+  readonly pagesTags: SharedArrayBuffer
+  readonly publications: SharedArrayBuffer
+  readonly credentials: SharedArrayBuffer
+  readonly accounts: SharedArrayBuffer
+  readonly networks: SharedArrayBuffer
+  /**
+   * The previous counts of the swarm that is being written. Not part of the replicated table or of snapshots.
+   */
+  readonly before: SharedArrayBuffer
+}
+
+/** Word offsets in `before`. */
+export const B_SEEDERS = 0
+export const B_LEECHERS = 1
+export const B_COMPLETED = 2
+
+/** Maximum number of passkeys, client keys and tokens together. */
+export const MAX_CREDENTIALS = 65_536
+export const CREDENTIAL_WORDS = 32
+export const ACCOUNT_WORDS = 16
+/**
+ * Slots for recent reports, which follow the chain heads in `accounts`. Each holds a hash of the report, its
+ * torrent and its time.
+ */
+export const RECENT_REPORT_SLOTS = 4096
+export const RECENT_REPORT_WORDS = 4
+/** Maximum number of denied networks. */
+export const MAX_DENIED_NETWORKS = 16_384
+export const NETWORK_WORDS = 5
+
+/** Bytes per unit for IPv4 peers, IPv6 peers and tags. */
+const UNIT_BYTES = [12, 24, 8] as const
+export const DETAIL_BYTES = 48
+
+/**
+ * Returns the log2 size of the torrent index that holds `torrents` entries at a load factor of at most 3/4.
+ */
+const indexLevels = (torrents: number): number => {
+  let level = 8
+  while (2 ** level * 0.75 < torrents) level++
+  return level
+}
+
+/** Returns the number of 6-word slots in the access table, for a load factor of at most 1/2. */
+export const accessSlots = (entries: number): number => {
+  let n = 64
+  while (n < entries * 2) n *= 2
+  return n
+}
+
+/** Fractions of the memory for torrents, IPv4 peers, IPv6 peers and publications. */
+const SHARES = [0.27, 0.43, 0.15, 0.05] as const
+/** The same for clusters bootstrapped without publications (releases 0.1 and 0.2). */
+const LEGACY_SHARES = [0.3, 0.45, 0.15, 0] as const
+
+/**
+ * Divides `bytes` of memory into capacities: 27 % for torrents, 43 % for IPv4 peers, 15 % for IPv6 peers, 5 %
+ * for publications, and the rest for extensions, directories and tags. Untouched pages cost nothing, so the
+ * split only decides what fills up first. Pass `publications` = false for the split of older clusters.
+ */
+export function limitsFor(bytes: number, details: boolean, publications = true): Limits {
+  const extra = details ? DETAIL_BYTES : 0
+  const [torrents, four, six, names] = publications ? SHARES : LEGACY_SHARES
+  const pages = (share: number, unit: number) =>
+    Math.max(64, Math.min(MAX_UNITS / PAGE, Math.floor((bytes * share) / (PAGE * (unit + 0.5)))))
+  return {
+    torrents: Math.max(1024, Math.min(1 << 26, Math.floor((bytes * torrents) / 80))),
+    extensions: Math.max(256, Math.min(1 << 24, Math.floor((bytes * 0.03) / 64))),
+    pages4: pages(four, 12 + extra),
+    pages6: pages(six, 24 + extra),
+    pagesTags: pages(0.05, 8),
+    directoryWords: Math.max(4096, Math.min(1 << 26, Math.floor((bytes * 0.02) / 4))),
+    access: 131_072,
+    ...(publications ? { publications: Math.max(1024, Math.floor((bytes * names) / 64)) } : {}),
+    details,
+  }
+}
+
+/**
+ * Returns the number of publication blocks. A cluster bootstrapped without them gets one per eight torrents,
+ * about 3 % on top of its memory limit.
+ */
+export const publicationBlocks = ({ publications, torrents }: Limits): number =>
+  publications ?? Math.max(1024, torrents >>> 3)
+
+/**
+ * Returns the maximum number of accounts, which is also the number of chain heads: a quarter to a half of the
+ * IPv4 peer capacity. If all are used, a completely full table exceeds its memory limit by up to a fifth.
+ */
+export const accountHeads = ({ pages4 }: Limits): number =>
+  2 ** Math.min(22, Math.max(10, Math.floor(Math.log2((pages4 * PAGE) / 2))))
+
+/** Returns the word offset of the first account. */
+export const accountsFrom = (heads: number): number => heads + RECENT_REPORT_SLOTS * RECENT_REPORT_WORDS
+
+/** Allocates all buffers. The OS commits their pages only when they are first written. */
+export function allocate(limits: Limits, ordered: boolean): StoreBuffers {
+  const shared = (bytes: number) => new SharedArrayBuffer(Math.ceil(bytes / 65536) * 65536)
+  const units4 = limits.pages4 * PAGE
+  const units6 = limits.pages6 * PAGE
+  return {
+    limits,
+    ordered,
+    control: shared(CONTROL_WORDS * 4),
+    index: shared(2 ** (indexLevels(limits.torrents) + 1) * 4),
+    torrents: shared(limits.torrents * RECORD * 4),
+    extensions: shared(limits.extensions * RECORD * 4),
+    directory: shared(limits.directoryWords * 4),
+    access: shared(accessSlots(limits.access) * 24),
+    peers4: shared(units4 * UNIT_BYTES[0]),
+    pages4: shared(limits.pages4 * PAGE_WORDS * 4),
+    details4: shared(limits.details ? units4 * DETAIL_BYTES : 0),
+    peers6: shared(units6 * UNIT_BYTES[1]),
+    pages6: shared(limits.pages6 * PAGE_WORDS * 4),
+    details6: shared(limits.details ? units6 * DETAIL_BYTES : 0),
+    tags: shared(limits.pagesTags * PAGE * UNIT_BYTES[2]),
+    pagesTags: shared(limits.pagesTags * PAGE_WORDS * 4),
+    publications: shared(publicationBlocks(limits) * RECORD * 4),
+    credentials: shared(MAX_CREDENTIALS * CREDENTIAL_WORDS * 4),
+    accounts: shared((accountsFrom(accountHeads(limits)) + accountHeads(limits) * ACCOUNT_WORDS) * 4),
+    networks: shared(MAX_DENIED_NETWORKS * NETWORK_WORDS * 4),
+    before: shared(3 * 4),
+  }
+}

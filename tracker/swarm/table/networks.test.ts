@@ -1,0 +1,86 @@
+// Tests the denied networks list, and compares its optimized lookup with a linear scan on seeded random
+// networks.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { parseNetwork } from '@skep/wire/net/network.ts'
+import { Apply } from '../apply.ts'
+import { networksEntry } from '../entry.ts'
+import { allocate, limitsFor } from './layout.ts'
+import { DeniedNetworks, deniedNetworks, networksState } from './networks.ts'
+import { Store } from './store.ts'
+
+const setUp = () => {
+  const store = new Store(allocate(limitsFor(1 << 20, false), true))
+  const apply = new Apply(store, { part: () => {}, batch: () => {} })
+  let revision = 0
+  return {
+    store,
+    change: (operation: 'replace' | 'add' | 'remove' | 'off', ...networks: Uint8Array[]) =>
+      apply.apply(networksEntry(operation, ++revision, Buffer.concat(networks))),
+  }
+}
+
+const four = (text: string): number => new Int32Array(parseNetwork(text)!.slice(16).buffer)[0]!
+
+test('supports replace, add, remove and off', () => {
+  const { store, change } = setUp()
+  const denied = new DeniedNetworks(store)
+  const denies = (text: string): boolean => {
+    denied.refresh()
+    return denied.denies4(four(text))
+  }
+  const [near, far] = ['192.0.2.0/24', '198.51.100.0/24'].map((text) => parseNetwork(text)!)
+  assert.equal(denied.any, false)
+  change('add', near!)
+  assert.deepEqual([denies('192.0.2.9'), denies('198.51.100.9'), denied.any], [true, false, true])
+  change('add', far!, near!)
+  assert.deepEqual([denies('192.0.2.9'), denies('198.51.100.9')], [true, true])
+  change('remove', near!)
+  assert.deepEqual([denies('192.0.2.9'), denies('198.51.100.9')], [false, true])
+  change('replace', near!)
+  assert.deepEqual([denies('192.0.2.9'), denies('198.51.100.9')], [true, false])
+  change('off')
+  assert.deepEqual([denies('192.0.2.9'), denied.any], [false, false])
+  assert.deepEqual(networksState(store), { active: false, entries: 0, revision: 5 })
+})
+
+for (const seed of [1, 2, 3])
+  test(`matches a linear scan for nested, adjacent and single-address networks of both families (seed ${seed})`, () => {
+    let state = seed
+    const random = (below: number): number => {
+      state = (Math.imul(state, 1664525) + 1013904223) | 0
+      return Math.floor(((state >>> 0) / 2 ** 32) * below)
+    }
+    // Use few distinct byte values, so that networks overlap.
+    const byte = (): number => [0, 1, 127, 128, 255][random(5)]!
+    const v4 = (): string => [byte(), byte(), byte(), byte()].join('.')
+    const v6 = (): string => Array.from({ length: 8 }, () => ((byte() << 8) | byte()).toString(16)).join(':')
+    const { store, change } = setUp()
+    const networks = Array.from({ length: 200 }, () =>
+      random(2) === 0 ? `${v4()}/${4 + random(29)}` : `${v6()}/${4 + random(125)}`,
+    ).map((text) => parseNetwork(text)!)
+    change('replace', ...networks)
+    const denied = new DeniedNetworks(store)
+    const rows = deniedNetworks(store)
+    const covers = (row: Uint8Array, address: Uint8Array): boolean => {
+      for (let bit = 0; bit < row[3]!; bit++) {
+        const [at, mask] = [4 + (bit >> 3), 0x80 >> (bit & 7)]
+        if ((row[at]! & mask) !== (address[at]! & mask)) return false
+      }
+      return true
+    }
+    const found = { yes: 0, no: 0 }
+    for (let n = 0; n < 5000; n++) {
+      const text = n % 2 === 0 ? v4() : v6()
+      const address = parseNetwork(text)!
+      const [, a0, a1, a2, a3] = new Int32Array(address.slice().buffer)
+      // An IPv6 network never covers an IPv4 client, even if it contains the IPv4-mapped range.
+      const candidates = rows.filter((row) => n % 2 !== 0 || row[3]! > 96)
+      const expected = candidates.some((row) => covers(row, address))
+      const actual = n % 2 === 0 ? denied.denies4(a3!) : denied.denies6(a0!, a1!, a2!, a3!)
+      assert.equal(actual, expected, text)
+      found[expected ? 'yes' : 'no']++
+    }
+    assert.ok(found.yes > 100 && found.no > 100)
+  })

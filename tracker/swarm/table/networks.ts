@@ -1,0 +1,186 @@
+// The replicated list of denied networks, whose datagrams and connections are dropped. It is a sorted array
+// of five-word rows (wire/net/network.ts) with a fixed capacity, guarded by a seqlock. Each front end builds its
+// own merged ranges from it, for a fast lookup per datagram.
+
+import type { AccessList, AccessOperation } from './access.ts'
+import { C_NETWORKS, MAX_DENIED_NETWORKS, NETWORK_WORDS } from './layout.ts'
+import { bufferNumber, type Store } from './store.ts'
+
+/**
+ * Control words at C_NETWORKS: seqlock sequence (odd while being written), number of rows, active flag,
+ * revision.
+ */
+const SEQUENCE = C_NETWORKS
+const ROWS = C_NETWORKS + 1
+const ACTIVE = C_NETWORKS + 2
+const REVISION = C_NETWORKS + 3
+/** The list number of the denied networks, alongside ALLOW and DENY. */
+export const DENIED_NETWORKS = 3
+export type AnyList = AccessList | typeof DENIED_NETWORKS
+/** First cluster version that supports this list. */
+export const NETWORKS_FROM = 4
+
+export const networksState = ({ control }: Store) => ({
+  active: control[ACTIVE] === 1,
+  entries: control[ROWS]!,
+  revision: control[REVISION]! >>> 0,
+})
+
+/** Returns a number that changes with every modification of the list and is odd during one. */
+export const networksSequence = ({ control }: Store): number => Atomics.load(control, SEQUENCE)
+
+/** Returns the denied networks, sorted, with 20 bytes each. */
+export function deniedNetworks(store: Store): Uint8Array[] {
+  for (;;) {
+    const sequence = Atomics.load(store.control, SEQUENCE)
+    if ((sequence & 1) === 1) continue
+    const rows = new Uint8Array(store.buffers.networks).slice(0, store.control[ROWS]! * NETWORK_WORDS * 4)
+    if (Atomics.load(store.control, SEQUENCE) !== sequence) continue
+    return Array.from({ length: rows.length / 20 }, (_, i) => rows.subarray(i * 20, i * 20 + 20))
+  }
+}
+
+/**
+ * Changes the list. Call on the replica thread. Revision 0 means the next revision. Returns false without a
+ * change if `revision` is not newer than the list's, or if the list would be too long.
+ */
+export function changeNetworks(
+  store: Store,
+  operation: AccessOperation,
+  revision: number,
+  networks: Uint8Array,
+): boolean {
+  const { control } = store
+  const now = control[REVISION]! >>> 0
+  if (revision !== 0 && revision <= now) return false
+  const rows = new Map<string, Uint8Array>()
+  const keep = operation === 'add' || operation === 'remove'
+  for (const row of keep ? deniedNetworks(store) : []) rows.set(row.join(), row)
+  for (let at = 0; at + 20 <= networks.length; at += 20) {
+    const row = networks.slice(at, at + 20)
+    if (operation === 'remove') rows.delete(row.join())
+    else if (operation !== 'off') rows.set(row.join(), row)
+  }
+  if (rows.size > MAX_DENIED_NETWORKS) return false
+  const sorted = [...rows.values()].sort((a, b) => byBytes(a, b, 0))
+  const bytes = new Uint8Array(store.buffers.networks)
+  const end = Math.max(sorted.length, control[ROWS]!) * 20
+  if (store.cow.active) store.cow.before(bufferNumber('networks'), 0, end)
+  Atomics.add(control, SEQUENCE, 1)
+  bytes.fill(0, sorted.length * 20, end)
+  sorted.forEach((row, i) => {
+    bytes.set(row, i * 20)
+  })
+  control[ROWS] = sorted.length
+  control[ACTIVE] = operation === 'off' || (operation === 'remove' && sorted.length === 0) ? 0 : 1
+  control[REVISION] = revision === 0 ? now + 1 : revision
+  Atomics.add(control, SEQUENCE, 1)
+  return true
+}
+
+/**
+ * Compares two rows bytewise, starting at byte `first` and wrapping around. Starting at 4 sorts by address
+ * and then by prefix length.
+ */
+function byBytes(a: Uint8Array, b: Uint8Array, first: number): number {
+  for (let i = first; i < first + 20; i++) {
+    const less = a[i % 20]! - b[i % 20]!
+    if (less !== 0) return less
+  }
+  return 0
+}
+
+const swap = (x: number): number =>
+  (((x & 0xff) << 24) | ((x & 0xff00) << 8) | ((x >>> 8) & 0xff00) | (x >>> 24)) >>> 0
+
+/** One thread's lookup structure for denied addresses. Call `refresh` periodically. */
+export class DeniedNetworks {
+  /** False if the list is empty, which lets callers skip the lookup. */
+  any = false
+  private sequence = 0
+  private readonly store: Store
+  /** First and last address of each IPv4 range, as numbers. The ranges are sorted and disjoint. */
+  private ranges4 = new Uint32Array(0)
+  /** Bitmap with one bit per IPv4 /16, set if any range intersects it. */
+  private readonly prefixBitmap = new Uint8Array(1 << 13)
+  /** First and last address of each IPv6 range, with four words each. */
+  private ranges6 = new Uint32Array(0)
+
+  constructor(store: Store) {
+    this.store = store
+    this.refresh()
+  }
+
+  refresh(): void {
+    const sequence = Atomics.load(this.store.control, SEQUENCE)
+    if (sequence === this.sequence || (sequence & 1) === 1) return
+    const ranges4: number[] = []
+    const ranges6: number[] = []
+    this.prefixBitmap.fill(0)
+    for (const row of deniedNetworks(this.store).sort((a, b) => byBytes(a, b, 4))) {
+      const words = new DataView(row.buffer, row.byteOffset, 20)
+      const prefix = words.getUint32(0)
+      const first = [4, 8, 12, 16].map((at) => words.getUint32(at))
+      // Networks that lie inside the previous range are skipped below.
+      const last = first.map((word, i) => {
+        const kept = Math.min(32, Math.max(0, prefix - i * 32))
+        return kept === 32 ? word : (word | (0xffffffff >>> kept)) >>> 0
+      })
+      const mapped = prefix > 96 && first[0] === 0 && first[1] === 0 && first[2] === 0xffff
+      if (!mapped) {
+        if (ranges6.length === 0 || compare(ranges6, ranges6.length - 4, first) < 0)
+          ranges6.push(...first, ...last)
+      } else if (ranges4.length === 0 || ranges4.at(-1)! < first[3]!) {
+        ranges4.push(first[3]!, last[3]!)
+        for (let high = first[3]! >>> 16; high <= last[3]! >>> 16; high++)
+          this.prefixBitmap[high >>> 3]! |= 1 << (high & 7)
+      }
+    }
+    this.ranges4 = Uint32Array.from(ranges4)
+    this.ranges6 = Uint32Array.from(ranges6)
+    this.any = ranges4.length + ranges6.length > 0
+    // The rows just read are at least as new as this sequence.
+    this.sequence = sequence
+  }
+
+  /** True if the address is denied. It is in change record format: IPv4 in word 0, IPv6 in four words. */
+  denies(v6: boolean, words: Int32Array): boolean {
+    if (!this.any) return false
+    return v6 ? this.denies6(words[0]!, words[1]!, words[2]!, words[3]!) : this.denies4(words[0]!)
+  }
+
+  /** True if the IPv4 address, a word in network order, is denied. */
+  denies4(word: number): boolean {
+    const address = swap(word)
+    const high = address >>> 16
+    if ((this.prefixBitmap[high >>> 3]! & (1 << (high & 7))) === 0) return false
+    const { ranges4: four } = this
+    let [low, end] = [0, four.length >> 1]
+    while (low < end) {
+      const middle = (low + end) >> 1
+      if (four[middle * 2 + 1]! < address) low = middle + 1
+      else end = middle
+    }
+    return low * 2 < four.length && four[low * 2]! <= address
+  }
+
+  /** True if the IPv6 address, four words in network order, is denied. */
+  denies6(a0: number, a1: number, a2: number, a3: number): boolean {
+    const { ranges6: six } = this
+    if (six.length === 0) return false
+    const address = [swap(a0), swap(a1), swap(a2), swap(a3)]
+    let [low, end] = [0, six.length >> 3]
+    while (low < end) {
+      const middle = (low + end) >> 1
+      if (compare(six, middle * 8 + 4, address) < 0) low = middle + 1
+      else end = middle
+    }
+    return low * 8 < six.length && compare(six, low * 8, address) <= 0
+  }
+}
+
+/** Compares the four words at words[at] with an address. The result is negative if the words are less. */
+function compare(words: ArrayLike<number>, at: number, address: readonly number[]): number {
+  for (let i = 0; i < 4; i++) if (words[at + i] !== address[i]) return words[at + i]! - address[i]!
+  return 0
+}

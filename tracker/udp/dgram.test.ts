@@ -1,8 +1,0 @@
-// Runs the shared UDP socket tests on node:dgram. When bound to a wildcard address, it cannot respond from
-// the address that the request was sent to.
-
-import { proxiedCases } from './proxied.case.ts'
-import { socketCases } from './socket.case.ts'
-
-socketCases('dgram', { useDgram: true, answersFromAsked: false })
-proxiedCases('dgram', true)

@@ -1,0 +1,101 @@
+// Schemas for the fields of control commands (control.ts), with their validation messages.
+
+import * as v from 'valibot'
+import { parseIPv4, parseIPv6 } from '../net/ip.ts'
+
+/** Maximum number of torrents per command. */
+const MAX_TORRENTS_PER_COMMAND = 100_000
+export const MAX_FILES_PER_COMMAND = 1_000_000
+const MAX_TEXT_LENGTH = 4096
+
+export const text = v.pipe(v.string(), v.minLength(1), v.maxLength(MAX_TEXT_LENGTH))
+export const infoHash = v.pipe(
+  v.string(),
+  v.regex(/^[0-9a-f]{40}$/, 'an infoHash has 40 hexadecimal digits in small letters'),
+)
+export const torrents = v.pipe(v.array(infoHash), v.minLength(1), v.maxLength(MAX_TORRENTS_PER_COMMAND))
+export const amount = v.pipe(v.number(), v.safeInteger(), v.minValue(0))
+/** A rate limit in bytes per second, or null for no limit. */
+export const rate = v.nullable(
+  v.pipe(v.number(), v.safeInteger(), v.minValue(1024, 'a limit is 1024 bytes a second or more')),
+)
+/** `ADDRESS:PORT`, with an IPv6 address in brackets, as in `PeerRow.peer`. */
+export const peer = v.pipe(
+  v.string(),
+  v.maxLength(64),
+  v.regex(/^(\[[0-9a-f:.]+\]|[0-9.]+):\d{1,5}$/i, 'a peer is ADDRESS:PORT, an IPv6 address in brackets'),
+  v.check(
+    (value) => {
+      const [, ipv6, ipv4 = '', port] = /^(?:\[(.*)\]|(.*)):(\d+)$/.exec(value) ?? []
+      const address = ipv6 === undefined ? parseIPv4(ipv4) : parseIPv6(ipv6)
+      return address !== null && Number(port) >= 1 && Number(port) <= 65_535
+    },
+    ({ input }) => `${input} needs a valid IP address and a port from 1 to 65535`,
+  ),
+)
+/** A user-defined torrent label. */
+const label = v.pipe(
+  v.string(),
+  v.regex(
+    /^[^\s\p{C},](?:[^\p{C},]{0,48}[^\s\p{C},])?$/u,
+    'a label has 1 to 50 characters, no comma, and no space around it',
+  ),
+)
+export const labels = v.pipe(v.array(label), v.maxLength(20))
+/** The JSON form of a browser's `PushSubscription`: the endpoint and base64url keys (RFC 8291). */
+export const subscription = v.object({
+  endpoint: v.pipe(v.string(), v.maxLength(2048), v.url(), v.startsWith('https://')),
+  keys: v.object({
+    p256dh: v.pipe(v.string(), v.regex(/^[\w-]{87}=?$/)),
+    auth: v.pipe(v.string(), v.regex(/^[\w-]{22}(==)?$/)),
+  }),
+})
+export type PushSubscribed = v.InferOutput<typeof subscription>
+export const torrentVersion = v.picklist(['v1', 'v2', 'hybrid'])
+
+/**
+ * Padded base64 (RFC 4648, section 4). `v.base64()` repeats a regex group, which overflows the stack on a few
+ * megabytes.
+ */
+const base64 = v.pipe(
+  v.string(),
+  v.check(
+    (value) => value.length % 4 === 0 && !/[^A-Za-z0-9+/=]|=[^=]|===/.test(value),
+    'is not valid base64',
+  ),
+)
+
+/** The source of a torrent to add: a magnet link, a .torrent file in base64, or the HTTP(S) URL of one. */
+export const source = v.variant('kind', [
+  v.strictObject({ kind: v.literal('magnet'), magnet: v.pipe(v.string(), v.maxLength(64 * 1024)) }),
+  v.strictObject({ kind: v.literal('torrent'), torrent: base64 }),
+  v.strictObject({ kind: v.literal('url'), url: v.pipe(v.string(), v.maxLength(MAX_TEXT_LENGTH), v.url()) }),
+])
+
+/** When the alternative limits apply: minutes of the day in local time, and weekdays (0 is Sunday). */
+const schedule = v.strictObject({
+  fromMinute: v.pipe(v.number(), v.integer(), v.minValue(0), v.maxValue(1439)),
+  /** The end. A value below `fromMinute` is on the next day. */
+  toMinute: v.pipe(v.number(), v.integer(), v.minValue(0), v.maxValue(1439)),
+  days: v.pipe(
+    v.array(v.pipe(v.number(), v.integer(), v.minValue(0), v.maxValue(6))),
+    v.minLength(1),
+    v.maxLength(7),
+  ),
+})
+
+/** Settings that can be changed at run time. They persist across restarts. */
+export const settings = {
+  down: rate,
+  up: rate,
+  /** The alternative rate limits. `on` enables them manually until it is turned off. */
+  alternative: v.strictObject({ down: rate, up: rate, on: v.boolean(), schedule: v.nullable(schedule) }),
+  /** Limits the upload rate of torrents that have reached a share ratio. Null disables this. */
+  slowSeeding: v.nullable(
+    v.strictObject({
+      ratio: v.pipe(v.number(), v.minValue(0.1), v.maxValue(1000)),
+      /** Upload limit per torrent, in bytes per second. */
+      up: v.pipe(v.number(), v.safeInteger(), v.minValue(1024, 'a limit is 1024 bytes a second or more')),
+    }),
+  ),
+}

@@ -1,0 +1,583 @@
+// The agent's control protocol: one JSON text per WebSocket message. Every command gets a reply. A subscriber
+// gets a snapshot followed by numbered patches. This module also runs in browsers. Connection setup is in
+// control-socket.ts.
+//
+// Clients must ignore unknown fields from a newer agent. The agent rejects unknown fields in a command, so
+// that no part of a request is silently dropped. Errors name the invalid field.
+
+import * as v from 'valibot'
+import {
+  amount,
+  infoHash,
+  labels,
+  MAX_FILES_PER_COMMAND,
+  peer,
+  rate,
+  settings,
+  source,
+  subscription,
+  text,
+  torrents,
+  torrentVersion,
+} from './control-fields.ts'
+
+export type TorrentState = 'metadata' | 'checking' | 'downloading' | 'seeding' | 'paused' | 'failed'
+/** `skip` means that the file is not downloaded. */
+export type FilePriority = 'skip' | 'low' | 'normal' | 'high'
+/** `pin`: always connected and unchoked. `boost`: unchoked before others. `ban`: never connected. */
+export type PeerPriority = 'ban' | 'normal' | 'boost' | 'pin'
+
+const commonFields = {
+  id: v.pipe(v.number(), v.safeInteger(), v.minValue(0)),
+  key: v.optional(v.pipe(v.string(), v.minLength(8), v.maxLength(64))),
+}
+
+/** The parts of a torrent's details. They are requested individually because some are large. */
+const part = v.picklist(['files', 'peers', 'pieces', 'trackers', 'log'])
+export type DetailsPart = v.InferOutput<typeof part>
+const parts = v.pipe(v.array(part), v.minLength(1), v.maxLength(5))
+
+/** Data saver mode: updates every five seconds, and no piece map unless it is requested. */
+const sparing = v.optional(v.boolean(), false)
+
+/** Include the tracker URLs, web seeds and comments that can contain a passkey. */
+const tickets = v.optional(v.boolean(), false)
+
+/** Lets the agent overwrite existing files that differ from the torrent, instead of using another name. */
+const overwrite = v.optional(v.boolean(), false)
+
+/**
+ * A command. `id` is chosen by the client and echoed in the reply. `key` is a random idempotency key: a
+ * command that repeats a key within an hour, on any connection, gets the earlier result and does not run
+ * again. A command on several `torrents` does nothing unless all of them exist.
+ */
+export const Command = v.variant('command', [
+  /**
+   * Adds a torrent. With `start: 'metadata'` it fetches the file list and then waits, so that files can be
+   * selected. `folder` is the download folder. Adding an existing torrent succeeds with `known` set. Result:
+   * `Added`.
+   */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('add'),
+    source,
+    start: v.optional(v.picklist(['now', 'metadata', 'paused']), 'now'),
+    folder: v.optional(text),
+    trackers: v.optional(v.pipe(v.array(text), v.maxLength(100))),
+    sequential: v.optional(v.boolean(), false),
+    labels: v.optional(labels, []),
+    overwrite,
+  }),
+  v.strictObject({ ...commonFields, command: v.literal('pause'), torrents }),
+  v.strictObject({ ...commonFields, command: v.literal('resume'), torrents }),
+  /**
+   * `data` also deletes the files that the agent created. With `adopted`, it deletes the torrent's other
+   * files too. Result: `Removed`.
+   */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('remove'),
+    torrents,
+    data: v.optional(v.boolean(), false),
+    adopted: v.optional(v.boolean(), false),
+  }),
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('label'),
+    torrents,
+    add: v.optional(labels, []),
+    remove: v.optional(labels, []),
+  }),
+  /** Rechecks the data on disk. The state is `checking` meanwhile. */
+  v.strictObject({ ...commonFields, command: v.literal('verify'), torrents, overwrite }),
+  /**
+   * Sets rate limits for the agent, for torrents, or for one of their peers. An omitted limit is unchanged.
+   */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('limit'),
+    torrents: v.optional(torrents),
+    peer: v.optional(peer),
+    down: v.optional(rate),
+    up: v.optional(rate),
+  }),
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('prioritize'),
+    torrent: infoHash,
+    /** File priorities by file index. */
+    files: v.optional(
+      v.pipe(
+        v.array(v.strictObject({ file: amount, priority: v.picklist(['skip', 'low', 'normal', 'high']) })),
+        v.maxLength(MAX_FILES_PER_COMMAND),
+      ),
+    ),
+    peers: v.optional(
+      v.pipe(
+        v.array(v.strictObject({ peer, priority: v.picklist(['ban', 'normal', 'boost', 'pin']) })),
+        v.maxLength(1000),
+      ),
+    ),
+    /** Downloads pieces in order, for streaming. */
+    sequential: v.optional(v.boolean()),
+  }),
+  /**
+   * Creates a torrent from a file or folder on the agent's machine and seeds it in place. Sends `progress`
+   * messages while hashing. Result: `Published`.
+   */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('publish'),
+    path: text,
+    name: v.optional(text),
+    version: v.optional(torrentVersion, 'v1'),
+    private: v.optional(v.boolean(), false),
+    comment: v.optional(text),
+    /** Replaces the agent's default trackers. */
+    trackers: v.optional(v.pipe(v.array(text), v.maxLength(100))),
+    pieceLengthBytes: v.optional(amount),
+    tickets,
+  }),
+  /** Result: `Exported`. */
+  v.strictObject({ ...commonFields, command: v.literal('export'), torrent: infoHash, tickets }),
+  /**
+   * Its files to another folder of the agent's machine; answered when they are there. Result: `KeptFiles`.
+   */
+  v.strictObject({ ...commonFields, command: v.literal('move'), torrent: infoHash, folder: text }),
+  /**
+   * One of its files, here or not here yet; `name` is no path: the file stays in its folder. Result:
+   * `KeptFiles`.
+   */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('rename'),
+    torrent: infoHash,
+    file: amount,
+    name: text,
+  }),
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('add-peers'),
+    torrent: infoHash,
+    peers: v.pipe(v.array(peer), v.minLength(1), v.maxLength(100)),
+  }),
+  /** Changes the given settings. Result: the complete `Settings`. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('settings'),
+    ...v.partial(v.strictObject(settings)).entries,
+  }),
+  /** Result: `Listed`. */
+  v.strictObject({ ...commonFields, command: v.literal('list') }),
+  /** Result: `Details`, with all rows. */
+  v.strictObject({ ...commonFields, command: v.literal('show'), torrent: infoHash, parts }),
+  /** Subscribes to a `State` followed by `Patch` messages. Sending it again yields a new `State`. */
+  v.strictObject({ ...commonFields, command: v.literal('subscribe'), sparing }),
+  v.strictObject({ ...commonFields, command: v.literal('unsubscribe') }),
+  /** Subscribes to one torrent's `Details`, replacing the previous watch. Null stops watching. */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('watch'),
+    torrent: v.nullable(infoHash),
+    parts: v.optional(parts),
+    sparing,
+  }),
+  /** Returns a URL for streaming a file, even while it downloads. Result: `Media`. */
+  v.strictObject({ ...commonFields, command: v.literal('media'), torrent: infoHash, file: amount }),
+  /**
+   * Reads a chunk of a file at an offset, waiting until it is downloaded. Clients behind the relay use this
+   * because they cannot reach media URLs. The result has the bytes in base64.
+   */
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('read'),
+    torrent: infoHash,
+    file: amount,
+    from: amount,
+  }),
+  /** Issues a pairing code for a new device. Result: `PairingOffer`. */
+  v.strictObject({ ...commonFields, command: v.literal('pair') }),
+  /** Result: `Devices`. */
+  v.strictObject({ ...commonFields, command: v.literal('devices') }),
+  /** Revokes a device and the devices paired through it, and closes their connections. Result: `Revoked`. */
+  v.strictObject({ ...commonFields, command: v.literal('revoke'), device: text }),
+  /** Returns the key with which browsers subscribe to the agent's notifications. Result: `PushKey`. */
+  v.strictObject({ ...commonFields, command: v.literal('push-key') }),
+  /** Subscribes a browser to notifications (wire/agent/notification.ts), until its device is revoked. */
+  v.strictObject({ ...commonFields, command: v.literal('push'), subscription }),
+  v.strictObject({ ...commonFields, command: v.literal('push-end'), endpoint: text }),
+  /** Sends a test notification. Replies once the push service has accepted it. */
+  v.strictObject({ ...commonFields, command: v.literal('push-test'), endpoint: text }),
+  /**
+   * Lists a folder that `publish`, `move` and `add` may use. Without `path`, lists the allowed roots. Result:
+   * `Folder`.
+   */
+  v.strictObject({ ...commonFields, command: v.literal('browse'), path: v.optional(text) }),
+])
+export type Command = v.InferOutput<typeof Command>
+/** A command as a client writes it, with defaults optional. */
+export type CommandInput = v.InferInput<typeof Command>
+
+export type ReadCommand =
+  | { readonly ok: true; readonly command: Command }
+  /** If `id` could be parsed, the agent replies with an error. Otherwise it closes the connection. */
+  | { readonly ok: false; readonly id: number | null; readonly reason: string }
+
+/** Parses and validates a command. Never throws. */
+export function readCommand(message: string): ReadCommand {
+  let raw: unknown
+  try {
+    raw = JSON.parse(message)
+  } catch {
+    return { ok: false, id: null, reason: 'no JSON' }
+  }
+  const read = v.safeParse(Command, raw, { abortEarly: true })
+  if (read.success) return { ok: true, command: read.output }
+  const id = v.safeParse(v.object({ id: commonFields.id }), raw)
+  const [issue] = read.issues
+  const at = v.getDotPath(issue)
+  return {
+    ok: false,
+    id: id.success ? id.output.id : null,
+    reason: `${at === null ? '' : `${at}: `}${issue.message}`.slice(0, 500),
+  }
+}
+
+export type Settings = v.InferOutput<v.StrictObjectSchema<typeof settings, undefined>>
+
+/** Summary of one torrent. Rates are averages over the last few seconds. */
+export type TorrentRow = {
+  /** 40 hex digits: the v1 infohash if there is one, otherwise the truncated v2 infohash. */
+  readonly infoHash: string
+  readonly name: string
+  readonly state: TorrentState
+  /** Why the torrent failed or what it is waiting for, or null if there is no problem. */
+  readonly problem: string | null
+  /** Fraction of the wanted data that is complete. While `checking`, the progress of the check. */
+  readonly progress: number
+  /** Size of the wanted data, or 0 while in state `metadata`. */
+  readonly sizeBytes: number
+  readonly downBytesPerSecond: number
+  readonly upBytesPerSecond: number
+  readonly downloadedBytes: number
+  readonly uploadedBytes: number
+  /** Number of connected peers. */
+  readonly peers: number
+  /** Swarm counts from a tracker, or null if none has reported any. */
+  readonly seeders: number | null
+  readonly leechers: number | null
+  /** Estimated time to completion, or null if unknown. */
+  readonly secondsLeft: number | null
+  /** Unix time in milliseconds. */
+  readonly addedAt: number
+  readonly completedAt: number | null
+  readonly private: boolean
+  readonly sequential: boolean
+  /** The torrent's own limits in bytes per second, or null for none. */
+  readonly downLimit: number | null
+  readonly upLimit: number | null
+  /** True if it has reached the share ratio of `Settings.slowSeeding`. */
+  readonly slowed: boolean
+  readonly labels: readonly string[]
+  /** The folder that contains its file or its own folder. */
+  readonly folder: string
+}
+
+export type AgentRow = {
+  readonly name: string
+  readonly version: string
+  /** The peer listen port, or 0 if the agent is not listening. */
+  readonly listenPort: number
+  readonly downBytesPerSecond: number
+  readonly upBytesPerSecond: number
+  /** The active limits, or null for none. */
+  readonly downLimit: number | null
+  readonly upLimit: number | null
+  /** True if the alternative limits are active. */
+  readonly alternative: boolean
+  /** Free space on the download folder's disk, or null if unknown. */
+  readonly freeBytes: number | null
+  /** Number of responsive DHT nodes, or null if the DHT is disabled. */
+  readonly dhtNodes: number | null
+  /** True if the agent runs alongside a cluster and proxies its API. */
+  readonly cluster: boolean
+  /** The default announce URLs of `publish`. `/…` replaces a path that can hold a passkey. */
+  readonly trackers: readonly string[]
+}
+
+export type FileRow = {
+  /** Zero-based file index, not counting padding files. */
+  readonly file: number
+  /** Path below the torrent's folder, with `/` as the separator. */
+  readonly path: string
+  readonly sizeBytes: number
+  /** 0 to 1. */
+  readonly progress: number
+  readonly priority: FilePriority
+  /** The path on disk below `TorrentRow.folder`, if it differs from the torrent's name and `path`. */
+  readonly savedAs?: string
+}
+
+/** A file that `remove`, `move` or `rename` has left where it was. */
+export type KeptFile = {
+  /** Absolute path on the agent's machine. */
+  readonly path: string
+  /**
+   * | adopted     | The agent did not create the file.                                       |
+   * | modified    | Another program has changed or replaced the file.                        |
+   * | shared      | Another torrent uses the file.                                           |
+   * | outside     | A symbolic link leads out of the directories that the agent may change.  |
+   * | unreachable | `path` is the torrent's directory, which is missing.                     |
+   * | symlink     | The file is behind a symbolic link.                                      |
+   * | readonly    | A move cannot delete the source, because its directory is read-only.     |
+   * | duplicate   | The target of a move already had the same bytes.                         |
+   */
+  readonly reason:
+    | 'adopted'
+    | 'modified'
+    | 'shared'
+    | 'outside'
+    | 'unreachable'
+    | 'symlink'
+    | 'readonly'
+    | 'duplicate'
+}
+/** `kept` lists at most 100 of the `keptCount` files. */
+export type KeptFiles = { readonly kept: readonly KeptFile[]; readonly keptCount: number }
+/** `deleted` is a number of files. */
+export type Removed = KeptFiles & { readonly deleted: number }
+
+export type PeerRow = {
+  /** `ADDRESS:PORT`. */
+  readonly peer: string
+  /** The peer's self-reported name (untrusted, at most 63 bytes), or null if it sent none. */
+  readonly name: string | null
+  /** Client name and version, from the extended handshake or peer ID. This is untrusted text. */
+  readonly client: string
+  readonly source: string
+  readonly incoming: boolean
+  readonly encrypted: boolean
+  readonly progress: number
+  readonly downBytesPerSecond: number
+  readonly upBytesPerSecond: number
+  readonly downloadedBytes: number
+  readonly uploadedBytes: number
+  /** `downloading`: we are interested and the peer has unchoked us. `uploading`: the reverse. */
+  readonly downloading: boolean
+  readonly uploading: boolean
+  /**
+   * Why the peer is unchoked, or null if it is not. `pinned` and `boosted`: by the user. `merit`: it is among
+   * the fastest. `turn`: optimistic unchoke. `room`: there are enough slots for all.
+   */
+  readonly servedFor: 'pinned' | 'boosted' | 'merit' | 'turn' | 'room' | null
+  /** The priority, which applies to all peers at its address. */
+  readonly priority: PeerPriority
+  /** The peer's own limits in bytes per second, or null for none. */
+  readonly downLimit: number | null
+  readonly upLimit: number | null
+}
+
+export type TrackerRow = {
+  readonly url: string
+  readonly tier: number
+  readonly state: 'waiting' | 'announcing' | 'working' | 'failing'
+  /** The error of the last announce, or null if it succeeded. */
+  readonly problem: string | null
+  /** The `ADDRESS:PORT` behind the URL that last responded, or null if none has. */
+  readonly answeredBy: string | null
+  readonly seeders: number | null
+  readonly leechers: number | null
+  /** Time of the next announce in Unix milliseconds, or null if none is scheduled. */
+  readonly nextAt: number | null
+}
+
+/** An HTTP server that has the torrent's files (BEP 19). */
+export type WebSeedRow = {
+  readonly url: string
+  /** The last failure of the server as a whole, or null. */
+  readonly problem: string | null
+  /** Number of files that the server does not deliver correctly. */
+  readonly failedFilesCount: number
+  /** The first 100 of those files. `path` is as in `FileRow`. */
+  readonly failedFiles: readonly { readonly path: string; readonly problem: string }[]
+}
+
+export type PieceMap = {
+  readonly count: number
+  readonly lengthBytes: number
+  /** Bitfield of the complete pieces in base64, high bit first as in BEP 3. */
+  readonly have: string
+  /** Indices of the partial pieces. */
+  readonly begun: readonly number[]
+  /**
+   * Availability in base64: one byte per piece with the number of connected peers that have it, capped at
+   * 255. Null if unknown.
+   */
+  readonly peers: string | null
+}
+
+/**
+ * An entry of a torrent's event log, which starts when the agent does. The less obvious kinds:
+ * - `learnt`: the metadata was received.
+ * - `disk`, `ready`: a disk error began or ended.
+ * - `wrong`: a piece failed its hash check.
+ * - `banned`: a peer was banned.
+ * - `answers`, `silent`: a tracker works or fails.
+ * - `source`: the download of a magnet link's .torrent file (`xs`) failed.
+ */
+export type LogRow = {
+  /** Unix time in milliseconds. */
+  readonly at: number
+  readonly what:
+    | ('started' | 'paused' | 'learnt' | 'complete' | 'failed' | 'moved' | 'conflict')
+    | ('disk' | 'ready' | 'wrong' | 'banned' | 'answers' | 'silent' | 'source')
+  /** Details, which may include untrusted text, or empty. */
+  readonly about: string
+}
+
+/** A torrent's details. Parts that were not requested or have not changed are omitted. */
+export type Details = {
+  readonly infoHash: string
+  /** All files at first, and later only the rows that changed. */
+  readonly files?: readonly FileRow[]
+  /** Always the complete list. */
+  readonly peers?: readonly PeerRow[]
+  readonly trackers?: readonly TrackerRow[]
+  /** Sent with the `trackers` part. Empty unless the torrent is running. */
+  readonly webSeeds?: readonly WebSeedRow[]
+  readonly pieces?: PieceMap
+  /** The most recent entries, oldest first. */
+  readonly log?: readonly LogRow[]
+}
+
+export type Listed = { readonly agent: AgentRow; readonly torrents: readonly TorrentRow[] }
+export type Added = {
+  readonly infoHash: string
+  readonly name: string
+  readonly known: boolean
+  /** Present if the .torrent file supplied the metadata that a magnet link was waiting for. */
+  readonly metadataAdded?: true
+}
+type SharedTorrent = {
+  readonly magnet: string
+  readonly torrent: string
+  /** The number of announce URLs that were left out or lost their passkey. It is 0 if `tickets` was set. */
+  readonly ticketsLeftOut: number
+  /** The other top-level fields of the .torrent file that were left out, such as `url-list` and `comment`. */
+  readonly fieldsLeftOut: readonly string[]
+}
+/** `torrent` is the path of the .torrent file on the agent's machine. */
+export type Published = SharedTorrent & { readonly infoHash: string }
+/** `torrent` is the .torrent file in base64. */
+export type Exported = SharedTorrent & { readonly name: string }
+/** `path` can be fetched from the control port without a token until `expiresAt` (Unix milliseconds). */
+export type Media = { readonly path: string; readonly type: string; readonly expiresAt: number }
+/**
+ * A chunk of a file. `bytes` is base64 and is empty at the end of the file. `sizeBytes` is the size of the
+ * whole file.
+ */
+export type FileChunk = { readonly bytes: string; readonly sizeBytes: number; readonly type: string }
+export type Folder = {
+  readonly path: string
+  readonly entries: readonly { readonly name: string; readonly folder: boolean; readonly sizeBytes: number }[]
+}
+
+/** A paired browser or phone, which controls the agent with its own token. */
+export type DeviceRow = {
+  readonly name: string
+  /** The device that issued its pairing code, or null if the local user did. */
+  readonly pairedBy: string | null
+  /** Unix time in milliseconds. */
+  readonly pairedAt: number
+  readonly seenAt: number
+  readonly connected: boolean
+  /** True for the device that sent the command. */
+  readonly own: boolean
+}
+export type Devices = { readonly devices: readonly DeviceRow[] }
+/** Names of the revoked devices. */
+export type Revoked = { readonly revoked: readonly string[] }
+/**
+ * A pairing code and where to use it.
+ * - `origins`: the web UI's origins, such as `http://192.0.2.1:5550`, with the most likely to be reachable
+ *   first.
+ * - `local`: true if they are reachable only from the agent's machine.
+ * - `relay`: the relay's origin and the agent's public key, or null without a relay.
+ */
+export type PairingOffer = {
+  readonly code: string
+  readonly expiresAt: number
+  readonly origins: readonly string[]
+  readonly local: boolean
+  readonly relay: { readonly origin: string; readonly key: string } | null
+}
+
+/** The agent's VAPID public key in base64url (RFC 8292). */
+export type PushKey = { readonly publicKey: string }
+
+/** Result types by command. Other commands return null. */
+export type Results = {
+  'push-key': PushKey
+  add: Added
+  remove: Removed
+  move: KeptFiles
+  rename: KeptFiles
+  publish: Published
+  export: Exported
+  settings: Settings
+  list: Listed
+  show: Details
+  media: Media
+  read: FileChunk
+  browse: Folder
+  pair: PairingOffer
+  devices: Devices
+  revoke: Revoked
+}
+
+export type ErrorCode =
+  /** The command does not match the schema. */
+  | 'malformed'
+  /** No such torrent, file or peer. */
+  | 'unknown'
+  /** The agent is not allowed to access that path or address. */
+  | 'forbidden'
+  /** The command is valid but cannot be carried out, at least for now. */
+  | 'impossible'
+  /** A limit has been reached. */
+  | 'busy'
+  /** An internal error. The agent's log has details. */
+  | 'internal'
+
+export type Reply =
+  | { readonly kind: 'reply'; readonly id: number; readonly result: Results[keyof Results] | null }
+  | {
+      readonly kind: 'reply'
+      readonly id: number
+      readonly error: { readonly code: ErrorCode; readonly message: string }
+    }
+
+/** A full snapshot, which replaces all earlier state. */
+export type State = { readonly kind: 'state'; readonly number: number } & Listed
+/**
+ * The changes since the message with the previous `number`. After a gap, send `subscribe` again. There are at
+ * most four patches per second.
+ */
+export type Patch = {
+  readonly kind: 'patch'
+  readonly number: number
+  readonly agent?: Partial<AgentRow>
+  /** The changed fields of each torrent. A new torrent has all fields. */
+  readonly torrents?: readonly (Pick<TorrentRow, 'infoHash'> & Partial<TorrentRow>)[]
+  readonly removed?: readonly string[]
+}
+
+export type FromAgent =
+  /** The first message on a connection. */
+  | { readonly kind: 'welcome'; readonly agent: AgentRow }
+  | Reply
+  | State
+  | Patch
+  | ({ readonly kind: 'details' } & Details)
+  /** Progress of a long-running command, from 0 to 1. */
+  | { readonly kind: 'progress'; readonly id: number; readonly progress: number }

@@ -1,0 +1,25 @@
+// SSRF policy for Web Push. It allows public addresses and the push services that the operator has
+// configured.
+
+import { scopeOf } from '../net/scope.ts'
+
+const HTTPS_PORT = 443
+
+/**
+ * Creates the address check. `services` are URLs of push services that may be on private networks. The check
+ * returns null if the address is allowed, otherwise the reason.
+ */
+export function pushRefusal(
+  services: readonly string[],
+): (address: string, host: string, port: number) => string | null {
+  const configured = new Set(
+    services.map((url) => {
+      const { hostname, port } = new URL(url)
+      return `${hostname} ${port || HTTPS_PORT}`
+    }),
+  )
+  return (address, host, port) =>
+    scopeOf(address) === 'global' || configured.has(`${host.includes(':') ? `[${host}]` : host} ${port}`)
+      ? null
+      : 'is no address of the Internet; --push-services allows a push service of your own'
+}

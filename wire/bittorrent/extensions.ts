@@ -1,0 +1,179 @@
+// Messages of the extension protocol (BEP 10): the extended handshake, metadata in 16 KiB pieces (BEP 9) and
+// PEX (BEP 11). Input is untrusted. A field of the wrong type counts as absent, names are truncated and
+// sanitized, and PEX lists are capped.
+
+import { type Bencode, decode, type Encodable, encode } from './bencode.ts'
+import { decodePeers, encodePeers, type Peer } from './compact.ts'
+import { METAINFO_LIMITS } from './contents.ts'
+import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from '../net/ip.ts'
+
+/** Our extended message IDs. 0 is the handshake. */
+export const EXTENDED = { handshake: 0, metadata: 1, pex: 2 } as const
+
+/** Maximum length of an agent name in UTF-8 bytes. */
+export const MAX_AGENT_NAME_BYTES = 63
+const MAX_CLIENT_BYTES = 128
+/** The largest info dictionary that is accepted from peers: the same limit as for a .torrent file. */
+export const MAX_METADATA_BYTES = METAINFO_LIMITS.bytes
+export const METADATA_PART_BYTES = 16 * 1024
+/** Maximum number of peers per address family in a PEX message, sent or received (BEP 11 specifies 50). */
+const MAX_PEX_PEERS = 50
+const LIMITS = { depth: 8, bytes: 1024 * 1024, values: 10_000 }
+
+export type ExtendedHandshake = {
+  /** The sender's message IDs for these extensions, or 0 if unsupported. */
+  readonly metadata: number
+  readonly pex: number
+  /** Client name and version (`v`), or empty. */
+  readonly client: string
+  /** The user-assigned agent name (`skep_name`, specific to Skep), or empty. It is not authenticated. */
+  readonly name: string
+  /** The sender's request queue size (`reqq`), or 0 if absent. */
+  readonly requestsMost: number
+  /** The sender's listen port (`p`), or 0 if absent. */
+  readonly port: number
+  /** The receiver's address as the sender sees it (`yourip`), or null if absent. */
+  readonly yourAddress: string | null
+  /** Size of the info dictionary (`metadata_size`), or 0 if absent. */
+  readonly metadataBytes: number
+  /** True if the sender is upload-only (BEP 21). */
+  readonly uploadOnly: boolean
+}
+
+/** Returns the body of an extended handshake, starting with the extended message ID. */
+export function encodeExtendedHandshake(fields: ExtendedHandshake): Uint8Array {
+  const known = { lt_donthave: undefined, ut_metadata: fields.metadata, ut_pex: fields.pex }
+  return withNumber(EXTENDED.handshake, {
+    m: Object.fromEntries(Object.entries(known).filter(([, number]) => number !== undefined && number > 0)),
+    v: fields.client || undefined,
+    skep_name: fields.name || undefined,
+    reqq: fields.requestsMost || undefined,
+    p: fields.port || undefined,
+    yourip: fields.yourAddress === null ? undefined : (addressBytes(fields.yourAddress) ?? undefined),
+    metadata_size: fields.metadataBytes || undefined,
+    upload_only: fields.uploadOnly ? 1 : undefined,
+  })
+}
+
+const addressBytes = (text: string): Uint8Array | null => parseIPv4(text) ?? parseIPv6(text)
+
+/** Decodes the bytes after the extended message ID. Returns null if they are not a dictionary. */
+export function decodeExtendedHandshake(body: Uint8Array): ExtendedHandshake | null {
+  const decoded = decode(body, LIMITS)
+  if (!decoded.ok || !(decoded.value instanceof Map)) return null
+  const fields: ReadonlyMap<string, Bencode> = decoded.value
+  const m = fields.get('m')
+  const numbers: ReadonlyMap<string, Bencode> = m instanceof Map ? m : new Map()
+  const own = fields.get('yourip')
+  return {
+    metadata: intOrZero(numbers.get('ut_metadata'), 255),
+    pex: intOrZero(numbers.get('ut_pex'), 255),
+    client: displayText(fields.get('v'), MAX_CLIENT_BYTES),
+    name: displayText(fields.get('skep_name'), MAX_AGENT_NAME_BYTES),
+    requestsMost: intOrZero(fields.get('reqq'), 2 ** 31),
+    port: intOrZero(fields.get('p'), 65535),
+    yourAddress:
+      own instanceof Uint8Array
+        ? own.length === 4
+          ? formatIPv4(own)
+          : own.length === 16
+            ? formatIPv6(own)
+            : null
+        : null,
+    metadataBytes: intOrZero(fields.get('metadata_size'), MAX_METADATA_BYTES),
+    uploadOnly: intOrZero(fields.get('upload_only'), 2 ** 31) > 0,
+  }
+}
+
+/** Returns the value if it is an integer from 0 to `max`, otherwise 0. */
+const intOrZero = (value: Bencode | undefined, max: number): number =>
+  typeof value === 'number' && value >= 0 && value <= max ? value : 0
+
+/** Decodes untrusted text for display, without control or bidirectional characters. */
+function displayText(value: Bencode | undefined, maxBytes: number): string {
+  if (!(value instanceof Uint8Array)) return ''
+  const text = new TextDecoder().decode(value.subarray(0, maxBytes))
+  return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\ufffd]/gu, '').trim()
+}
+
+export type MetadataMessage =
+  | { readonly kind: 'request' | 'reject'; readonly part: number }
+  | { readonly kind: 'data'; readonly part: number; readonly totalBytes: number; readonly bytes: Uint8Array }
+
+const METADATA_KINDS = ['request', 'data', 'reject'] as const
+
+/** Encodes a metadata message. `number` is the receiver's message ID for `ut_metadata`. */
+export function encodeMetadata(number: number, message: MetadataMessage): Uint8Array {
+  const head = withNumber(number, {
+    msg_type: METADATA_KINDS.indexOf(message.kind),
+    piece: message.part,
+    total_size: message.kind === 'data' ? message.totalBytes : undefined,
+  })
+  if (message.kind !== 'data') return head
+  const bytes = new Uint8Array(head.length + message.bytes.length)
+  bytes.set(head)
+  bytes.set(message.bytes, head.length)
+  return bytes
+}
+
+/** Returns null for a malformed message or an unknown type. `bytes` is a view into `body`. */
+export function decodeMetadata(body: Uint8Array): MetadataMessage | null {
+  // The piece data follows the dictionary directly. A regex finds the end, since all values are integers.
+  const head = /^d(?:\d{1,3}:[a-z_]{1,32}i-?\d{1,20}e){1,8}e/.exec(latin1(body.subarray(0, 512)))
+  if (head === null) return null
+  const decoded = decode(body.subarray(0, head[0].length), LIMITS)
+  if (!decoded.ok || !(decoded.value instanceof Map)) return null
+  const fields: ReadonlyMap<string, Bencode> = decoded.value
+  const [type, part] = [fields.get('msg_type'), fields.get('piece')]
+  const kind = typeof type === 'number' ? METADATA_KINDS[type] : undefined
+  if (kind === undefined || typeof part !== 'number' || part < 0 || part > 65535) return null
+  if (kind !== 'data') return { kind, part }
+  const bytes = body.subarray(head[0].length)
+  if (bytes.length === 0 || bytes.length > METADATA_PART_BYTES) return null
+  return { kind, part, totalBytes: intOrZero(fields.get('total_size'), MAX_METADATA_BYTES), bytes }
+}
+
+const latin1 = (bytes: Uint8Array): string => String.fromCharCode(...bytes)
+
+export type PexPeer = Peer & { readonly seeder: boolean }
+
+/** Encodes a PEX message with at most 50 added and 50 dropped peers per address family. */
+export function encodePex(number: number, added: readonly PexPeer[], dropped: readonly Peer[]): Uint8Array {
+  const of = (peers: readonly PexPeer[], family: 4 | 6): readonly PexPeer[] =>
+    peers.filter(({ address }) => address.includes(':') === (family === 6)).slice(0, MAX_PEX_PEERS)
+  const flags = (peers: readonly PexPeer[]): Uint8Array =>
+    Uint8Array.from(peers, ({ seeder }) => (seeder ? 0x02 : 0))
+  const gone = dropped.map((peer) => ({ ...peer, seeder: false }))
+  return withNumber(number, {
+    added: encodePeers(of(added, 4), 4),
+    'added.f': flags(of(added, 4)),
+    added6: encodePeers(of(added, 6), 6),
+    'added6.f': flags(of(added, 6)),
+    dropped: encodePeers(of(gone, 4), 4),
+    dropped6: encodePeers(of(gone, 6), 6),
+  })
+}
+
+/** Returns the added peers, or null if the message is malformed. Dropped peers are ignored. */
+export function decodePex(body: Uint8Array): PexPeer[] | null {
+  const decoded = decode(body, LIMITS)
+  if (!decoded.ok || !(decoded.value instanceof Map)) return null
+  const fields: ReadonlyMap<string, Bencode> = decoded.value
+  return ([4, 6] as const).flatMap((family) => {
+    const key = family === 4 ? 'added' : 'added6'
+    const [bytes, flags] = [fields.get(key), fields.get(`${key}.f`)]
+    const peers = bytes instanceof Uint8Array ? (decodePeers(bytes, family) ?? []) : []
+    return peers.slice(0, MAX_PEX_PEERS).map((peer, i) => ({
+      ...peer,
+      seeder: flags instanceof Uint8Array && ((flags[i] ?? 0) & 0x02) !== 0,
+    }))
+  })
+}
+
+function withNumber(number: number, dictionary: Encodable): Uint8Array {
+  const value = encode(dictionary)
+  const bytes = new Uint8Array(1 + value.length)
+  bytes[0] = number
+  bytes.set(value, 1)
+  return bytes
+}

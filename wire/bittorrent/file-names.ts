@@ -1,0 +1,100 @@
+// Decodes the names in a torrent to text, without guessing encodings. Names stay as the torrent spells them:
+// they may be `..` or contain `/`. agent/storage/fs/names.ts makes them safe to use on disk.
+
+import { type Bencode, latin1 } from './bencode.ts'
+
+/** An invalid torrent. The message is shown to users. */
+export class InvalidTorrentError extends Error {}
+
+export type Dictionary = ReadonlyMap<string, Bencode>
+export const isList = (value: Bencode | undefined): value is readonly Bencode[] => Array.isArray(value)
+export const isDictionary = (value: Bencode | undefined): value is Dictionary => value instanceof Map
+
+/** Maximum length of an encoding label. */
+const MAX_LABEL_BYTES = 40
+
+/** The name of a file whose path has only empty components, as in libtorrent. */
+const UNNAMED_FILE = '_'
+
+const strict = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
+const lenient = new TextDecoder('utf-8', { ignoreBOM: true })
+
+export type Names = {
+  /** `name` of an info dictionary; undefined if it is missing or empty. */
+  readonly ofTorrent: (info: Dictionary) => string | undefined
+  /**
+   * `path` of a v1 file, without empty components. `field` names the file in errors. Throws
+   * `InvalidTorrentError`.
+   */
+  readonly ofPath: (file: Dictionary, field: string) => readonly string[]
+  /** Decodes a key of the v2 file tree. */
+  readonly ofKey: (key: string) => string
+}
+
+/**
+ * Returns the name decoders. `encoding` applies to names that are not valid UTF-8. A `.utf-8` variant of a
+ * field takes precedence.
+ */
+export function namesIn(encoding: string): Names {
+  let other: TextDecoder | null | undefined
+  const textOf = (bytes: Uint8Array): string => {
+    const text = strictly(strict, bytes)
+    if (text !== undefined) return text
+    other ??= decoderOf(encoding)
+    return (other === null ? undefined : strictly(other, bytes)) ?? lenient.decode(bytes)
+  }
+  return {
+    ofTorrent(info) {
+      const name = [info.get('name.utf-8'), info.get('name')].find(isNonEmptyString)
+      return name && textOf(name)
+    },
+    ofPath(file, field) {
+      const path = [file.get('path.utf-8'), file.get('path')].filter(isList).find(({ length }) => length > 0)
+      if (path === undefined) throw invalid(`${field}.path`, file.get('path'), 'a non-empty list of strings')
+      const bad = path.findIndex((component) => !(component instanceof Uint8Array))
+      if (bad >= 0) throw invalid(`${field}.path[${bad}]`, path[bad], 'a string')
+      const components = path.filter(isNonEmptyString).map(textOf)
+      return components.length > 0 ? components : [UNNAMED_FILE]
+    },
+    ofKey: (key) =>
+      /[^\0-\x7f]/.test(key) ? textOf(Uint8Array.from(key, (byte) => byte.charCodeAt(0))) : key,
+  }
+}
+
+const isNonEmptyString = (value: Bencode | undefined): value is Uint8Array =>
+  value instanceof Uint8Array && value.length > 0
+
+/** The error for a field that is missing or has the wrong type or value. */
+export const invalid = (field: string, value: Bencode | undefined, expected: string): InvalidTorrentError =>
+  new InvalidTorrentError(`${field} is ${describeValue(value)}; expected ${expected}`)
+
+function describeValue(value: Bencode | undefined): string {
+  if (value === undefined) return 'missing'
+  if (value instanceof Uint8Array) return `a string of ${value.length} bytes`
+  if (isList(value)) return value.length === 0 ? 'an empty list' : 'a list'
+  return isDictionary(value) ? 'a dictionary' : String(value)
+}
+
+function strictly(decoder: TextDecoder, bytes: Uint8Array): string | undefined {
+  try {
+    return decoder.decode(bytes)
+  } catch {
+    return undefined
+  }
+}
+
+function decoderOf(encoding: string): TextDecoder | null {
+  try {
+    return new TextDecoder(encoding, { fatal: true })
+  } catch {
+    return null
+  }
+}
+
+/** Returns the label in a .torrent's `encoding` field, or an empty string. */
+export const encodingOf = (label: Bencode | undefined): string =>
+  label instanceof Uint8Array ? latin1(label.subarray(0, MAX_LABEL_BYTES)) : ''
+
+/** Decodes a UTF-8 string. Returns undefined if it is missing, empty or invalid. */
+export const utf8Of = (bytes: Bencode | undefined): string | undefined =>
+  bytes instanceof Uint8Array && bytes.length > 0 ? strictly(strict, bytes) : undefined

@@ -1,0 +1,168 @@
+// Parses and formats magnet links (BEP 9, 52, 53): infohashes, name, trackers, peers, web seeds and file
+// selection. Rejects a link that is too long or does not name exactly one torrent.
+
+import { quote } from './bencode.ts'
+import { parseIPv6 } from '../net/ip.ts'
+
+export type Magnet = {
+  /** 20 bytes, or null for a v2-only torrent. */
+  readonly infoHashV1: Uint8Array | null
+  /** 32 bytes, or null for a v1-only torrent. */
+  readonly infoHashV2: Uint8Array | null
+  /** The display name (`dn`), which is untrusted. Empty if absent. */
+  readonly name: string
+  /** The size (`xl`), or null if absent. */
+  readonly sizeBytes: number | null
+  /** Announce URLs (`tr`), in order. */
+  readonly trackers: readonly string[]
+  /** Peers (`x.pe`). `address` is an IP address without brackets, or a host name. */
+  readonly peers: readonly { readonly address: string; readonly port: number }[]
+  /** Web seeds (`ws`, BEP 19). */
+  readonly webSeeds: readonly string[]
+  /** `xs` (exact source): URLs of the .torrent file. */
+  readonly exactSources: readonly string[]
+  /** The selected files (`so`, BEP 53) as inclusive index ranges. Null selects all. */
+  readonly files: readonly (readonly [first: number, last: number])[] | null
+}
+
+export type ReadMagnet =
+  | { readonly ok: true; readonly magnet: Magnet }
+  | { readonly ok: false; readonly reason: string }
+
+/** Maximum link length in characters. */
+const MAX_LINK_LENGTH = 64 * 1024
+/** Maximum number of trackers, peers, web seeds and file ranges, each. */
+const MAX_ENTRIES = 256
+const MAX_PORT = 65_535
+const DEFAULTS = {
+  name: '',
+  sizeBytes: null,
+  trackers: [],
+  peers: [],
+  webSeeds: [],
+  exactSources: [],
+  files: null,
+}
+const XT_FORMATS = 'urn:btih: with 40 hex or 32 base32 characters, or urn:btmh:1220 with 64 hex characters'
+
+const MAX_DISPLAY_NAME = 1024
+
+/** A torrent's name as links and lists carry it: at most 1,024 characters. */
+export const displayName = (name: string): string => name.slice(0, MAX_DISPLAY_NAME).toWellFormed()
+
+/** Formats a magnet link, omitting empty fields. */
+export function magnetLink(magnet: Pick<Magnet, 'infoHashV1' | 'infoHashV2'> & Partial<Magnet>): string {
+  const { infoHashV1, infoHashV2, name, sizeBytes, trackers, peers, webSeeds, exactSources, files } = {
+    ...DEFAULTS,
+    ...magnet,
+  }
+  const members = [
+    ...(infoHashV1 === null ? [] : [`xt=urn:btih:${infoHashV1.toHex()}`]),
+    // The multihash prefix 1220 means SHA-256 with 32 bytes.
+    ...(infoHashV2 === null ? [] : [`xt=urn:btmh:1220${infoHashV2.toHex()}`]),
+    ...(name === '' ? [] : [`dn=${encodeURIComponent(displayName(name))}`]),
+    ...(sizeBytes === null ? [] : [`xl=${sizeBytes}`]),
+    ...trackers.map((url) => `tr=${encodeURIComponent(url.toWellFormed())}`),
+    ...webSeeds.map((url) => `ws=${encodeURIComponent(url.toWellFormed())}`),
+    ...exactSources.map((url) => `xs=${encodeURIComponent(url.toWellFormed())}`),
+    ...peers.map(({ address, port }) => {
+      const host = address.includes(':') ? `[${address}]` : encodeURIComponent(address.toWellFormed())
+      return `x.pe=${host}:${port}`
+    }),
+    ...(files === null
+      ? []
+      : [`so=${files.map(([first, last]) => (first === last ? first : `${first}-${last}`)).join(',')}`]),
+  ]
+  return `magnet:?${members.join('&')}`
+}
+
+/** Parses a magnet link. Never throws. */
+export function readMagnet(link: string): ReadMagnet {
+  const failure = (reason: string): ReadMagnet => ({ ok: false, reason })
+  if (link.length > MAX_LINK_LENGTH)
+    return failure(`the link has ${link.length} characters; the limit is ${MAX_LINK_LENGTH}`)
+  if (!/^magnet:\?/i.test(link)) return failure('the link does not start with "magnet:?"')
+  // Links copied from HTML source may still be escaped.
+  const query = link.slice('magnet:?'.length).replaceAll('&amp;', '&')
+  const topics = valuesOf(new URLSearchParams(query), 'xt')
+  const hashes = topics.map(hashOf).filter((hash) => hash !== null)
+  const [first, second] = [20, 32].map((length) => hashes.filter((hash) => hash.length === length))
+  if (hashes.length === 0)
+    return failure(`"xt" is ${topics.length === 0 ? 'missing' : quote(topics[0]!)}; expected ${XT_FORMATS}`)
+  if ([first!, second!].some(([one, ...more]) => more.some((hash) => hash.toHex() !== one!.toHex())))
+    return failure('the "xt" parameters name different torrents; use one link for each')
+  return {
+    ok: true,
+    magnet: { infoHashV1: first![0] ?? null, infoHashV2: second![0] ?? null, ...optionalFields(query) },
+  }
+}
+
+function optionalFields(query: string): Omit<Magnet, 'infoHashV1' | 'infoHashV2'> {
+  // A plus sign means a space in the name, but is literal in a URL.
+  const [params, urls] = [new URLSearchParams(query), new URLSearchParams(query.replaceAll('+', '%2B'))]
+  const size = params.get('xl') ?? ''
+  const wanted = params.get('so')
+  const distinct = (key: string): string[] =>
+    [...new Set(valuesOf(urls, key))].filter((url) => url !== '').slice(0, MAX_ENTRIES)
+  return {
+    name: params.get('dn') ?? '',
+    sizeBytes: /^\d{1,15}$/.test(size) ? Number(size) : null,
+    trackers: distinct('tr'),
+    peers: peersOf(distinct('x.pe')),
+    webSeeds: distinct('ws'),
+    exactSources: distinct('xs'),
+    files: wanted === null ? null : runsOf(wanted),
+  }
+}
+
+/** Returns all values of a parameter, including numbered ones such as `tr.1`. */
+const valuesOf = (members: URLSearchParams, key: string): string[] =>
+  [...members].filter(([name]) => name.replace(/\.\d+$/, '').toLowerCase() === key).map(([, value]) => value)
+
+/** Returns the 20- or 32-byte hash in an `xt` value, or null if it is invalid or not a BitTorrent hash. */
+function hashOf(topic: string): Uint8Array | null {
+  const [, kind, hash] = /^urn:(btih|btmh):(\w+)$/i.exec(topic) ?? []
+  if (kind === undefined) return null
+  if (kind.toLowerCase() === 'btmh')
+    return /^1220[0-9a-f]{64}$/i.test(hash!) ? Uint8Array.fromHex(hash!.slice(4)) : null
+  if (/^[0-9a-f]{40}$/i.test(hash!)) return Uint8Array.fromHex(hash!)
+  return /^[a-z2-7]{32}$/i.test(hash!) ? Uint8Array.fromHex(hexOfBase32(hash!)) : null
+}
+
+/** Converts a 32-character base32 infohash (RFC 4648), as older links use, to 40 hex digits. */
+export function hexOfBase32(text: string): string {
+  let bits = 0n
+  for (const letter of text.toLowerCase())
+    bits = (bits << 5n) | BigInt('abcdefghijklmnopqrstuvwxyz234567'.indexOf(letter))
+  return bits.toString(16).padStart(40, '0')
+}
+
+/** Parses peers and removes duplicates, even if their ports are spelled differently. */
+const peersOf = (texts: readonly string[]): Magnet['peers'] => [
+  ...new Map(
+    texts
+      .map(peerOf)
+      .filter((peer) => peer !== null)
+      .map((peer) => [`${peer.address} ${peer.port}`, peer]),
+  ).values(),
+]
+
+function peerOf(text: string): { address: string; port: number } | null {
+  const [, inner, plain, digits] = /^(?:\[([0-9a-f:.]+)\]|([^\s:/[\]]+)):(\d{1,5})$/i.exec(text) ?? []
+  const port = Number(digits)
+  if (digits === undefined || port === 0 || port > MAX_PORT) return null
+  if (inner !== undefined && parseIPv6(inner) === null) return null
+  return { address: (inner ?? plain)!, port }
+}
+
+/** Parses `so`, ignoring invalid entries. Returns null, meaning all files, if none is valid. */
+function runsOf(text: string): Magnet['files'] {
+  const runs = text
+    .split(',')
+    .slice(0, MAX_ENTRIES)
+    .map((run) => /^(\d{1,9})(?:-(\d{1,9}))?$/.exec(run))
+    .filter((run) => run !== null)
+    .map(([, first, last]) => [Number(first), Number(last ?? first)] as const)
+    .filter(([first, last]) => first <= last)
+  return runs.length === 0 ? null : runs
+}

@@ -1,0 +1,21 @@
+// Tests the splitting and labeling of pasted links.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { linkLabel, splitLinks } from './source-list.ts'
+
+const HASH = 'ab'.repeat(20)
+const MAGNET = `magnet:?xt=urn:btih:${HASH}`
+
+test('entries are separated by line breaks, and links also by spaces', () => {
+  const entries = [`${MAGNET}&dn=a b`, 'https://a.example/x', HASH, HASH, 'my file.torrent']
+  for (const lineBreak of ['\n', '\r\n', '\r', ' \n\n# comment\n\t'])
+    assert.deepEqual(splitLinks(`\ufeff${entries.join(lineBreak)}${lineBreak}`), entries)
+  assert.deepEqual(splitLinks(entries.slice(0, 4).join(' ')), entries.slice(0, 4))
+})
+
+test('a label omits credentials, queries and trackers', () => {
+  assert.equal(linkLabel('https://me:secret@a.example/get?key=secret'), 'https://a.example/get')
+  assert.equal(linkLabel(`${MAGNET}&tr=http://t.example/secret`), MAGNET)
+  assert.equal(linkLabel('magnet:?tr=http://t.example/secret'), 'magnet:?')
+})

@@ -1,0 +1,76 @@
+// Tests the encrypted record layer over a slow or tampering transport.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ciphersOf } from './noise.ts'
+import { CLOSE_ABNORMAL, EncryptedChannel, WINDOW_BYTES } from './secure-channel.ts'
+
+/** Creates both ends. Records queue in `up` and `down` until `carry` delivers them. */
+function pair(mostBytes = 1 << 20) {
+  const [up, down]: [Uint8Array[], Uint8Array[]] = [[], []]
+  const said: string[] = []
+  const ended: [number, string][] = []
+  const end = (first: boolean, queue: Uint8Array[]): EncryptedChannel =>
+    new EncryptedChannel({
+      ciphers: ciphersOf(new Uint8Array(32).fill(7), new Uint8Array(32), first),
+      mostBytes,
+      send: (record) => queue.push(record),
+      heard: (text) => said.push(text),
+      closed: (code, reason) => ended.push([code, reason]),
+    })
+  const [page, agent] = [end(true, up), end(false, down)]
+  const carry = (): void => {
+    while (up.length + down.length > 0) {
+      for (const record of up.splice(0)) agent.hear(record)
+      for (const record of down.splice(0)) page.hear(record)
+    }
+  }
+  return { page, agent, up, down, said, ended, carry }
+}
+
+test('delivers a long message intact while limiting the bytes in flight to the window', () => {
+  const { page, up, said, carry } = pair()
+  const text = 'añ😀'.repeat(50_000)
+  page.send(text)
+  page.send('')
+  assert.ok(up.reduce((sum, { length }) => sum + length, 0) < WINDOW_BYTES * 1.5)
+  assert.ok(page.unread > 300_000)
+  carry()
+  assert.deepEqual(said, [text, ''])
+  assert.ok(page.unread < WINDOW_BYTES / 2)
+})
+
+test('closes the channel when a record is dropped, replayed, modified or reordered', () => {
+  const tamper: ((up: Uint8Array[]) => void)[] = [
+    (up) => up.shift(),
+    (up) => up.unshift(up[0]!),
+    (up) => {
+      up[0]![3]! ^= 1
+    },
+    (up) => up.reverse(),
+  ]
+  for (const change of tamper) {
+    const { page, up, said, ended, carry } = pair()
+    page.send('one')
+    page.send('two')
+    change(up)
+    carry()
+    assert.deepEqual(ended, [[CLOSE_ABNORMAL, '']])
+    assert.ok(said.length <= 1, 'nothing after the fault')
+  }
+})
+
+test('delivers the close code and reason, and closes on an oversized message', () => {
+  const first = pair()
+  first.agent.close(4401, 'revoked')
+  first.carry()
+  assert.deepEqual(first.ended, [
+    [4401, 'revoked'],
+    [4401, 'revoked'],
+  ])
+  const second = pair(1000)
+  second.page.send('x'.repeat(2000))
+  second.carry()
+  assert.equal(second.ended[0]![0], 1009)
+  assert.deepEqual(second.said, [])
+})

@@ -1,0 +1,320 @@
+// The HTTP tracker protocol (BEP 3, 7, 23, 24, 31, 48): query strings, and bencoded announce and scrape
+// responses. Clients, tests and tools use it. The tracker encodes its responses separately, without
+// allocating objects.
+
+import {
+  type Bencode,
+  type BencodeLimits,
+  decode,
+  describeError,
+  type Encodable,
+  encode,
+  latin1,
+} from '../bittorrent/bencode.ts'
+import { decodePeers, encodePeers, wholePeers } from '../bittorrent/compact.ts'
+import { formatIPv4, formatIPv6, parseIPv6 } from '../net/ip.ts'
+
+/** Limits for decoding a response. They easily allow 1,000 peers of each address family. */
+export const REPLY_LIMITS: BencodeLimits = { depth: 32, bytes: 1024 * 1024, values: 200_000 }
+/** For a response without `interval`, as in libtorrent. */
+const DEFAULT_INTERVAL_SECONDS = 1800
+
+export type AnnounceEvent = 'started' | 'completed' | 'stopped' | 'paused' | ''
+
+export type AnnounceRequest = {
+  /** 20 bytes. */
+  readonly infoHash: Uint8Array
+  /** 20 bytes. */
+  readonly peerId: Uint8Array
+  readonly port: number
+  readonly uploaded: number | bigint
+  readonly downloaded: number | bigint
+  /** Bytes still missing. 0 means the client is a seeder. */
+  readonly left: number | bigint
+  /** A partial seed announces `paused` (BEP 21). */
+  readonly event?: AnnounceEvent | 'paused'
+  readonly numwant?: number
+  /** 32 bits; sent as eight hex digits. */
+  readonly key?: number
+  /** Default: true (BEP 23). */
+  readonly compact?: boolean
+  readonly noPeerId?: boolean
+}
+
+export type HttpPeer = {
+  /** An IP address without brackets, or a host name if the tracker sent one. */
+  readonly address: string
+  readonly port: number
+  /** 20 bytes, only in the dictionary form. */
+  readonly peerId?: Uint8Array
+}
+
+export type AnnounceReply = {
+  readonly kind: 'announce'
+  /** Seconds until the next announce. */
+  readonly intervalSeconds: number
+  readonly minIntervalSeconds?: number
+  /** Number of seeders. */
+  readonly complete?: number
+  /** Number of leechers. */
+  readonly incomplete?: number
+  readonly downloaded?: number
+  /** The client's address as the tracker sees it (BEP 24): 4 or 16 bytes. */
+  readonly externalIp?: Uint8Array
+  readonly trackerId?: string
+  readonly warning?: string
+  readonly peers: readonly HttpPeer[]
+}
+
+export type FailureReply = {
+  readonly kind: 'failure'
+  readonly reason: string
+  readonly intervalSeconds?: number
+  /** Minutes to wait before retrying, or `never` (BEP 31). */
+  readonly retryIn?: number | 'never'
+}
+
+export type ScrapeCounts = {
+  readonly complete: number
+  readonly downloaded: number
+  readonly incomplete: number
+}
+
+export type ScrapeReply = {
+  readonly kind: 'scrape'
+  /** Counts by infohash, as 40 hex digits. */
+  readonly files: ReadonlyMap<string, ScrapeCounts>
+  readonly minRequestIntervalSeconds?: number
+}
+
+/** A response that could not be parsed. */
+export type NoReply = { readonly kind: 'malformed'; readonly reason: string }
+
+const UNRESERVED = /[A-Za-z0-9._~-]/
+
+/** Percent-encodes every byte except the unreserved characters of RFC 3986. */
+export function percentEncode(bytes: Uint8Array): string {
+  let text = ''
+  for (const byte of bytes) {
+    const character = String.fromCharCode(byte)
+    text += UNRESERVED.test(character) ? character : `%${byte.toString(16).toUpperCase().padStart(2, '0')}`
+  }
+  return text
+}
+
+/** Returns the query string of an announce, without the question mark. */
+export function announceQuery(request: AnnounceRequest): string {
+  const parts = [
+    `info_hash=${percentEncode(request.infoHash)}`,
+    `peer_id=${percentEncode(request.peerId)}`,
+    `port=${request.port}`,
+    `uploaded=${request.uploaded}`,
+    `downloaded=${request.downloaded}`,
+    `left=${request.left}`,
+    `compact=${request.compact === false ? 0 : 1}`,
+  ]
+  if (request.event) parts.push(`event=${request.event}`)
+  if (request.numwant !== undefined) parts.push(`numwant=${request.numwant}`)
+  if (request.key !== undefined)
+    parts.push(`key=${(request.key >>> 0).toString(16).toUpperCase().padStart(8, '0')}`)
+  if (request.noPeerId) parts.push('no_peer_id=1')
+  return parts.join('&')
+}
+
+/** Returns the query string of a scrape, without the question mark. */
+export const scrapeQuery = (infoHashes: readonly Uint8Array[]): string =>
+  infoHashes.map((hash) => `info_hash=${percentEncode(hash)}`).join('&')
+
+/**
+ * Derives the scrape URL by replacing `announce` at the start of the last path segment (BEP 48). Returns null
+ * if the segment starts differently.
+ */
+export function scrapeUrl(announceUrl: string): string | null {
+  const query = announceUrl.indexOf('?')
+  const path = query < 0 ? announceUrl : announceUrl.slice(0, query)
+  const slash = path.lastIndexOf('/')
+  if (!path.startsWith('announce', slash + 1)) return null
+  return `${path.slice(0, slash + 1)}scrape${announceUrl.slice(slash + 1 + 'announce'.length)}`
+}
+
+export function encodeAnnounceReply(reply: AnnounceReply, compact = true): Uint8Array {
+  const members: { [key: string]: Encodable | undefined } = {
+    complete: reply.complete,
+    downloaded: reply.downloaded,
+    'external ip': reply.externalIp,
+    incomplete: reply.incomplete,
+    interval: reply.intervalSeconds,
+    'min interval': reply.minIntervalSeconds,
+    'tracker id': reply.trackerId,
+    'warning message': reply.warning,
+  }
+  if (compact) {
+    const family6 = reply.peers.filter((peer) => parseIPv6(peer.address) !== null)
+    members.peers = encodePeers(
+      reply.peers.filter((peer) => !family6.includes(peer)),
+      4,
+    )
+    if (family6.length > 0) members.peers6 = encodePeers(family6, 6)
+  } else
+    members.peers = reply.peers.map(({ address, port, peerId }) => ({
+      ip: address,
+      'peer id': peerId,
+      port,
+    }))
+  return encode(members)
+}
+
+export const encodeFailureReply = (reply: FailureReply): Uint8Array =>
+  encode({ 'failure reason': reply.reason, interval: reply.intervalSeconds, 'retry in': reply.retryIn })
+
+export function encodeScrapeReply(reply: ScrapeReply): Uint8Array {
+  const files = new Map<string, Encodable>()
+  for (const [hex, counts] of reply.files)
+    files.set(
+      (hex.match(/../g) ?? []).map((byte) => String.fromCharCode(Number.parseInt(byte, 16))).join(''),
+      counts,
+    )
+  const min = reply.minRequestIntervalSeconds
+  return encode({ files, flags: min === undefined ? undefined : { min_request_interval: min } })
+}
+
+type Members = ReadonlyMap<string, Bencode>
+
+/**
+ * Decodes an announce response. Accepts what libtorrent, Transmission or aria2 accept: irregular bencode,
+ * no `interval`, either peer format under `peers` and `peers6`. Invalid peers are skipped. Never throws.
+ */
+export const decodeAnnounceReply = (bytes: Uint8Array): AnnounceReply | FailureReply | NoReply =>
+  announceReplyOf(bytes, false)
+
+/** Decodes a scrape response as leniently as `decodeAnnounceReply`. Invalid entries are skipped. */
+export const decodeScrapeReply = (bytes: Uint8Array): ScrapeReply | FailureReply | NoReply =>
+  scrapeReplyOf(bytes, false)
+
+/** For checking a tracker: any irregularity makes the response `malformed`. */
+export const strictAnnounceReply: typeof decodeAnnounceReply = (bytes) => announceReplyOf(bytes, true)
+export const strictScrapeReply: typeof decodeScrapeReply = (bytes) => scrapeReplyOf(bytes, true)
+
+const malformed = (reason: string): NoReply => ({ kind: 'malformed', reason })
+
+function announceReplyOf(bytes: Uint8Array, strict: boolean): AnnounceReply | FailureReply | NoReply {
+  const members = dictionaryOf(bytes, strict)
+  if (!(members instanceof Map)) return members as NoReply
+  const failure = failureOf(members)
+  if (failure !== null) return failure
+  const problems: string[] = []
+  const interval = count(members, 'interval')
+  if (interval === undefined) problems.push('"interval" is missing or is not a non-negative integer')
+  const intervalSeconds = interval ?? DEFAULT_INTERVAL_SECONDS
+  const peers = [...peersOf(members, 'peers', problems), ...peersOf(members, 'peers6', problems)]
+  if (strict && problems.length > 0) return malformed(problems[0]!)
+  const externalIp = members.get('external ip')
+  return strip({
+    kind: 'announce',
+    intervalSeconds,
+    minIntervalSeconds: count(members, 'min interval'),
+    complete: count(members, 'complete'),
+    incomplete: count(members, 'incomplete'),
+    downloaded: count(members, 'downloaded'),
+    externalIp: externalIp instanceof Uint8Array ? externalIp : undefined,
+    trackerId: text(members, 'tracker id'),
+    warning: text(members, 'warning message'),
+    peers,
+  })
+}
+
+function scrapeReplyOf(bytes: Uint8Array, strict: boolean): ScrapeReply | FailureReply | NoReply {
+  const members = dictionaryOf(bytes, strict)
+  if (!(members instanceof Map)) return members as NoReply
+  const failure = failureOf(members)
+  if (failure !== null) return failure
+  const files = members.get('files')
+  if (!(files instanceof Map)) return malformed('"files" is missing or is not a dictionary')
+  const counts = new Map<string, ScrapeCounts>()
+  for (const [hash, file] of files as Members) {
+    if (hash.length !== 20 || !(file instanceof Map)) {
+      if (strict) return malformed('"files" has an entry that is not a dictionary under a 20-byte info-hash')
+      continue
+    }
+    counts.set([...hash].map((c) => c.charCodeAt(0).toString(16).padStart(2, '0')).join(''), {
+      complete: count(file, 'complete') ?? 0,
+      downloaded: count(file, 'downloaded') ?? 0,
+      incomplete: count(file, 'incomplete') ?? 0,
+    })
+  }
+  const flags = members.get('flags')
+  return strip({
+    kind: 'scrape',
+    files: counts,
+    minRequestIntervalSeconds: flags instanceof Map ? count(flags, 'min_request_interval') : undefined,
+  })
+}
+
+function dictionaryOf(bytes: Uint8Array, strict: boolean): Members | NoReply {
+  const decoded = decode(bytes, { ...REPLY_LIMITS, lenient: !strict })
+  if (!decoded.ok) return malformed(describeError(decoded))
+  if (!(decoded.value instanceof Map)) return malformed('the response is not a bencoded dictionary')
+  return decoded.value
+}
+
+function failureOf(members: Members): FailureReply | null {
+  const reason = text(members, 'failure reason')
+  if (reason === undefined) return null
+  const retry = members.get('retry in')
+  const never = retry instanceof Uint8Array && latin1(retry) === 'never'
+  return strip({
+    kind: 'failure',
+    reason,
+    intervalSeconds: count(members, 'interval'),
+    retryIn: never ? 'never' : typeof retry === 'number' ? retry : undefined,
+  })
+}
+
+/** Returns the valid peers under `key`. Appends to `problems` whatever had to be skipped or tolerated. */
+function peersOf(members: Members, key: 'peers' | 'peers6', problems: string[]): HttpPeer[] {
+  const value = members.get(key)
+  if (value === undefined) return []
+  if (value instanceof Uint8Array) {
+    const family = key === 'peers' ? 4 : 6
+    const whole = wholePeers(value, family)
+    if (whole.length < value.length) problems.push(`"${key}" ends with a truncated peer`)
+    return decodePeers(whole, family)!
+  }
+  if (key === 'peers6' || !Array.isArray(value)) problems.push(`"${key}" is not a compact peer list`)
+  if (!Array.isArray(value)) return []
+  const peers = value.map(peerOf).filter((peer) => peer !== null)
+  if (peers.length < value.length) problems.push(`"${key}" has an entry without a valid "ip" and "port"`)
+  return peers
+}
+
+function peerOf(entry: Bencode): HttpPeer | null {
+  if (!(entry instanceof Map)) return null
+  const address = text(entry, 'ip')?.replace(/^\[(.*)\]$/, '$1')
+  const port = count(entry, 'port')
+  if (address === undefined || port === undefined || port > 65535) return null
+  const peerId = entry.get('peer id')
+  return strip({ address, port, peerId: peerId instanceof Uint8Array ? peerId : undefined })
+}
+
+function count(members: Members, key: string): number | undefined {
+  const value = members.get(key)
+  return typeof value === 'number' && value >= 0 ? Math.floor(value) : undefined
+}
+
+const utf8 = new TextDecoder()
+
+function text(members: Members, key: string): string | undefined {
+  const value = members.get(key)
+  return value instanceof Uint8Array ? utf8.decode(value) : undefined
+}
+
+type Stripped<T> = { [K in keyof T]: Exclude<T[K], undefined> }
+
+/** Removes undefined properties. */
+function strip<T extends object>(value: T): Stripped<T> {
+  return Object.fromEntries(Object.entries(value).filter(([, member]) => member !== undefined)) as Stripped<T>
+}
+
+/** Formats a BEP 24 address. Returns null if its length is invalid. */
+export const externalIpText = (bytes: Uint8Array): string | null =>
+  bytes.length === 4 ? formatIPv4(bytes) : bytes.length === 16 ? formatIPv6(bytes) : null

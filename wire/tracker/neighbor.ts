@@ -1,0 +1,145 @@
+// Messages between the sidecars of one cluster on a LAN. Each advertises its replica's announce endpoints, so
+// that the leader's sidecar can list all replicas in discovery responses. They are encrypted with
+// AES-256-GCM, supplied by the caller, under a key derived from the network key. Decoding never throws and
+// rejects messages that fail authentication.
+//
+// Layout. The first 40 bytes are authenticated but not encrypted:
+//   offset  size  field
+//   0       4     "skep"
+//   4       1     version: 1
+//   5       1     kind: 3
+//   6       2     zero
+//   8       16    cluster ID
+//   24      4     key ID
+//   28      8     random session ID
+//   36      4     counter, from 1 in each session; session ID and counter form the nonce
+//   40            encrypted bencoded dictionary, then the 16-byte tag
+//
+// Keys of the dictionary:
+//   addresses  the replica's announce addresses on this link
+//   heard      8-byte session IDs recently received from other sidecars; a receiver that
+//              finds its own latest session here knows that the message is not a replay
+//   http, udp  ports, or 0 for none
+//   name       the replica's name
+
+import { decode, encode } from '../bittorrent/bencode.ts'
+import { HEAD_BYTES, kindOf, listOf, NEIGHBOUR, textOf, writeHead } from './discovery.ts'
+import { parseIPv4, parseIPv6 } from '../net/ip.ts'
+
+const CLUSTER_BYTES = 16
+const KEY_NAME_AT = 24
+const NONCE_AT = 28
+const COUNTER_AT = 36
+const BODY_AT = 40
+export const SESSION_BYTES = 8
+const TAG_BYTES = 16
+/** Maximum numbers of sessions and addresses per message. */
+export const MAX_HEARD_SESSIONS = 64
+const MAX_ADDRESSES = 8
+
+export type Neighbour = {
+  readonly name: string
+  readonly addresses: readonly string[]
+  readonly udpPort: number
+  readonly httpPort: number
+}
+
+export type NeighbourMessage = {
+  readonly neighbour: Neighbour
+  /** The session ID as 16 hex digits, like those in `heard`. */
+  readonly session: string
+  readonly counter: number
+  readonly heard: readonly string[]
+}
+
+/** An encryption key. `name` is its ID: 8 hex digits that reveal nothing about the key. */
+export type SealingKey = {
+  readonly name: string
+  /** Returns the encrypted `body` followed by the tag. `head` is the associated data. */
+  seal(nonce: Uint8Array, head: Uint8Array, body: Uint8Array): Uint8Array
+  /** Returns the plaintext, or null if authentication fails. */
+  open(nonce: Uint8Array, head: Uint8Array, sealed: Uint8Array): Uint8Array | null
+}
+
+/** Encodes and encrypts a message. `cluster` is the cluster ID as 32 hex digits. */
+export function encodeNeighbour(cluster: string, key: SealingKey, said: NeighbourMessage): Uint8Array {
+  const head = new Uint8Array(BODY_AT)
+  writeHead(head, NEIGHBOUR)
+  head.set(bytesOf(cluster), HEAD_BYTES)
+  head.set(bytesOf(key.name), KEY_NAME_AT)
+  head.set(bytesOf(said.session), NONCE_AT)
+  new DataView(head.buffer).setUint32(COUNTER_AT, said.counter)
+  const { name, addresses, udpPort, httpPort } = said.neighbour
+  const heard = bytesOf(said.heard.slice(0, MAX_HEARD_SESSIONS).join(''))
+  const body = encode({
+    addresses: addresses.slice(0, MAX_ADDRESSES),
+    heard,
+    http: httpPort,
+    name,
+    udp: udpPort,
+  })
+  const sealed = key.seal(head.subarray(NONCE_AT), head, body)
+  const out = new Uint8Array(BODY_AT + sealed.length)
+  out.set(head)
+  out.set(sealed, BODY_AT)
+  return out
+}
+
+/**
+ * The decoding result. `said`: a valid message. `stranger`: from another cluster. `sealed`: malformed, or not
+ * encrypted with a known key.
+ */
+export type DecodedNeighbour =
+  | { readonly kind: 'said'; readonly said: NeighbourMessage }
+  | { readonly kind: 'stranger'; readonly cluster: string }
+  | { readonly kind: 'sealed' }
+
+const LIMITS = { depth: 3, bytes: 1500, values: 100 }
+const NAME = /^[\w.-]{1,63}$/
+
+export function decodeNeighbour(
+  bytes: Uint8Array,
+  cluster: string,
+  keys: readonly SealingKey[],
+): DecodedNeighbour {
+  if (kindOf(bytes, 0, bytes.length) !== NEIGHBOUR || bytes.length < BODY_AT + TAG_BYTES)
+    return { kind: 'sealed' }
+  const from = hex(bytes, HEAD_BYTES, CLUSTER_BYTES)
+  if (from !== cluster) return { kind: 'stranger', cluster: from }
+  const named = hex(bytes, KEY_NAME_AT, NONCE_AT - KEY_NAME_AT)
+  const key = keys.find(({ name }) => name === named)
+  const head = bytes.subarray(0, BODY_AT)
+  const body = key?.open(bytes.subarray(NONCE_AT, BODY_AT), head, bytes.subarray(BODY_AT)) ?? null
+  const neighbour = body === null ? null : readBody(body)
+  if (neighbour === null) return { kind: 'sealed' }
+  const session = hex(bytes, NONCE_AT, SESSION_BYTES)
+  const counter = new DataView(bytes.buffer, bytes.byteOffset).getUint32(COUNTER_AT)
+  return { kind: 'said', said: { ...neighbour, session, counter } }
+}
+
+function readBody(body: Uint8Array): Pick<NeighbourMessage, 'neighbour' | 'heard'> | null {
+  const decoded = decode(body, LIMITS)
+  if (!decoded.ok || !(decoded.value instanceof Map)) return null
+  const { value } = decoded
+  const name = textOf(value.get('name'), NAME)
+  const addresses = listOf(value.get('addresses'), (one) => {
+    const text = textOf(one, /^[0-9a-f.:]{2,45}$/)
+    return text !== null && (parseIPv4(text) ?? parseIPv6(text)) !== null ? text : null
+  })
+  const heard = value.get('heard')
+  const [udpPort, httpPort] = [value.get('udp'), value.get('http')]
+  if (name === null || addresses === null || !isPort(udpPort) || !isPort(httpPort)) return null
+  if (!(heard instanceof Uint8Array) || heard.length % SESSION_BYTES !== 0) return null
+  const sessions = Array.from({ length: heard.length / SESSION_BYTES }, (_, i) =>
+    hex(heard, i * SESSION_BYTES, SESSION_BYTES),
+  )
+  return { neighbour: { name, addresses, udpPort, httpPort }, heard: sessions }
+}
+
+const isPort = (value: unknown): value is number => typeof value === 'number' && value >= 0 && value <= 65_535
+
+const hex = (bytes: Uint8Array, at: number, length: number): string =>
+  Array.from(bytes.subarray(at, at + length), (byte) => byte.toString(16).padStart(2, '0')).join('')
+
+const bytesOf = (text: string): Uint8Array =>
+  Uint8Array.from({ length: text.length >> 1 }, (_, i) => Number.parseInt(text.slice(2 * i, 2 * i + 2), 16))
