@@ -1,10 +1,11 @@
-// Generates docs/agent-options.md from the option table and the metrics. Run it with `npm run docs`.
+// Generates docs/agent-options.md from the option table and the metrics. Run it with `npm run generate --
+// docs`.
 
 import { writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { manualTables } from '@skep/cli/options/manual.ts'
-import { agentMetrics } from './startup/metrics.ts'
 import { TABLE } from './options.ts'
+import { agentMetrics } from './startup/metrics.ts'
 
 const EMPTY_SOURCES = {
   agent: {
@@ -32,7 +33,7 @@ export async function optionsDocument(): Promise<string> {
     '# Agent options and metrics',
     '',
     'All options and metrics of `skep agent`. This page is generated from `agent/options.ts` and',
-    '`agent/startup/metrics.ts` (`npm run docs`); a test fails when they differ. See also [Use the agent](agent/usage.md).',
+    '`agent/startup/metrics.ts` (`npm run generate -- docs`); a test fails when they differ. See also [Use the agent](agent/usage.md).',
     '',
     'Each option is read from these sources, in order of precedence:',
     '',

@@ -7,7 +7,7 @@ import { layer } from '@skep/cli/options/layers.ts'
 import { optionsDocument } from './manual.ts'
 import { TABLE } from './options.ts'
 
-test('docs/agent-options.md matches the option table (npm run docs)', async () => {
+test('docs/agent-options.md matches the option table (npm run generate -- docs)', async () => {
   assert.equal(
     readFileSync(new URL('../docs/agent-options.md', import.meta.url), 'utf8'),
     await optionsDocument(),

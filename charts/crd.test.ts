@@ -16,7 +16,7 @@ const schemaOf = (index: number): Schema =>
   (crds[index]!.object.spec as { versions: { schema: { openAPIV3Schema: Schema } }[] }).versions[0]!.schema
     .openAPIV3Schema
 
-test('generated files are up to date (run `npm run manifests` to update them)', () => {
+test('generated files are up to date (run `npm run generate -- manifests` to update them)', () => {
   assert.deepEqual(differing(plainFiles()), [])
 })
 

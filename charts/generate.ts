@@ -1,6 +1,6 @@
-// Implements `npm run manifests`. Generates the CRDs (from operator/model/types.ts), the chart's copy of
-// them, its values schema, README and dashboard, and manifests/ (by rendering the chart). `--check` compares
-// without writing. If Helm is unavailable, the rendered manifests are skipped with a message.
+// Implements `npm run generate -- manifests`. Generates the CRDs (from operator/model/types.ts), the chart's
+// copy of them, its values schema, README and dashboard, and manifests/ (by rendering the chart). `--check`
+// compares without writing. If Helm is unavailable, the rendered manifests are skipped with a message.
 
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
@@ -86,6 +86,6 @@ if (import.meta.main) {
     if (check) wrong.push(...differing(rendered, RENDERED))
     else write(rendered, RENDERED)
   }
-  for (const path of wrong) console.log(`${path} is out of date; run npm run manifests`)
+  for (const path of wrong) console.log(`${path} is out of date; run npm run generate -- manifests`)
   process.exitCode = wrong.length === 0 ? 0 : 1
 }

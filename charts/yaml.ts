@@ -2,7 +2,7 @@
 
 import { parseAllDocuments, stringify } from 'yaml'
 
-const HEAD = '# Generated: npm run manifests\n'
+const HEAD = '# Generated: npm run generate -- manifests\n'
 
 /**
  * Serializes objects as YAML documents. Quotes on, off, yes and no, which Kubernetes (YAML 1.1) would read as

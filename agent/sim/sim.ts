@@ -5,7 +5,7 @@ import { parseArgs } from 'node:util'
 import { costOfBlock } from './speed.ts'
 import { type Outcome, SWARM, Swarm } from './swarm.ts'
 
-const USAGE = `npm run sim:agent -- [--seeds 3] [--from 1] [--agents 200] [--pieces 512] [--liars 0]
+const USAGE = `npm run sim -- agent [--seeds 3] [--from 1] [--agents 200] [--pieces 512] [--liars 0]
 
 --seeds N    swarms to simulate
 --from N     the first seed
@@ -63,7 +63,7 @@ function main(): number {
     for (const failure of outcome.faults) print(`FAILED  seed ${seed}: ${failure}`)
     const order = `${own.inOrder ? ' --in-order' : ''}${own.stays ? ' --stays' : ''}`
     print(
-      `        npm run sim:agent -- --seeds 1 --from ${seed} --agents ${agents} --pieces ${pieces} --liars ${liars}${order} --trace`,
+      `        npm run sim -- agent --seeds 1 --from ${seed} --agents ${agents} --pieces ${pieces} --liars ${liars}${order} --trace`,
     )
   }
   for (const peers of [1, 200]) {

@@ -1,4 +1,4 @@
-// Fixture for the scenarios of `npm run e2e:agent`. Creates torrents with pseudo-random content, starts
+// Fixture for the scenarios of `npm run e2e -- agent`. Creates torrents with pseudo-random content, starts
 // agents and third-party clients on the test hosts, and stops all of them when the scenario ends.
 
 import { mkdirSync } from 'node:fs'

@@ -1,4 +1,4 @@
-// Checks that the tables in docs/reference/http.md match expectations.ts. `npm run e2e:clients` checks the
+// Checks that the tables in docs/reference/http.md match expectations.ts. `npm run e2e -- clients` checks the
 // same data against real clients.
 
 import assert from 'node:assert/strict'

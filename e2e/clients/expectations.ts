@@ -1,4 +1,4 @@
-// Expected reaction of each real client to each tracker failure. `npm run e2e:clients` checks this data
+// Expected reaction of each real client to each tracker failure. `npm run e2e -- clients` checks this data
 // against the clients, and the tables in docs/reference/http.md are generated from it. All times were
 // measured from the clients' own retry schedules.
 

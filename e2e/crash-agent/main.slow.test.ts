@@ -1,4 +1,4 @@
-// A short run of `npm run crash:agent`: an agent that is killed during a download must resume where it
+// A short run of `npm run e2e -- crash-agent`: an agent that is killed during a download must resume where it
 // stopped.
 
 import assert from 'node:assert/strict'

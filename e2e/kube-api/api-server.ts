@@ -1,6 +1,6 @@
 // Starts a real kube-apiserver and etcd on loopback, for tests such as CRD schema validation. There are no
 // nodes or controllers, so created objects are stored but never acted on. The binaries come from the tool
-// cache, which `npm run test:kube` fills.
+// cache, which `npm run e2e -- kube-api` fills.
 
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -40,7 +40,7 @@ export async function startApiServer(): Promise<ApiServer> {
   const tools = await needKubeTools()
   const bin = serversFolder()
   if (!existsSync(join(bin, 'kube-apiserver')))
-    throw new Error('the API server is not here: npm run test:kube fetches it')
+    throw new Error('the API server is not here: npm run e2e -- kube-api fetches it')
   const folder = mkdtempSync(join(tmpdir(), 'skep-api-'))
   const [client, peer, secure] = (await freePorts(3)) as [number, number, number]
   await certificates(folder)

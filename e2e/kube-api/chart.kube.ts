@@ -52,7 +52,7 @@ describe('Helm chart', () => {
       )
   })
 
-  test('manifests/ matches the rendered chart (npm run manifests) and builds with kustomize', async () => {
+  test('manifests/ matches the rendered chart (npm run generate -- manifests) and builds with kustomize', async () => {
     assert.deepEqual(differing(await renderedFiles(helm4), RENDERED), [])
     const built = await run(kubectl, ['kustomize', join(ROOT, 'manifests/base')], { maxBuffer: 1 << 24 })
     const kinds = parseAll(built.stdout).map((o) => o.kind)

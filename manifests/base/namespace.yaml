@@ -1,4 +1,4 @@
-# Generated: npm run manifests
+# Generated: npm run generate -- manifests
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -1,4 +1,4 @@
-# Generated: npm run manifests
+# Generated: npm run generate -- manifests
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

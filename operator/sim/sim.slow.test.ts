@@ -1,10 +1,10 @@
-// Runs more seeds and crash points than sim.test.ts. `npm run sim:operator` runs thousands.
+// Runs more seeds and crash points than sim.test.ts. `npm run sim -- operator` runs thousands.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { LIFECYCLE_SCRIPT, LIFECYCLE_SECONDS, simulate } from './schedule.ts'
 
-const reproCommand = (seed: number): string => `npm run sim:operator -- --seeds 1 --from ${seed} --trace`
+const reproCommand = (seed: number): string => `npm run sim -- operator --seeds 1 --from ${seed} --trace`
 
 // Regression seeds.
 for (const [seed, what] of [
@@ -31,7 +31,7 @@ test('the scripted lifecycle completes safely with a crash at every 41st crash p
       specChanges: LIFECYCLE_SCRIPT,
       troubleSeconds: LIFECYCLE_SECONDS,
     })
-    assert.equal(o.violation, null, `crash at write ${at}: ${o.violation}\nnpm run sim:operator -- --crashes`)
+    assert.equal(o.violation, null, `crash at write ${at}: ${o.violation}\nnpm run sim -- operator --crashes`)
     if (o.crashes === 0) break
   }
 })

@@ -9,7 +9,7 @@ import { LIFECYCLE_SCRIPT, LIFECYCLE_SECONDS, Simulation, simulate } from './sch
 const SEEDS = 2
 /** Distance between the tested crash points. */
 const STRIDE = 200
-const reproCommand = (seed: number): string => `npm run sim:operator -- --seeds 1 --from ${seed} --trace`
+const reproCommand = (seed: number): string => `npm run sim -- operator --seeds 1 --from ${seed} --trace`
 
 test(`${SEEDS} seeds keep all invariants, converge and then stop writing`, async () => {
   for (let seed = 1; seed <= SEEDS; seed++) {
@@ -27,7 +27,7 @@ test('the scripted lifecycle completes safely with a crash at sampled writes', a
       specChanges: LIFECYCLE_SCRIPT,
       troubleSeconds: LIFECYCLE_SECONDS,
     })
-    assert.equal(o.violation, null, `crash at write ${at}: ${o.violation}\nnpm run sim:operator -- --crashes`)
+    assert.equal(o.violation, null, `crash at write ${at}: ${o.violation}\nnpm run sim -- operator --crashes`)
     if (o.crashes === 0) break
   }
 })

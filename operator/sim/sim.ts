@@ -1,10 +1,10 @@
-// Implements `npm run sim:operator -- --seeds N`. Runs all seeds, even after a failure, and prints the
+// Implements `npm run sim -- operator --seeds N`. Runs all seeds, even after a failure, and prints the
 // command that reproduces each failing one.
 
 import { parseArgs } from 'node:util'
 import { LIFECYCLE_SCRIPT, LIFECYCLE_SECONDS, type Outcome, simulate } from './schedule.ts'
 
-const USAGE = `npm run sim:operator -- [--seeds 1000] [--from 1] [--trouble 180] [--trace]
+const USAGE = `npm run sim -- operator [--seeds 1000] [--from 1] [--trouble 180] [--trace]
 
 --seeds N     lives to simulate
 --from N      the first seed
@@ -46,7 +46,7 @@ const main = async (): Promise<number> => {
     all.push(outcome)
     if (outcome.violation !== null)
       print(
-        `FAILED  seed ${seed}: ${outcome.violation}\n        npm run sim:operator -- --seeds 1 --from ${seed} --trouble ${trouble} --trace`,
+        `FAILED  seed ${seed}: ${outcome.violation}\n        npm run sim -- operator --seeds 1 --from ${seed} --trouble ${trouble} --trace`,
       )
   }
   for (const line of summary(all)) print(line)

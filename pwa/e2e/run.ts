@@ -12,7 +12,7 @@ import { World } from './world.ts'
 const SCENARIO_MS = 180_000
 const END_MS = 30_000
 
-const HELP = `usage: npm run e2e:pwa -- [options]
+const HELP = `usage: npm run e2e -- pwa [options]
   --only TEXT   only scenarios whose name contains it
   --keep        keeps the folder with data and logs
 

@@ -1,6 +1,6 @@
-// npm run screens: pictures of every screen, on a phone and on a desktop, by day and by night, of a real
-// agent that has torrents in all states; into .cache/screens. Refuses: pictures that weigh more than a clone
-// should.
+// npm run generate -- screenshots: pictures of every screen, on a phone and on a desktop, by day and by
+// night, of a real agent that has torrents in all states; into .cache/screens. Refuses: pictures that weigh
+// more than a clone should.
 
 import { mkdirSync, mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

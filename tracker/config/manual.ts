@@ -1,4 +1,4 @@
-// docs/reference/configuration.md, from the table of options: `npm run docs` writes it.
+// docs/reference/configuration.md, from the table of options: `npm run generate -- docs` writes it.
 // Refuses: any fact about an option that is not in the table.
 
 import { writeFileSync } from 'node:fs'
@@ -12,7 +12,7 @@ export function configurationDocument(): string {
     '# Configuration',
     '',
     'This page lists every option of `skep tracker` and `skep start`. `--help` shows the common options, and',
-    '`--help-all` shows all of them. `npm run docs` generates the page from `tracker/config/options.ts`.',
+    '`--help-all` shows all of them. `npm run generate -- docs` generates the page from `tracker/config/options.ts`.',
     '',
     'An option can be set in four places, in order of precedence:',
     '',

@@ -10,16 +10,16 @@ import { completion as completionOf } from '@skep/cli/options/completion.ts'
 import type { Given as AnyGiven } from '@skep/cli/options/layers.ts'
 import { layer } from '@skep/cli/options/layers.ts'
 import { printConfig } from '@skep/cli/options/manual.ts'
-import { nearest } from '@skep/cli/suggest.ts'
 import { type Option, variableOf } from '@skep/cli/options/options.ts'
 import { parseBytes, parseMilliseconds, showBytes, showMilliseconds } from '@skep/cli/options/values.ts'
+import { nearest } from '@skep/cli/suggest.ts'
 import fc from 'fast-check'
 import * as v from 'valibot'
-import { hasPeers, replicaAddressOf } from './validation.ts'
 import { configurationDocument } from './manual.ts'
 import { OPTIONS } from './options.ts'
-import type { ConfigKey, TrackerConfig } from './types.ts'
 import { addConfigFlags, CONFIG_KEYS, configOf, TABLE } from './table.ts'
+import type { ConfigKey, TrackerConfig } from './types.ts'
+import { hasPeers, replicaAddressOf } from './validation.ts'
 
 const completion = (shell: string): string =>
   completionOf(shell, {
@@ -286,7 +286,7 @@ test('shell completions list every option and are valid in each shell', () => {
   assert.throws(() => completion('tcsh'), UsageError)
 })
 
-test('docs/reference/configuration.md is what the table says (npm run docs)', () => {
+test('docs/reference/configuration.md is what the table says (npm run generate -- docs)', () => {
   assert.equal(
     readFileSync(new URL('../../docs/reference/configuration.md', import.meta.url), 'utf8'),
     configurationDocument(),

@@ -2,15 +2,15 @@
 
 import { availableParallelism } from 'node:os'
 import { parseArgs } from 'node:util'
-import { FAULT_KINDS, type Fault } from './faults.ts'
 import { CANARIES, type Canary } from './env/host.ts'
-import type { Outcome, RunOptions } from './run.ts'
 import type { EventKind } from './env/trace.ts'
+import { FAULT_KINDS, type Fault } from './faults.ts'
+import type { Outcome, RunOptions } from './run.ts'
 
 const folded = (names: readonly string[]): string =>
   [names.slice(0, 11), names.slice(11)].map((some) => `\n                   ${some.join(' ')}`).join('')
 
-export const USAGE = `npm run sim -- [options]: whole clusters of the real code, each in one thread, over a world that obeys a seed
+export const USAGE = `npm run sim -- tracker [options]: whole clusters of the real code, each in one thread, over a world that obeys a seed
 
   --seeds N      how many (200)
   --from N       the first of them (1)
@@ -136,7 +136,7 @@ type Run = Omit<RunOptions, 'print'>
 
 /** Returns the command that replays a run. */
 export const replay = (run: Run): string =>
-  `npm run sim -- --seed ${run.seed} --members ${run.members} --ticks ${run.ticks}` +
+  `npm run sim -- tracker --seed ${run.seed} --members ${run.members} --ticks ${run.ticks}` +
   `${run.canary === null ? '' : ` --canary ${run.canary}`}` +
   `${run.faults === null ? '' : ` --faults ${run.faults.join(',')}`} --trace`
 

@@ -1,5 +1,5 @@
-// Runs more seeds than sim.test.ts, and the seeds that once found bugs. Use `npm run sim -- --seeds 2000` for
-// more. A failure prints its replay command.
+// Runs more seeds than sim.test.ts, and the seeds that once found bugs. Use `npm run sim -- tracker --seeds
+// 2000` for more. A failure prints its replay command.
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'

@@ -1,5 +1,5 @@
-// Runs a few dozen simulator seeds and checks determinism. sim.slow.test.ts and `npm run sim -- --seeds 2000`
-// run more. A failure prints its replay command.
+// Runs a few dozen simulator seeds and checks determinism. sim.slow.test.ts and `npm run sim -- tracker
+// --seeds 2000` run more. A failure prints its replay command.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

@@ -1,4 +1,4 @@
-# npm run generate. JavaScript with declarations, because generated TypeScript has enums, which do not erase.
+# npm run generate -- proto. JavaScript with declarations, because generated TypeScript has enums, which do not erase.
 version: v2
 clean: true
 plugins:

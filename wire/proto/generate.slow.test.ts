@@ -20,6 +20,6 @@ test('regenerating the protobuf code produces the committed files', (t) => {
   for (const file of generatedIn(output))
     assert.ok(
       readFileSync(join(output, file)).equals(readFileSync(join(import.meta.dirname, file))),
-      `${file} is out of date; run npm run generate`,
+      `${file} is out of date; run npm run generate -- proto`,
     )
 })

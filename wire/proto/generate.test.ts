@@ -11,7 +11,7 @@ import { sources } from './generate.ts'
 
 const HERE = fileURLToPath(new URL('.', import.meta.url))
 
-test('gen/ was generated from the current .proto files (npm run generate)', () => {
+test('gen/ was generated from the current .proto files (npm run generate -- proto)', () => {
   assert.equal(readFileSync(join(HERE, 'gen/SOURCES'), 'utf8'), sources())
 })
 

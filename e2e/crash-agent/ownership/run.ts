@@ -1,4 +1,4 @@
-// The model-based test of file ownership (`npm run crash:agent -- --model N`): runs random sequences in
+// The model-based test of file ownership (`npm run e2e -- crash-agent --model N`): runs random sequences in
 // batches against a real agent process, kills that process at random moments, and reports the result.
 
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, realpathSync, rmSync } from 'node:fs'
@@ -70,7 +70,7 @@ function describe(sequence: Sequence, error: Error, batch: string): string {
     ...sequence.trace.map((line) => `  ${line}`),
     'files:',
     ...sequence.listing().map((line) => `  ${line}`),
-    `rerun: npm run crash:agent -- --model 1 --seed ${sequence.seed}   (with its batch: ${batch})`,
+    `rerun: npm run e2e -- crash-agent --model 1 --seed ${sequence.seed}   (with its batch: ${batch})`,
   ]
     .join('\n')
     .replace(/[^\s"]*\/skep-model-\w+\/(\w+)\/seed-\d+/g, '$1')

@@ -1,4 +1,4 @@
-# Generated: npm run manifests
+# Generated: npm run generate -- manifests
 apiVersion: skep.dev/v1alpha1
 kind: TrackerCluster
 metadata:

@@ -1,4 +1,4 @@
-# Generated: npm run manifests
+# Generated: npm run generate -- manifests
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

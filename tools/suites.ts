@@ -1,0 +1,85 @@
+// The suites behind `npm run e2e`, `sim`, `bench` and `generate`. The first argument names the suite, and the
+// suite receives the other arguments.
+
+import { spawnSync } from 'node:child_process'
+import { join } from 'node:path'
+
+/** A one-line description, followed by the arguments of each `node` command to run, separated by spaces. */
+type Suite = readonly [description: string, ...commands: string[]]
+
+export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> = {
+  e2e: {
+    agent: ['The agent against other BitTorrent clients', 'e2e/agent/main.ts'],
+    clients: ['Third-party BitTorrent clients against the tracker', 'e2e/clients/main.ts'],
+    cluster: ['Real clusters under load and injected faults', 'e2e/cluster/main.ts'],
+    crash: ['Tracker recovery after kill -9, full disks and damaged files', 'e2e/crash/main.ts'],
+    'crash-agent': ['Agent recovery after kill -9, and file ownership', 'e2e/crash-agent/main.ts'],
+    fuzz: ['All parsers and a real socket, with malformed input', 'e2e/fuzz/main.ts'],
+    hostile: ['The agent against malicious peers', 'e2e/hostile/main.ts'],
+    kube: ['The operator, chart and image on a real Kubernetes cluster', 'e2e/kube/main.ts'],
+    'kube-api': ['The chart, CRDs and operator against a real API server', 'e2e/kube-api/main.ts'],
+    lan: ['Multicast discovery and failover', 'e2e/lan/main.ts'],
+    pwa: ['The web UI in Chromium', 'pwa/e2e/run.ts'],
+    services: [
+      'The tracker API from Node.js, Python and a browser',
+      '--disable-warning=ExperimentalWarning e2e/services/main.ts',
+    ],
+    upgrade: ['Rolling upgrade and rollback from a release', 'e2e/upgrade/main.ts'],
+    webtorrent: ['WebTorrent clients across a failover', 'e2e/webtorrent/main.ts'],
+  },
+  sim: {
+    agent: ['Swarms of agents', 'agent/sim/sim.ts'],
+    operator: ['The operator against a simulated Kubernetes', 'operator/sim/sim.ts'],
+    tracker: ['Tracker clusters under injected faults', '--max-semi-space-size=32 tracker/sim/sim.ts'],
+  },
+  bench: {
+    agent: ['File transfer speed, compared with other clients', 'load/bench/agent/main.ts'],
+    calls: ['CPU time per announce through the gRPC/Connect API', 'load/bench/calls/main.ts'],
+    cluster: ['Replication cost and failover time', 'load/bench/cluster/main.ts'],
+    engines: ['AF_XDP compared with sockets', 'load/bench/engines/main.ts'],
+    failure: ['Client latency during cluster faults', 'load/bench/failure/main.ts'],
+    flood: ['Client latency during a flood', 'load/bench/flood/main.ts'],
+    growth: ['Memory and throughput by table size', 'load/bench/growth/main.ts'],
+    http: ['HTTP announce throughput', 'load/bench/http/main.ts'],
+    k6: ['CPU time per announce in k6 and the bridge', 'load/bench/k6/main.ts'],
+    log: ['Synced appends per second to the Raft log', 'load/bench/log.ts'],
+    passkeys: ['Passkey verification time', 'load/bench/passkeys.ts'],
+    pwa: ['The web UI with 5,000 torrents', 'pwa/e2e/bench.ts'],
+    raft: ['Throughput and memory of the Raft core', 'load/bench/raft.ts'],
+    responses: ['CPU time per UDP response, without I/O', 'load/bench/responses.ts'],
+    rivals: ['UDP throughput, compared with other trackers', 'load/bench/rivals/main.ts'],
+    transfer: ['Snapshot transfer to a new member', 'load/bench/transfer.ts'],
+    transport: ['CPU time and bytes of the replica transport', 'load/bench/transport.ts'],
+  },
+  generate: {
+    docs: ['The option reference pages', 'tracker/config/manual.ts', 'agent/manual.ts'],
+    manifests: ['The CRDs, manifests/ and the generated files of the chart', 'charts/generate.ts'],
+    proto: ['The protobuf code', 'wire/proto/generate.ts'],
+    screenshots: ['Screenshots of every screen of the web UI', 'pwa/e2e/screens.ts'],
+  },
+}
+
+function main([script = '', name = '', ...args]: string[]): number {
+  const suites = SUITES[script] ?? {}
+  if (!Object.hasOwn(suites, name)) {
+    const isHelp = name === '--help' || name === '-h'
+    const problem = name === '' || isHelp ? '' : `unknown suite "${name}"\n`
+    const lines = Object.entries(suites).map(([key, [description]]) => `  ${key.padEnd(13)}${description}`)
+    const print = isHelp ? console.log : console.error
+    print(`${problem}Usage: npm run ${script} -- SUITE [OPTIONS]\n\n${lines.join('\n')}`)
+    return isHelp ? 0 : 64
+  }
+  process.chdir(join(import.meta.dirname, '..'))
+  const [, ...commands] = suites[name]!
+  for (const command of commands) {
+    const argv = [...command.split(' '), ...args]
+    // Replace this process if possible, so that signals reach the suite.
+    if (commands.length === 1 && process.platform !== 'win32')
+      process.execve!(process.execPath, [process.execPath, ...argv], process.env)
+    const { status } = spawnSync(process.execPath, argv, { stdio: 'inherit' })
+    if (status !== 0) return status ?? 1
+  }
+  return 0
+}
+
+if (import.meta.main) process.exitCode = main(process.argv.slice(2))
