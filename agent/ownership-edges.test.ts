@@ -2,6 +2,7 @@
 // files.
 
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import { join } from 'node:path'
@@ -34,6 +35,33 @@ describe('links', CONCURRENT, () => {
       )
       f.assertFiles(filesOf(torrent, 'library'))
     })
+
+  for (const start of ['now', 'paused'] as const)
+    test(`a torrent's folder that becomes a link to the outside is not written (start: ${start})`, async (t) => {
+      const [f, torrent] = [await Fixture.start(t), album()]
+      await f.add(torrent, { folder: f.path(start === 'now' ? 'sub' : 'sub/new'), start })
+      await f.run('pause', torrent)
+      fs.rmSync(f.path('sub'), { recursive: true, force: true })
+      f.symlink(f.outside, 'sub')
+      await f.run('resume', torrent)
+      f.seeder.offer(torrent)
+      await f.link.ask({ command: 'add-peers', torrent: torrent.infoHash, peers: [f.seeder.address] })
+      const { problem } = await f.until(torrent, (row) => row.problem !== null || row.state === 'seeding')
+      assert.deepEqual(fs.readdirSync(f.outside), [])
+      assert.match(problem!, /allowed director/)
+    })
+
+  test('a folder that becomes a link to the outside is seeded, and a move leaves its files', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), album()]
+    await f.download(torrent, { folder: f.path('sub') })
+    await f.run('pause', torrent)
+    fs.renameSync(f.path('sub'), join(f.outside, 'sub'))
+    f.symlink(join(f.outside, 'sub'), 'sub')
+    assert.equal((await f.run('resume', torrent)).state, 'seeding')
+    await f.move(torrent, 'done')
+    await f.assertComplete(torrent)
+    f.assertFiles(filesOf(torrent, 'sub'), f.outside)
+  })
 
   test('remove leaves a symbolic link that another torrent seeds through', async (t) => {
     const torrent = film()
@@ -182,6 +210,48 @@ describe('sharing and adoption', CONCURRENT, () => {
     await f.move(second, 'done')
     for (const torrent of [first, second]) await f.removeData(torrent)
     f.assertFiles({})
+  })
+
+  for (const isTouched of [false, true])
+    test(`remove deletes a move's copy of a shared download with an unverified piece (touched: ${isTouched})`, async (t) => {
+      const data = randomBytes(40_000)
+      const [first, second] = [0, 1].map((i) =>
+        testTorrent('Film', { 'film.mkv': data, [`z${i}.nfo`]: randomBytes(700) }),
+      )
+      const f = await Fixture.start(t)
+      await f.download(first!)
+      await f.add(second!)
+      await f.run('pause', second!)
+      if (isTouched) fs.chmodSync(f.path('Film/film.mkv'), 0o640)
+      await f.move(second!, 'done')
+      await f.removeData(second!)
+      f.assertFiles(filesOf(first!))
+    })
+
+  test('the next start finishes a verify that a crash has interrupted, and later starts do not', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), film()]
+    await f.download(torrent)
+    await f.run('pause', torrent)
+    fs.rmSync(f.path('film.mkv'))
+    const [state, crashed] = [join(f.home, 'data/torrents'), join(f.home, 'crashed')]
+    // The check has begun but cannot end, because it waits for the other end of this FIFO.
+    const resume = join(state, `${torrent.infoHash}.resume`)
+    fs.cpSync(state, crashed, { recursive: true })
+    fs.rmSync(resume)
+    execFileSync('mkfifo', [resume])
+    await f.link.ask({ command: 'verify', torrents: [torrent.infoHash] })
+    fs.cpSync(join(state, `${torrent.infoHash}.json`), join(crashed, `${torrent.infoHash}.json`))
+    await fs.promises.writeFile(resume, '')
+    await f.checked(torrent)
+    await f.stop()
+    fs.cpSync(crashed, state, { recursive: true })
+    await f.restart()
+    assert.equal((await f.run('resume', torrent)).state, 'downloading')
+    await f.fetch(torrent)
+    await f.stop()
+    fs.rmSync(f.path('film.mkv'))
+    await f.restart()
+    assert.equal((await f.checked(torrent)).state, 'failed')
   })
 
   test('the next start finishes a remove with data that a crash has interrupted', async (t) => {

@@ -2,22 +2,29 @@
 // before they are used.
 
 import { existsSync } from 'node:fs'
+import type {
+  AgentRow,
+  Command,
+  Details,
+  DetailsPart,
+  Results,
+  TorrentRow,
+} from '@skep/wire/agent/control.ts'
 import { publicUrl, shareableUrl, skepPasskeyOf, withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
-import type { AgentRow, Command, Details, DetailsPart, Results, TorrentRow } from '@skep/wire/agent/control.ts'
 import type { ControlledAgent, MediaFile, OwnCommand } from '../api/agent.ts'
 import { CommandError } from '../api/command-error.ts'
-import type { Reach } from '../discovery/address-policy.ts'
-import type { Origin } from './state-store.ts'
 import { makeTorrent } from '../create/create.ts'
-import type { AllowedPaths } from './allowed-paths.ts'
+import type { Reach } from '../discovery/address-policy.ts'
 import type { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
-import { keptFiles } from './status.ts'
-import { reportPublication, servicesOf } from './tracker-api.ts'
-import { DEFAULT_ADD_OPTIONS, type Session } from './session.ts'
+import type { AllowedPaths } from './allowed-paths.ts'
 import type { Shared } from './context.ts'
 import { share } from './export.ts'
-import { findSource, readTorrent } from './sources.ts'
 import { candidateOf } from './priorities.ts'
+import { DEFAULT_ADD_OPTIONS, type Session } from './session.ts'
+import { findSource, readTorrent } from './sources.ts'
+import type { Origin } from './state-store.ts'
+import { keptFiles } from './status.ts'
+import { reportPublication, servicesOf } from './tracker-api.ts'
 
 type HandledCommand = Exclude<Command, { command: OwnCommand }>
 type CommandOf<C extends HandledCommand['command']> = Extract<HandledCommand, { command: C }>
@@ -127,7 +134,7 @@ export class CommandHandler implements ControlledAgent {
       case 'browse':
         return await places.browse(command.path)
       case 'verify':
-        for (const entry of session.find(command.torrents)) entry.verify(command.overwrite)
+        await Promise.all(session.find(command.torrents).map((entry) => entry.verify(command.overwrite)))
         return null
       case 'prioritize':
         await session.find([command.torrent])[0]!.prioritize(command)

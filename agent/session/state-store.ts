@@ -7,7 +7,12 @@ import { join } from 'node:path'
 import type { FilePriority } from '@skep/wire/agent/control.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { CommandError } from '../api/command-error.ts'
-import { makePrivateFolder, readFileIfExists, removeFile, writeFileAtomic } from '../storage/fs/state-files.ts'
+import {
+  makePrivateFolder,
+  readFileIfExists,
+  removeFile,
+  writeFileAtomic,
+} from '../storage/fs/state-files.ts'
 import type { Candidate } from '../torrent/state/events.ts'
 import type { PeerSettings } from './priorities.ts'
 
@@ -67,6 +72,8 @@ export type TorrentRecord = {
   readonly hasLedger: boolean
   /** `remove --data` has begun to delete the files. After a crash, the next start finishes it. */
   readonly removing: boolean
+  /** `verify` was requested and has not finished. The torrent's next start hashes all files. */
+  readonly verifying: boolean
   /** Set for a torrent from --publish-dir, whose files the agent never changes. Otherwise null. */
   readonly origin: Origin | null
   /** Paths below `folder` that files get at the first start instead of their own. The ledger has the rest. */
@@ -83,6 +90,7 @@ export const RECORD_DEFAULTS = {
   overwrite: false,
   hasLedger: false,
   removing: false,
+  verifying: false,
 } satisfies Partial<TorrentRecord>
 
 /** Returns the 20-byte handshake info-hashes of a torrent whose metadata is not known yet. */

@@ -2,9 +2,10 @@
 // while the torrent is closed. The rules are in disk/ownership/.
 
 import { sep } from 'node:path'
-import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { KeptFile } from '@skep/wire/agent/control.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { Disk } from '../storage/disk.ts'
+import type { FileState } from '../storage/fs/file-state.ts'
 import { directoryId, fileAt } from '../storage/fs/file-state.ts'
 import { Layout } from '../storage/fs/layout.ts'
 import type { TorrentData } from '../storage/ownership/inspect.ts'
@@ -15,9 +16,9 @@ import { deletePartsFile } from '../storage/ownership/paths.ts'
 import { defaultPaths } from '../storage/ownership/place.ts'
 import { type Deletion, deleteFiles } from '../storage/ownership/remove.ts'
 import { type DataOptions, loadData, loadResume, type StoreOptions } from '../storage/store.ts'
-import type { TorrentRecord, TorrentRecordStore } from './state-store.ts'
-import { hash } from './sources.ts'
 import { PieceRoots } from '../torrent/state/piece-layers.ts'
+import { hash } from './sources.ts'
+import type { TorrentRecord, TorrentRecordStore } from './state-store.ts'
 
 /** Metadata with the v2 piece layers, if they are known. */
 type Metadata = Contents & { readonly pieceLayers?: ReadonlyMap<string, Uint8Array> }
@@ -145,10 +146,16 @@ export class TorrentFiles {
   }
 }
 
-/** Returns a text that changes when one of the files or directories appears, disappears or is modified. */
-export async function fingerprintOf(paths: readonly string[]): Promise<string> {
-  const describe = async (path: string): Promise<string | null> => {
-    const file = await fileAt(path)
+/**
+ * Returns a text that changes when one of the files or directories appears, disappears or is modified. With
+ * `states`, it describes the files as they were in those states.
+ */
+export async function fingerprintOf(
+  paths: readonly string[],
+  states?: readonly (FileState | null)[],
+): Promise<string> {
+  const describe = async (path: string, index: number): Promise<string | null> => {
+    const file = states === undefined ? await fileAt(path) : states[index]!
     return file === null ? await directoryId(path) : `${file.id} ${file.sizeBytes} ${file.ctimeNs}`
   }
   return (await Promise.all(paths.map(describe))).join()

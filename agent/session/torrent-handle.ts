@@ -2,7 +2,6 @@
 // peer discovery. Private torrents are announced only to their own trackers (BEP 27). It has no timers; the
 // session drives periodic work.
 
-import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type {
   Command,
   Details,
@@ -12,26 +11,18 @@ import type {
   TorrentRow,
   TorrentState,
 } from '@skep/wire/agent/control.ts'
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { type Metainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import type { MediaFile } from '../api/agent.ts'
 import { CommandError } from '../api/command-error.ts'
-import { EventLog } from './event-log.ts'
+import type { MagnetRun } from '../engine/metadata-loop.ts'
+import type { RunEvents, TorrentRun } from '../engine/torrent-loop.ts'
 import { DataUnavailable } from '../storage/ownership/errors.ts'
 import type { Deletion } from '../storage/ownership/remove.ts'
-import { hashesOf, type TorrentRecord, withFileUrls } from './state-store.ts'
-import type { MagnetRun } from '../engine/metadata-loop.ts'
-import { mediaOf } from './stream-reader.ts'
+import type { Candidate, Source } from '../torrent/state/events.ts'
+import type { Shared } from './context.ts'
 import { agentStoppingError, metadataUnknownError, notRunningError } from './errors.ts'
-import {
-  countsOf,
-  fileRows,
-  peerRows,
-  pieceMap,
-  reuseUnchangedRows,
-  torrentRow,
-  trackerRows,
-} from './status.ts'
-import type { RunEvents, TorrentRun } from '../engine/torrent-loop.ts'
+import { EventLog } from './event-log.ts'
 import {
   addDhtNodes,
   announceStatsOf,
@@ -40,10 +31,6 @@ import {
   startPeerDiscovery,
   watchSwarm,
 } from './peer-sources.ts'
-import type { Shared } from './context.ts'
-import { fetchExactSource, filesOf, peersOf, type TorrentSource, torrentOf } from './sources.ts'
-import type { Candidate, Source } from '../torrent/state/events.ts'
-import { fingerprintOf, type Operation, TorrentFiles } from './torrent-files.ts'
 import {
   applyPeerSettings,
   applySavedSettings,
@@ -55,6 +42,19 @@ import {
   withFiles,
   withPeerSettings,
 } from './priorities.ts'
+import { fetchExactSource, filesOf, peersOf, type TorrentSource, torrentOf } from './sources.ts'
+import { hashesOf, type TorrentRecord, withFileUrls } from './state-store.ts'
+import {
+  countsOf,
+  fileRows,
+  peerRows,
+  pieceMap,
+  reuseUnchangedRows,
+  torrentRow,
+  trackerRows,
+} from './status.ts'
+import { mediaOf } from './stream-reader.ts'
+import { fingerprintOf, type Operation, TorrentFiles } from './torrent-files.ts'
 
 type Priorities = Pick<Extract<Command, { command: 'prioritize' }>, 'files' | 'peers' | 'sequential'>
 
@@ -99,7 +99,7 @@ export class Entry {
   /** Set once the torrent is removed. Its state is no longer saved. */
   private removed = false
   /** Set by `verify`: the next start hashes all files. */
-  private recheck: { readonly overwrite: boolean } | null = null
+  private recheck: { readonly overwrite: boolean } | null
   /** True if the torrent must be reopened to check or move its files, whether it is running or paused. */
   private needsReopen: boolean
   /** Bytes transferred in this run as of the last `keepCounts` call. */
@@ -112,6 +112,8 @@ export class Entry {
     this.contents = contents
     this.shared = shared
     this.eventLog = new EventLog(shared.now)
+    // `--overwrite` is not repeated after a restart: the user may have edited the files since.
+    this.recheck = kept.verifying ? { overwrite: false } : null
     this.needsReopen = contents !== null && kept.from.length > 0
     this.files = contents === null ? null : new TorrentFiles(this, shared.peers.disk, shared.keeping)
   }
@@ -171,10 +173,10 @@ export class Entry {
 
   /**
    * Starts a recheck of all files. Missing files are downloaded again. With `overwrite`, files that differ
-   * are repaired in place. Throws if the metadata is unknown, or if `overwrite` is set for a published
-   * torrent.
+   * are repaired in place. Resolves once the request is saved. Rejects if the metadata is unknown, or if
+   * `overwrite` is set for a published torrent.
    */
-  verify(overwrite: boolean): void {
+  async verify(overwrite: boolean): Promise<void> {
     if (this.contents === null) throw metadataUnknownError()
     if (overwrite && this.kept.whole)
       throw new CommandError(
@@ -183,6 +185,7 @@ export class Entry {
       )
     this.recheck = { overwrite }
     this.restart()
+    await this.change({ verifying: true })
   }
 
   /**
@@ -437,8 +440,9 @@ export class Entry {
       if (operation.signal.aborted) this.recheck ??= recheck
       else this.fail(error as Error)
       if (error instanceof DataUnavailable)
-        this.awaited = { paths: error.paths, failed: await fingerprintOf(error.paths) }
+        this.awaited = { paths: error.paths, failed: await fingerprintOf(error.paths, error.states) }
     }
+    if (this.kept.verifying && this.recheck === null) await this.saveInBackground({ verifying: false })
     if (magnet !== null) this.shared.peers.closeMagnet(magnet)
     this.magnet = null
     this.opening = null

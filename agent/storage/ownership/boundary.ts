@@ -1,9 +1,9 @@
 // The directories in which torrents may write. Directories are compared by device and inode, so a symbolic
 // link or a second mount does not hide where a path leads.
 
-import { realpath } from 'node:fs/promises'
+import { mkdir, realpath } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { directoryId } from '../fs/file-state.ts'
+import { directoryId, failure } from '../fs/file-state.ts'
 
 /** `reserved` is the agent's own state. `outside` is everything that the user did not allow. */
 export type Zone = 'allowed' | 'reserved' | 'outside'
@@ -20,7 +20,7 @@ export class Boundary {
   /**
    * Returns the zone of a path, which need not exist. The nearest configured ancestor decides, so a download
    * directory inside the data directory is allowed. `root` is a torrent's own directory: it stays allowed
-   * after the configuration changes, unless it is reserved.
+   * after the configuration changes, unless it is reserved or a link leads to it from an allowed directory.
    */
   async zoneOf(path: string, root?: string): Promise<Zone> {
     const [allowed, reserved] = await Promise.all([idsOf(this.allowed), idsOf(this.reserved)])
@@ -29,7 +29,18 @@ export class Boundary {
       if (reserved.includes(id)) return 'reserved'
       if (allowed.includes(id)) return 'allowed'
     }
-    return root !== undefined && ancestors.includes((await directoryId(root)) ?? '') ? 'allowed' : 'outside'
+    if (root === undefined) return 'outside'
+    if (path !== root && !ancestors.includes((await directoryId(root)) ?? '')) return 'outside'
+    // The root is in no allowed directory. If its unresolved path is, a link on that path leads outside.
+    return (await idsOf(withAncestors(root))).some((id) => allowed.includes(id)) ? 'outside' : 'allowed'
+  }
+
+  /** Creates a torrent's own directory if it is missing. Throws EACCES if a link would put it outside. */
+  async createRoot(root: string): Promise<void> {
+    if ((await directoryId(root)) !== null) return
+    if ((await this.zoneOf(root, root)) === 'outside')
+      throw failure('EACCES', `cannot create ${root}: a symbolic link leads out of the allowed directories`)
+    await mkdir(root, { recursive: true })
   }
 
   /** True if `path` is a reserved directory or contains one. */
@@ -48,7 +59,8 @@ const idsOf = async (paths: readonly string[]): Promise<string[]> =>
 async function ancestorIds(path: string): Promise<string[]> {
   const real = await realpath(path).catch(() => null)
   if (real === null) return dirname(path) === path ? [] : await ancestorIds(dirname(path))
-  const paths = [real]
-  for (let at = real; dirname(at) !== at; at = dirname(at)) paths.push(dirname(at))
-  return await idsOf(paths)
+  return await idsOf(withAncestors(real))
 }
+
+const withAncestors = (path: string): string[] =>
+  dirname(path) === path ? [path] : [path, ...withAncestors(dirname(path))]

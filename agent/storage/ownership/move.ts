@@ -3,20 +3,23 @@
 // created and synced its copy.
 
 import { constants } from 'node:fs'
-import { access, mkdir, stat, statfs, unlink } from 'node:fs/promises'
+import { access, stat, statfs, unlink } from 'node:fs/promises'
 import { dirname, join, sep } from 'node:path'
+import { hasBit } from '../../torrent/state/bitfield.ts'
+import { syncFolder } from '../fs/atomic-write.ts'
 import {
   directoryId,
   exists,
   type FileState,
   failure,
   fileAt,
+  hasId,
   isUnchanged,
   sameInode,
 } from '../fs/file-state.ts'
 import { nameRulesAt } from '../fs/name-rules.ts'
 import { adaptPaths, safeName } from '../fs/names.ts'
-import { syncFolder } from '../fs/atomic-write.ts'
+import type { Resume } from '../resume.ts'
 import { type Inspection, inspect, recordVerdicts, type TorrentData } from './inspect.ts'
 import { fullPath, type Ledger, type Location } from './ledger.ts'
 import { isWritablePath, Paths } from './paths.ts'
@@ -58,7 +61,7 @@ export async function moveFiles(
   onPlanned: () => Promise<void>,
 ): Promise<KeptFile[]> {
   const { ledger } = data
-  await mkdir(root, { recursive: true })
+  await data.disk.registry.boundary.createRoot(root)
   if (!ledger.placed) {
     ledger.files = []
     await onPlanned()
@@ -134,8 +137,8 @@ async function relocate(
   try {
     for (const step of steps) {
       const { file, action } = step
-      const isTrusted =
-        action !== 'detach' && isUnchanged(marks[file] ?? null, await fileAt(ledger.pathOf(file)))
+      const known = hasSavedPieces(data, saved, inspection, file) ? inspection.states[file] : marks[file]
+      const isTrusted = action !== 'detach' && isUnchanged(known ?? null, await fileAt(ledger.pathOf(file)))
       const copied = await mover.perform(step)
       if (isTrusted) marks[file] = await fileAt(ledger.pathOf(file))
       if (copied && isComplete(data, inspection, file)) unproven.add(file)
@@ -144,10 +147,31 @@ async function relocate(
   } finally {
     await recoverTransfers(ledger)
     await ledger.commit()
-    if (saved !== null) await data.save({ ...saved, marks, unproven })
+    if (saved !== null) await data.save({ ...withVerifiedPieces(saved, inspection), marks, unproven })
   }
   return mover.kept
 }
+
+/** True if the file still has all of its saved pieces, so that its inspected state can become its mark. */
+function hasSavedPieces(
+  { layout, ledger }: TorrentData,
+  saved: Resume | null,
+  { have }: Inspection,
+  file: number,
+): boolean {
+  if (saved === null || file === ledger.partsFile) return false
+  const { first, last } = layout.piecesOf(file) ?? { first: 0, last: -1 }
+  for (let piece = first; piece <= last; piece++)
+    if (hasBit(saved.have, piece) && !hasBit(have, piece)) return false
+  return true
+}
+
+/** Adds the pieces that an inspection has verified. Lost pieces stay, so the next start reports the loss. */
+const withVerifiedPieces = (saved: Resume, { have }: Inspection): Resume => ({
+  ...saved,
+  have: saved.have.map((byte, index) => byte | have[index]!),
+  partial: new Map(saved.partial.entries().filter(([piece]) => !hasBit(have, piece))),
+})
 
 /** Throws EEXIST, ENOENT or EACCES if some file cannot go to its target. */
 async function plan(
@@ -215,7 +239,7 @@ async function reasonToStay(
 ): Promise<KeptFile['reason'] | null> {
   const record = ledger.files[file]!
   if (users.length > 0) return 'shared'
-  if (await paths.crossesLink(record)) return 'symlink'
+  if ((await paths.crossesLink(record)) || !(await paths.isInAllowedDirectory(record))) return 'symlink'
   return (await isWritablePath(dirname(fullPath(record)))) ? null : 'readonly'
 }
 
@@ -271,6 +295,11 @@ async function checkSpace(
 
 const isComplete = ({ layout, ledger }: TorrentData, { have }: Inspection, file: number): boolean =>
   file !== ledger.partsFile && layout.piecesOf(file) !== null && layout.hasAllPieces(file, have)
+
+function hasDownloaded({ ledger, file }: User, state: FileState): boolean {
+  const record = ledger.files[file]
+  return record?.role === 'created' && hasId(state, record.id)
+}
 
 /** Performs the steps of one plan. */
 class Mover {
@@ -338,6 +367,13 @@ class Mover {
     this.newParents.add(dirname(fullPath(target)))
     // A hard link to an incomplete file would let two torrents write to it without knowing of each other.
     const mayLink = isComplete(this.data, this.inspection, file)
+    // This torrent's own link or copy of another torrent's download is a download, too. The role is stored
+    // with the transfer, so that a crash cannot separate them.
+    const isInherited = record.role === 'adopted' && users.some((user) => hasDownloaded(user, state))
+    if (isInherited) {
+      ledger.update(file, { inherited: true, ...(mayLink && { role: 'created' }) })
+      await ledger.flush()
+    }
     const done =
       action === 'move'
         ? await renameFile(ledger, file, target)
@@ -345,14 +381,11 @@ class Mover {
     const onBytes = (count: number): void => progress((this.copiedBytes += count), this.totalBytes)
     if (!done)
       await copyFile(ledger, file, target, {
-        role: record.role,
+        role: isInherited ? 'created' : record.role,
         deleteSource: action === 'move',
         signal,
         onBytes,
       })
-    // This torrent's own link or copy of another torrent's download is a download, too.
-    const isDownload = mayLink && users.some((user) => user.ledger.files[user.file]?.role === 'created')
-    if (isDownload && record.role === 'adopted') ledger.update(file, { role: 'created', inherited: true })
     if (action === 'duplicate') this.kept.push({ path: fullPath(record), reason: reason! })
     else if (record.role !== 'created') this.vacated.push(record)
     return !done

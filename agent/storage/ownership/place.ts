@@ -2,7 +2,6 @@
 // another name wherever an existing file must not be changed.
 
 import { constants } from 'node:fs'
-import { mkdir } from 'node:fs/promises'
 import { join, sep } from 'node:path'
 import type { Contents } from '../../../wire/bittorrent/contents.ts'
 import { hasBit } from '../../torrent/state/bitfield.ts'
@@ -48,7 +47,8 @@ export async function placeFiles(
   options: PlaceOptions,
 ): Promise<Inspection> {
   const { ledger } = data
-  if (!options.published && (!ledger.placed || options.recheck)) await mkdir(root, { recursive: true })
+  if (!options.published && (!ledger.placed || options.recheck))
+    await data.disk.registry.boundary.createRoot(root)
   const rootId = await directoryId(root)
   if (rootId === null) throw missingRoot(root)
   await recoverTransfers(ledger)
@@ -172,14 +172,21 @@ function requireData(
     [...verdicts.keys()].filter((file) => verdicts[file] === wanted)
   const describe = (files: readonly number[]): string =>
     ledger.pathOf(files[0]!) + (files.length > 1 ? ` and ${files.length - 1} more` : '')
-  const watched = (files: readonly number[]): string[] =>
-    files.slice(0, MAX_WATCHED_FILES).map((file) => ledger.pathOf(file))
+  const unavailable = (message: string, files: readonly number[]): DataUnavailable => {
+    const watched = files.slice(0, MAX_WATCHED_FILES)
+    const paths = watched.map((file) => ledger.pathOf(file))
+    return new DataUnavailable(
+      message,
+      paths,
+      watched.map((file) => states[file]!),
+    )
+  }
   const missing = having('missing').filter((file) => published || (!recheck && isWanted?.(file) !== false))
   if (missing.length > 0) {
     const remedy = published ? '' : ', or verify the torrent to download them again'
-    throw new DataUnavailable(
+    throw unavailable(
       `files are missing: ${describe(missing)}. If their disk is not connected, connect it. Otherwise restore them, move the torrent to where they are now${remedy}`,
-      watched(missing),
+      missing,
     )
   }
   // An unchanged file can fail because it shares a piece with the one that was edited.
@@ -188,9 +195,9 @@ function requireData(
   const touched = failing.filter((file) => !isUnchanged(saved?.marks[file] ?? null, states[file]!))
   const changed = [edited, touched].find((files) => files.length > 0) ?? failing
   if (changed.length > 0)
-    throw new DataUnavailable(
+    throw unavailable(
       `its files have changed since it was published: ${describe(changed)}. Restore them, or remove the torrent and publish them again`,
-      watched(changed),
+      changed,
     )
 }
 
