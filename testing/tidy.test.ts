@@ -162,7 +162,6 @@ const IMPORT_RULES: readonly ImportRule[] = [
 const DEPENDENCY_WRAPPERS: Record<string, readonly string[]> = {
   koffi: ['tracker/native/libc.ts', 'load/generator/mmsg.ts', 'agent/storage/fs/native.ts'],
   'classic-level': ['tracker/replica/log/leveldb.ts'],
-  lmdb: ['tracker/replica/log/lmdb.ts'],
   pino: ['cli/log.ts'],
   'prom-client': [
     'tracker/server/stats/metrics.ts',

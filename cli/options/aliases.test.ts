@@ -21,7 +21,11 @@ const TABLE: OptionTable<Config> = {
   otherVariables: [],
   programs: 'x',
   common: ['color'],
-  aliases: { options: { hue: 'color', loud: 'verbose' }, values: { color: { lime: 'green' } } },
+  aliases: {
+    options: { hue: 'color', loud: 'verbose' },
+    values: { color: { lime: 'green' } },
+    removed: { ink: 'ink is free' },
+  },
   derive: (config) => config,
   fault: () => null,
 }
@@ -52,6 +56,19 @@ test('deprecated variables, keys and values work, and the current name wins over
     assert.equal(layered.config.color, color)
     assert.match(layered.warnings.join('\n'), /^x\.yaml: hue is deprecated.*use color$/)
   }
+})
+
+test('a removed option is ignored with a warning, as a flag, a variable or a key', () => {
+  const { config, warnings } = parse(['--ink', 'blue'], { X_INK: 'blue' })
+  assert.deepEqual(config, parse([]).config)
+  assert.match(
+    warnings.join('\n'),
+    /^--ink is deprecated, has no effect.*ink is free\nX_INK is .*ink is free$/,
+  )
+  const file = { path: 'x.yaml', text: 'ink: blue' }
+  const layered = layer(TABLE, { flags: new Map(), environment: {}, file })
+  assert.ok(layered.ok)
+  assert.match(layered.warnings.join('\n'), /^x\.yaml: ink is deprecated.*ink is free$/)
 })
 
 test('commands and flags outside an option table can be renamed', () => {

@@ -13,6 +13,8 @@ export type Aliases = {
   readonly options?: Renames
   /** Renamed values, by the current name of their option. Applies to option tables only. */
   readonly values?: Readonly<Record<string, Renames>>
+  /** Removed options that took a value, each with a short explanation. They are accepted and ignored. */
+  readonly removed?: Readonly<Record<string, string>>
 }
 
 /** The deprecated names of each program. */
@@ -34,6 +36,9 @@ export const ALIASES = {
       'udp-gather': 'udp-batch-delay',
     },
     values: { 'relay-agents': { ticket: 'passkey' } },
+    removed: {
+      'log-store': 'the log is always stored in LevelDB',
+    },
   },
   ctl: { commands: { tickets: 'passkeys' }, options: { stay: 'standby' } },
   publish: { options: { ticket: 'passkey' } },
@@ -43,6 +48,10 @@ export const ALIASES = {
 /** Returns the warning for one use of a deprecated name. */
 export const deprecation = (old: string, current: string): string =>
   `${old} is deprecated and will be removed in the next release; use ${current}`
+
+/** Returns the warning for one use of a removed option. */
+export const removalWarning = (name: string, explanation: string): string =>
+  `${name} is deprecated, has no effect and will be rejected in the next release; ${explanation}`
 
 /** Returns the current name for a deprecated one. Returns any other name unchanged. */
 export const currentName = (renames: Renames | undefined, name: string): string =>
@@ -75,8 +84,8 @@ const flagPairs = ({ options = {} }: Aliases): [string, string][] =>
 const warningsByCommand = new WeakMap<Command, Set<string>>()
 
 /**
- * Adds a hidden, deprecated flag for each renamed flag that `command` already has. After parsing, the value
- * is under the current name, and `flagWarnings` lists the deprecated flags that were used.
+ * Adds a hidden, deprecated flag for each removed flag, and for each renamed flag that `command` already has.
+ * After parsing, a value is under its current name, and `flagWarnings` lists the deprecated flags in use.
  */
 export function addFlagAliases(command: Command, aliases: Aliases): Command {
   const warnings = warningsByCommand.get(command) ?? new Set()
@@ -92,6 +101,10 @@ export function addFlagAliases(command: Command, aliases: Aliases): Command {
       ;(command as unknown as EventEmitter).emit(`option:${target.name()}`, value)
     })
   }
+  for (const [flag, explanation] of Object.entries(aliases.removed ?? {}))
+    command
+      .addOption(command.createOption(`--${flag} <value>`).hideHelp())
+      .on(`option:${flag}`, () => warnings.add(removalWarning(`--${flag}`, explanation)))
   return command
 }
 

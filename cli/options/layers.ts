@@ -4,7 +4,7 @@
 
 import * as v from 'valibot'
 import { parse } from 'yaml'
-import { currentName, deprecation } from './aliases.ts'
+import { currentName, deprecation, removalWarning } from './aliases.ts'
 import { suggestion } from '../suggest.ts'
 import { type Key, keysOf, type OptionTable, optionOf, variableOf } from './options.ts'
 
@@ -107,7 +107,12 @@ function fileKeys<C>(
   const entries = entriesOf(table, path, document, faults)
   const byFlag = new Map(keysOf(table).map((key) => [optionOf(table, key).flag, key]))
   const found: [Key<C>, unknown][] = []
+  const removed = new Map(Object.entries(table.aliases?.removed ?? {}))
   for (const [name, raw] of entries) {
+    if (removed.has(name)) {
+      warnings.push(`${path}: ${removalWarning(name, removed.get(name)!)}`)
+      continue
+    }
     const current = currentName(table.aliases?.options, name)
     if (current !== name) warnings.push(`${path}: ${deprecation(name, current)}`)
     // If the file has both names, the current one wins.
@@ -150,6 +155,9 @@ function variables<C>(
   const renames = Object.fromEntries(
     Object.entries(table.aliases?.options ?? {}).map((names) => names.map((flag) => variableOf(table, flag))),
   )
+  const removed = new Map(
+    Object.entries(table.aliases?.removed ?? {}).map(([flag, text]) => [variableOf(table, flag), text]),
+  )
   const found: [Key<C>, unknown][] = []
   for (const [name, raw] of Object.entries(environment)) {
     if (!name.startsWith(`${table.prefix}_`) || raw === undefined || isServiceLink(name, raw)) continue
@@ -159,6 +167,7 @@ function variables<C>(
     if (current !== name && environment[current] !== undefined) continue
     const key = byVariable.get(current)
     if (key !== undefined) found.push([key, raw])
+    else if (removed.has(name)) warnings.push(removalWarning(name, removed.get(name)!))
     else if (others.some((prefix) => name.startsWith(prefix))) continue
     else if (!table.otherVariables.includes(name))
       faults.push(`unknown variable ${name}${suggestion(name, known)}`)

@@ -1,5 +1,5 @@
 // Benchmark: `npm run bench:log`, or `node load/bench/log.ts [rounds] [directory]`. Measures synced
-// appends per second for each log store and for a plain file with fdatasync, interleaved in one run. Absolute
+// appends per second for the log store and for a plain file with fdatasync, interleaved in one run. Absolute
 // rates depend on the disk, so compare the ratios of the medians.
 
 import { closeSync, fdatasyncSync, openSync, writeSync } from 'node:fs'
@@ -7,7 +7,6 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { levelDisk } from '@skep/tracker/replica/log/leveldb.ts'
-import { lmdbDisk } from '@skep/tracker/replica/log/lmdb.ts'
 import { openLog } from '@skep/tracker/replica/log/store.ts'
 
 const SIZES = [4, 16, 64].map((kib) => kib * 1024)
@@ -63,7 +62,6 @@ try {
     const contenders = [
       bareFile(join(dir, `bare-${size}`)),
       await logOf('classic-level', levelDisk(join(dir, `level-${size}`))),
-      await logOf('lmdb', lmdbDisk(join(dir, `lmdb-${size}`))),
     ]
     const seen = new Map(contenders.map((c) => [c.name, { rates: [] as number[], cpu: [] as number[] }]))
     for (const c of contenders) await round(c, data)

@@ -43,6 +43,9 @@ export function configurationDocument(): string {
     ...Object.entries(TABLE.aliases?.options ?? {}).map(
       ([old, current]) => `| \`--${old}\` | \`--${current}\` |`,
     ),
+    ...Object.entries(TABLE.aliases?.removed ?? {}).map(
+      ([old, explanation]) => `| \`--${old}\` | No effect: ${explanation}. |`,
+    ),
   ]
   return `${[...lines, ...manualTables(TABLE), ...deprecated].join('\n')}\n`
 }

@@ -133,7 +133,6 @@ test('values at the limits are accepted and values beyond them are rejected', ()
     ['udp-port', ['0', '65535'], ['65536', '-1', '1.5', 'abc', '0x10', '']],
     ['control-host', ['localhost', '::1', 'r0.skep'], ['', 'a b', '[::1]']],
     ['data-dir', ['/x', 'a b'], ['', 'x'.repeat(4097)]],
-    ['log-store', ['lmdb'], ['LMDB', 'rocksdb', '']],
     ['linger', ['0', '1s'], ['1001ms', '5', '-1ms', 'ms']],
     ['snapshot-log-size', ['1MiB', '64GiB'], ['1023KiB', '65GiB']],
     ['purge-on-stop', ['on', 'no', 'true'], ['maybe', '']],

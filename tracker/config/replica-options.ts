@@ -44,7 +44,6 @@ export const REPLICA_OPTIONS: Options<
   | 'allowFaults'
   | 'dataDir'
   | 'networkKeyFile'
-  | 'logStore'
   | 'fsync'
   | 'lingerMs'
   | 'snapshotLogBytes'
@@ -217,13 +216,6 @@ export const REPLICA_OPTIONS: Options<
     defaultText: 'network.key in the data directory, created with mode 0600',
     sentence:
       'File with the secret that all replicas share, from which the control API token is derived. Required with --initial-members, --join or --peers-file.',
-  },
-  logStore: {
-    flag: 'log-store',
-    group: 'storage',
-    type: choice('classic-level', 'lmdb'),
-    default: 'classic-level',
-    sentence: 'Storage engine for the Raft log.',
   },
   fsync: {
     flag: 'fsync',

@@ -35,7 +35,6 @@ export type TrackerConfig = {
   readonly allowFaults: boolean
   readonly dataDir: string
   readonly networkKeyFile: string | null
-  readonly logStore: 'classic-level' | 'lmdb'
   readonly fsync: 'always' | 'interval'
   readonly lingerMs: number
   readonly snapshotLogBytes: number

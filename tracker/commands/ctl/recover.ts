@@ -6,8 +6,6 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { FAILURE, IO, OK } from '@skep/cli/exit-codes.ts'
 import { loadCore } from '@skep/raft'
-import type { TrackerConfig } from '../../config/types.ts'
-import type { LogDisk } from '../../replica/log/disk.ts'
 import { openLog } from '../../replica/log/store.ts'
 import { recover } from '../../replica/membership/recover.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
@@ -18,7 +16,7 @@ export const RECOVER_CALLS: readonly CtlSubcommand[] = [
     name: 'recover',
     summary: 'Rebuild the cluster from one stopped replica after a permanent loss of quorum.',
     options: [['--force', 'Perform the recovery. Without this flag, only report what would be lost.']],
-    keys: ['dataDir', 'logStore'],
+    keys: ['dataDir'],
     offline: () => true,
     run: (context) => recoverHere(context),
   },
@@ -29,7 +27,7 @@ const CORE_BYTES = 64 * 1024 * 1024
 
 /** Prints what a recovery would lose and, with `--force`, performs it. */
 async function recoverHere({ configured, options, json, print, note }: CtlContext): Promise<number> {
-  const { dataDir, logStore } = configured.config
+  const { dataDir } = configured.config
   const force = options.force === true
   const folder = join(dataDir, 'replica')
   if (!existsSync(folder)) {
@@ -37,7 +35,8 @@ async function recoverHere({ configured, options, json, print, note }: CtlContex
     return FAILURE
   }
   try {
-    const log = await openLog(await diskOf(folder, logStore), { group: 0, loose: false })
+    const { levelDisk } = await import('../../replica/log/leveldb.ts')
+    const log = await openLog(levelDisk(folder), { group: 0, loose: false })
     try {
       const report = await recover(
         log,
@@ -60,8 +59,3 @@ async function recoverHere({ configured, options, json, print, note }: CtlContex
     return IO
   }
 }
-
-export const diskOf = async (folder: string, store: TrackerConfig['logStore']): Promise<LogDisk> =>
-  store === 'lmdb'
-    ? (await import('../../replica/log/lmdb.ts')).lmdbDisk(folder)
-    : (await import('../../replica/log/leveldb.ts')).levelDisk(folder)

@@ -7,32 +7,20 @@ import { existsSync, mkdirSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { describeFileError } from '@skep/cli/errors.ts'
 import { FAILURE, IO, TEMPORARY, USAGE } from '@skep/cli/exit-codes.ts'
-import {
-  Role,
-  type SaveSnapshotResponse,
-  type StatusResponse,
-} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { Role, type SaveSnapshotResponse, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { counted, size } from '@skep/wire/format.ts'
 import { replicaAddressOf } from '../../config/validation.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { openLog } from '../../replica/log/store.ts'
 import { memberIdOf } from '../../replica/membership/bootstrap/decide.ts'
 import { notLeaderMessage } from '../../replica/membership/requests.ts'
-import {
-  checkExport,
-  chunksIn,
-  ExportDamaged,
-  type ExportHeader,
-  readFilePieces,
-  restoreExport,
-} from '../../replica/snapshot/export.ts'
+import { checkExport, chunksIn, ExportDamaged, type ExportHeader, readFilePieces, restoreExport } from '../../replica/snapshot/export.ts'
 import { type Difference, differenceOf } from '../../swarm/snapshot/difference.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import { newRestoredIdentity, rehashTable, tableOf } from '../../swarm/snapshot/snapshot-keys.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { CtlContext } from './common/subcommand.ts'
-import { diskOf } from './recover.ts'
 
 /** Required free disk space as a multiple of the file size: one copy in the log and two snapshots. */
 const FREE_SPACE_FACTOR = 3
@@ -173,9 +161,10 @@ async function writeNewCluster(
   config: TrackerConfig,
   file: string,
 ): Promise<{ clusterId: string; memberId: number; name: string }> {
-  const { dataDir, logStore, name } = config
+  const { dataDir, name } = config
   mkdirSync(dataDir, { recursive: true })
-  const log = await openLog(await diskOf(join(dataDir, 'replica'), logStore), { group: 0, loose: false })
+  const { levelDisk } = await import('../../replica/log/leveldb.ts')
+  const log = await openLog(levelDisk(join(dataDir, 'replica')), { group: 0, loose: false })
   try {
     const words = new Int32Array(new Uint8Array(randomBytes(52)).buffer)
     const identity = newRestoredIdentity(words, MAX_CLUSTER_VERSION)

@@ -39,7 +39,7 @@ export const SNAPSHOT_CALLS: readonly CtlSubcommand[] = [
         'For restore: confirm replacing all swarms of the running cluster with this ID.',
       ],
     ],
-    keys: [...KEYS, 'logStore', 'name', 'replicaAddress'],
+    keys: [...KEYS, 'name', 'replicaAddress'],
     offline: ([action]) => action === 'check' || action === 'restore',
     run: snapshot,
   },

@@ -1,5 +1,5 @@
 // The storage interface of the log: an ordered key-value store with atomic batches, a small mark file that is
-// overwritten in place, and snapshot files (blobs). It is implemented by classic-level and lmdb on real
+// overwritten in place, and snapshot files (blobs). It is implemented by LevelDB on real
 // files, and in memory.
 
 export type Pair = { readonly key: Uint8Array; readonly value: Uint8Array }

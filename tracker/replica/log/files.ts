@@ -1,4 +1,4 @@
-// LogDisk on a real file system, with a pluggable key-value store. Rejects a directory with a different
+// LogDisk on a real file system. Rejects a directory with a different
 // format or store, or with a missing format file. Layout:
 //
 //   FORMAT        format version and store name; written once, before everything else
@@ -21,41 +21,45 @@ import { FORMAT } from './record.ts'
 /** Opens the key-value store in `dir`. `locked` creates the error to throw if another process holds it. */
 export type OpenKeyValue = (dir: string, locked: (cause: unknown) => LogLocked) => Promise<KeyValue>
 
-/**
- * Creates a file-backed LogDisk. `storeName` is recorded in the format file, so that a directory is never
- * opened with another store.
- */
-export const fileDisk = (dir: string, storeName: string, openKeyValue: OpenKeyValue): LogDisk =>
-  new FileDisk(dir, storeName, openKeyValue)
+/** Contents of the format file. */
+const FORMAT_LINE = `${FORMAT} classic-level\n`
+
+/** Creates a file-backed LogDisk. */
+export const fileDisk = (dir: string, openKeyValue: OpenKeyValue): LogDisk => new FileDisk(dir, openKeyValue)
+
+/** Returns the error for a directory whose format file contains `found`. */
+const formatError = (dir: string, found: string): LogFormat =>
+  new LogFormat(
+    found.endsWith(' lmdb')
+      ? `${dir} was written with --log-store lmdb, which this version does not support. The log is unchanged. ` +
+          'In a cluster, replace this member with one that has an empty data directory. For a single replica, ' +
+          'run `skep ctl snapshot save FILE` with version 0.4.0, then `skep ctl snapshot restore FILE` with ' +
+          'this version and an empty --data-dir. See docs/operations/upgrades.md.'
+      : `${dir} has the log format "${found}", but this version reads "${FORMAT_LINE.trim()}". ` +
+          'Run the version that wrote it.',
+  )
 
 class FileDisk implements LogDisk {
   readonly place: string
-  private readonly storeName: string
   private readonly openKeyValue: OpenKeyValue
   private markFd = -1
 
-  constructor(dir: string, storeName: string, openKeyValue: OpenKeyValue) {
+  constructor(dir: string, openKeyValue: OpenKeyValue) {
     this.place = dir
-    this.storeName = storeName
     this.openKeyValue = openKeyValue
   }
 
   async claim(): Promise<boolean> {
     await mkdir(this.place, { recursive: true })
     const format = await readFile(join(this.place, 'FORMAT'), 'utf8').catch(nullIfMissing)
-    const expected = `${FORMAT} ${this.storeName}\n`
-    if (format !== null && format !== expected)
-      throw new LogFormat(
-        `${this.place} holds "${format.trim()}", this program was told to open "${expected.trim()}". ` +
-          'Use the option --log-store it was made with, or the version that wrote it.',
-      )
+    if (format !== null && format !== FORMAT_LINE) throw formatError(this.place, format.trim())
     if (format === null) {
       const rest = (await readdir(this.place)).filter((name) => name !== 'lost+found' && name !== 'owner')
       if (rest.length > 0) {
         const what = rest.slice(0, 3).join(', ')
         throw new LogDamaged(`${this.place}, file FORMAT`, `the format file is missing beside ${what}`)
       }
-      await writeSynced(join(this.place, 'FORMAT'), expected)
+      await writeSynced(join(this.place, 'FORMAT'), FORMAT_LINE)
     } else await syncFile(join(this.place, 'FORMAT'))
     // Sync even if the file existed, because the process that wrote it may have died before syncing.
     await syncFile(this.place)

@@ -10,6 +10,7 @@ import { levelDisk } from './leveldb.ts'
 import { CONF, describeLog, entries, logCases, OPTIONS } from './log.case.ts'
 import type { LogStore } from './log.ts'
 import { LogDamaged, LogFormat } from './log.ts'
+import { FORMAT } from './record.ts'
 import { openLog } from './store.ts'
 
 /** Prefer tmpfs for speed. The tests simulate crashes and corruption, so they need no real disk. */
@@ -153,4 +154,16 @@ test('a directory with another format is rejected', () =>
     await log.close()
     await writeFile(join(dir, 'FORMAT'), 'skep log 9 classic-level\n')
     await assert.rejects(openLog(levelDisk(dir), OPTIONS), LogFormat)
+  }))
+
+test('a directory written with lmdb is left unchanged, and the error says how to migrate', () =>
+  withDir(async (dir) => {
+    const files = { FORMAT: `${FORMAT} lmdb\n`, owner: 'process 1\n', mark: 'mark' }
+    for (const [name, text] of Object.entries(files)) await writeFile(join(dir, name), text)
+    await assert.rejects(openLog(levelDisk(dir), OPTIONS), {
+      name: 'LogFormat',
+      message: /--log-store lmdb.*replace this member.*snapshot save.*snapshot restore/,
+    })
+    const after = (await readdir(dir)).map(async (name) => [name, await readFile(join(dir, name), 'utf8')])
+    assert.deepEqual(Object.fromEntries(await Promise.all(after)), files)
   }))

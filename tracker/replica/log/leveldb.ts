@@ -16,13 +16,9 @@ import { isDiskFullError, LogDamaged } from './log.ts'
 const WRITE_BUFFER_BYTES = 4 * 1024 * 1024
 const TABLE_BYTES = 1024 * 1024
 
-export const levelDisk = (dir: string): ReturnType<typeof fileDisk> =>
-  fileDisk(dir, 'classic-level', openLevel)
+export const levelDisk = (dir: string): ReturnType<typeof fileDisk> => fileDisk(dir, openLevel)
 
-/**
- * Opens a LevelDB store. The lmdb adapter also uses it for its lock, which is released when the process ends.
- */
-export const openLevel: OpenKeyValue = async (dir, locked) => {
+const openLevel: OpenKeyValue = async (dir, locked) => {
   const db = new ClassicLevel<Uint8Array, Uint8Array>(dir, {
     keyEncoding: 'view',
     valueEncoding: 'view',

@@ -1,4 +1,4 @@
-// Test cases shared by all log backends: classic-level, lmdb and memory. Backend-specific cases, such as bit
+// Test cases shared by all log backends: classic-level and memory. Backend-specific cases, such as bit
 // flips in real files, are in each backend's own tests.
 
 import assert from 'node:assert/strict'

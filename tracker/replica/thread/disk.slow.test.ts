@@ -32,42 +32,41 @@ const fill = (ballast: string): void => {
   writeFileSync(ballast, Buffer.alloc(bavail * bsize))
 }
 
-for (const logStore of ['classic-level', 'lmdb'] as const)
-  test(`${logStore}: on a full disk the replica rejects changes, keeps serving, and recovers when space is freed`, async (t) => {
-    const disk = smallDisk()
-    if (disk === null) return t.skip('root: needed to mount a small file system')
-    try {
-      const { handle, front, control } = await started(disk.dir, { logStore })
-      for (const [, , outcome] of await front.join(1, 0, 100)) assert.equal(outcome, APPLIED)
-      const ballast = join(disk.dir, 'ballast')
-      fill(ballast)
-      let refused = 0
-      let submitted = 100
-      // Changes are accepted while they fit. After that, all are rejected promptly.
-      for (; refused < 200; submitted += 100)
-        for (const [, count, outcome] of await front.join(1, submitted, 100))
-          if (outcome !== APPLIED) {
-            // The batch that hit the full disk was already appended, so its outcome is unknown until space is
-            // freed.
-            if (outcome === REFUSED) refused += count!
-          }
-      const full = await handle.status()
-      assert.ok(full.diskFull)
-      assert.match(full.diskError, /full/)
-      assert.ok(control.diskFull)
-      assert.ok(control.mayAnswer(1e15), 'refreshes are still answered')
-      assert.equal(await handle.propose(new Uint8Array(16)), 'refused')
-      rmSync(ballast)
-      while ((await handle.status()).diskFull) await new Promise((resolve) => setImmediate(resolve))
-      for (const [, , outcome] of await front.join(2, 0, 100)) assert.equal(outcome, APPLIED)
-      const one = seeders(handle, 1)
-      await handle.stop({ purge: false })
-      const again = await started(disk.dir, { logStore })
-      assert.deepEqual([seeders(again.handle, 1), seeders(again.handle, 2)], [one, 100])
-      // Stopping with a full disk must succeed too.
-      fill(ballast)
-      await again.handle.stop({ purge: false })
-    } finally {
-      disk.remove()
-    }
-  })
+test('on a full disk the replica rejects changes, keeps serving, and recovers when space is freed', async (t) => {
+  const disk = smallDisk()
+  if (disk === null) return t.skip('root: needed to mount a small file system')
+  try {
+    const { handle, front, control } = await started(disk.dir)
+    for (const [, , outcome] of await front.join(1, 0, 100)) assert.equal(outcome, APPLIED)
+    const ballast = join(disk.dir, 'ballast')
+    fill(ballast)
+    let refused = 0
+    let submitted = 100
+    // Changes are accepted while they fit. After that, all are rejected promptly.
+    for (; refused < 200; submitted += 100)
+      for (const [, count, outcome] of await front.join(1, submitted, 100))
+        if (outcome !== APPLIED) {
+          // The batch that hit the full disk was already appended, so its outcome is unknown until space is
+          // freed.
+          if (outcome === REFUSED) refused += count!
+        }
+    const full = await handle.status()
+    assert.ok(full.diskFull)
+    assert.match(full.diskError, /full/)
+    assert.ok(control.diskFull)
+    assert.ok(control.mayAnswer(1e15), 'refreshes are still answered')
+    assert.equal(await handle.propose(new Uint8Array(16)), 'refused')
+    rmSync(ballast)
+    while ((await handle.status()).diskFull) await new Promise((resolve) => setImmediate(resolve))
+    for (const [, , outcome] of await front.join(2, 0, 100)) assert.equal(outcome, APPLIED)
+    const one = seeders(handle, 1)
+    await handle.stop({ purge: false })
+    const again = await started(disk.dir)
+    assert.deepEqual([seeders(again.handle, 1), seeders(again.handle, 2)], [one, 100])
+    // Stopping with a full disk must succeed too.
+    fill(ballast)
+    await again.handle.stop({ purge: false })
+  } finally {
+    disk.remove()
+  }
+})

@@ -73,7 +73,6 @@ export const started = async (
     dataDir: dir,
     name: 'r0',
     fsync: 'always',
-    logStore: 'classic-level',
     memoryBytes: MEMORY,
     peerDetails: false,
     birthSettings: DEFAULT_SETTINGS,

@@ -57,7 +57,6 @@ export class Group {
       dataDir,
       name: `r${i}`,
       fsync: 'always',
-      logStore: 'classic-level',
       memoryBytes: MEMORY,
       peerDetails: false,
       birthSettings: DEFAULT_SETTINGS,

@@ -13,36 +13,35 @@ import { FrontEnd, MEMORY, seeders, started, withDir } from './front-end.case.ts
 import { ReplicaFailed } from './handle.ts'
 import type { ReplicaOptions } from './messages.ts'
 
-for (const logStore of ['classic-level', 'lmdb'] as const)
-  test(`${logStore}: acknowledged changes survive restarts and a snapshot`, () =>
-    withDir(async (dir) => {
-      let { handle, front, control } = await started(dir, { logStore })
-      assert.equal(control.state, SERVING)
-      assert.ok(control.mayAnswer(1e15))
-      for (let i = 0; i < 10; i++)
-        for (const [, , outcome] of await front.join(7, i * 20, 20)) assert.equal(outcome, APPLIED)
-      assert.equal(seeders(handle, 7), 200)
-      const status = await handle.status()
-      assert.equal(status.role, 'leader')
-      assert.equal(status.changes, 200)
-      assert.equal(status.members.length, 1)
-      await handle.stop({ purge: false })
+test('acknowledged changes survive restarts and a snapshot', () =>
+  withDir(async (dir) => {
+    let { handle, front, control } = await started(dir)
+    assert.equal(control.state, SERVING)
+    assert.ok(control.mayAnswer(1e15))
+    for (let i = 0; i < 10; i++)
+      for (const [, , outcome] of await front.join(7, i * 20, 20)) assert.equal(outcome, APPLIED)
+    assert.equal(seeders(handle, 7), 200)
+    const status = await handle.status()
+    assert.equal(status.role, 'leader')
+    assert.equal(status.changes, 200)
+    assert.equal(status.members.length, 1)
+    await handle.stop({ purge: false })
 
-      ;({ handle, front } = await started(dir, { logStore }))
-      assert.equal(seeders(handle, 7), 200)
-      const index = await handle.snapshot()
-      assert.equal((await handle.status()).snapshotIndex, index)
-      await front.join(8, 0, 5)
-      const before = await handle.status()
-      assert.equal(before.clusterId, status.clusterId)
-      assert.equal(before.incarnation, status.incarnation + 1)
-      await handle.stop({ purge: false })
+    ;({ handle, front } = await started(dir))
+    assert.equal(seeders(handle, 7), 200)
+    const index = await handle.snapshot()
+    assert.equal((await handle.status()).snapshotIndex, index)
+    await front.join(8, 0, 5)
+    const before = await handle.status()
+    assert.equal(before.clusterId, status.clusterId)
+    assert.equal(before.incarnation, status.incarnation + 1)
+    await handle.stop({ purge: false })
 
-      ;({ handle, front } = await started(dir, { logStore }))
-      assert.deepEqual([seeders(handle, 7), seeders(handle, 8)], [200, 5])
-      await handle.stop({ purge: true })
-      assert.deepEqual(await readdir(join(dir, 'replica')), [])
-    }))
+    ;({ handle, front } = await started(dir))
+    assert.deepEqual([seeders(handle, 7), seeders(handle, 8)], [200, 5])
+    await handle.stop({ purge: true })
+    assert.deepEqual(await readdir(join(dir, 'replica')), [])
+  }))
 
 test('each of several front ends receives its outcomes exactly once and in order', () =>
   withDir(async (dir) => {
@@ -103,7 +102,7 @@ const startupError = async (dir: string, change: Partial<ReplicaOptions>): Promi
   return assert.fail('it started')
 }
 
-test('startup fails with a reason on a locked directory, a different name or log store, or too little memory', () =>
+test('startup fails with a reason on a locked directory, a different name, or too little memory', () =>
   withDir(async (dir) => {
     const { handle } = await started(dir)
     const locked = await startupError(dir, {})
@@ -111,7 +110,6 @@ test('startup fails with a reason on a locked directory, a different name or log
     assert.match(locked.message, /in use/)
     await handle.stop({ purge: false })
     assert.match((await startupError(dir, { name: 'r1' })).message, /belongs to "r0"/)
-    assert.equal((await startupError(dir, { logStore: 'lmdb' })).kind, 'format')
     assert.match((await startupError(dir, { memoryBytes: MEMORY / 2 })).message, /--memory/)
     await (await started(dir)).handle.stop({ purge: false })
   }))

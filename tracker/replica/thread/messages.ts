@@ -22,7 +22,6 @@ export type ReplicaOptions = {
   /** The member number shown to users (`--id`). If null or absent, it is derived from the name. */
   readonly id?: number | null
   readonly fsync: 'always' | 'interval'
-  readonly logStore: 'classic-level' | 'lmdb'
   /**
    * Table capacity of a new cluster. An existing cluster fails to start with less than it had at bootstrap.
    */
@@ -255,7 +254,6 @@ export type ReplicaStatus = {
   readonly timeMs: number
   /** Size of the Raft core's linear memory. */
   readonly coreBytes: number
-  readonly logStore: string
   readonly fsync: string
   readonly consistency: 'committed' | 'relaxed'
 }

@@ -35,7 +35,7 @@ const start = async (dir: string, name: string, named: ReadonlyMap<string, numbe
   const notes: string[] = []
   const address = `127.0.0.1:${named.get(name)}`
   const handle = await openReplica({
-    ...{ dataDir: join(dir, name), name, fsync: 'always', logStore: 'classic-level', memoryBytes: MEMORY },
+    ...{ dataDir: join(dir, name), name, fsync: 'always', memoryBytes: MEMORY },
     ...{ peerDetails: false, birthSettings: DEFAULT_SETTINGS, control, producers: [front.buffers] },
     ...{ lingerMs: 1, snapshotLogBytes: 64 * 1024 * 1024, onNote: (note) => notes.push(note) },
     cluster: {

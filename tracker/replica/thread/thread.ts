@@ -9,17 +9,11 @@ import { parentPort, workerData } from 'node:worker_threads'
 import { NO_PERMISSION, TEMPORARY } from '@skep/cli/exit-codes.ts'
 import { loadCore, RaftPanic } from '@skep/raft'
 import { type FolderError, folderError } from '../../admin/keys/data-dir.ts'
-import type { LogDisk } from '../log/disk.ts'
 import { LogDamaged, LogFormat, LogLocked, type LogStore, LogWriteFailed } from '../log/log.ts'
 import { DiskDelay, withDiskDelay } from '../log/slow.ts'
 import { openLog } from '../log/store.ts'
 import { type Identity, IdentityTooNew } from '../membership/bootstrap/decide.ts'
-import {
-  Bootstrap,
-  BootstrapError,
-  BootstrapStopped,
-  firstDirectory,
-} from '../membership/bootstrap/flow.ts'
+import { Bootstrap, BootstrapError, BootstrapStopped, firstDirectory } from '../membership/bootstrap/flow.ts'
 import { IncarnationRejected } from '../directory/incarnations.ts'
 import { pskOf } from '../transport/auth/psk.ts'
 import type { Certificates } from '../transport/auth/security.ts'
@@ -27,15 +21,10 @@ import type { BootstrapRecord as BirthRecord } from '../../swarm/entry.ts'
 import { allocate, type Limits, limitsFor } from '../../swarm/table/layout.ts'
 import { LevelUnknown, MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { loadOf } from './changes/restore.ts'
-import type {
-  ClusterOptions,
-  FailureKind,
-  ReplicaCommand,
-  ReplicaOptions,
-  ReplicaThreadEvent,
-} from './messages.ts'
+import type { ClusterOptions, FailureKind, ReplicaCommand, ReplicaOptions, ReplicaThreadEvent } from './messages.ts'
 import { Network } from './network.ts'
 import { runMember } from './main-loop.ts'
+import { levelDisk } from '../log/leveldb.ts'
 
 const options = workerData as ReplicaOptions
 const port = parentPort!
@@ -52,7 +41,7 @@ const main = async (): Promise<void> => {
   }
   port.on('message', handleEarlyCommand)
   const slowness = new DiskDelay()
-  const log = await openLog(withDiskDelay(await disk(), slowness), {
+  const log = await openLog(withDiskDelay(levelDisk(join(options.dataDir, 'replica')), slowness), {
     group: 0,
     loose: options.fsync === 'interval',
   })
@@ -85,12 +74,6 @@ const handleEarlyCommand = (command: ReplicaCommand): void => {
 }
 const throwIfStopped = (): void => {
   if (stopped.signal.aborted) throw new BootstrapStopped('stopped before it answered')
-}
-
-const disk = async (): Promise<LogDisk> => {
-  const dir = join(options.dataDir, 'replica')
-  if (options.logStore === 'lmdb') return (await import('../log/lmdb.ts')).lmdbDisk(dir)
-  return (await import('../log/leveldb.ts')).levelDisk(dir)
 }
 
 /**

@@ -83,7 +83,6 @@ export const statusOf = (parts: Parts, standing: LoopState): ReplicaStatus => {
     incarnation: parts.incarnation,
     timeMs: parts.swarm.timeMs,
     coreBytes: core.size(),
-    logStore: options.logStore,
     fsync: options.fsync,
     consistency: options.consistency ?? 'committed',
   }
