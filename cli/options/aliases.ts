@@ -38,6 +38,8 @@ export const ALIASES = {
     values: { 'relay-agents': { ticket: 'passkey' } },
     removed: {
       'log-store': 'the log is always stored in LevelDB',
+      'push-contact': 'only agents send Web Push notifications',
+      'push-services': 'only agents send Web Push notifications',
     },
   },
   ctl: { commands: { tickets: 'passkeys' }, options: { stay: 'standby' } },

@@ -1,13 +1,12 @@
 // Scenarios for push notifications (from a real agent through a local push service to the service worker),
 // labels and the data saver.
 
-import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { BrowserContext, Page } from 'playwright-core'
 import { until } from '../../testing/harness/processes.ts'
-import { startCluster } from './cluster.ts'
 import { pushService } from './push-service.ts'
-import { PHONE, published, runAgentCommand, type Scenario, type World } from './world.ts'
+import { PHONE, published, type Scenario, type World } from './world.ts'
 
 /**
  * Returns a script that stubs `PushManager`, because Chromium would contact a push service on the Internet.
@@ -94,35 +93,6 @@ export const notified: Scenario = {
       return stored.includes(endpoint) ? undefined : true
     })
     return 'encrypted, delivered, shown, tapped; forgotten after 410'
-  },
-}
-
-export const clusterNotifications: Scenario = {
-  name: 'every replica of the cluster knows which swarms a device wants to hear of',
-  async play(world) {
-    const { address } = await startCluster(world)
-    const subscription = {
-      endpoint: 'https://push.example/1',
-      keys: { p256dh: 'p'.repeat(87), auth: 'a'.repeat(22) },
-    }
-    const page = await installedPage(world, address, pushManagerStub(subscription))
-    const dataDir = join(world.folder, 'cluster')
-    const song = join(dataDir, 'downloads/choir.flac')
-    writeFileSync(song, 'la la')
-    await runAgentCommand(join(dataDir, 'agent'), ['publish', song])
-    await page.getByText('choir.flac').waitFor()
-    await page.getByRole('link', { name: 'Settings' }).click()
-    await page.getByLabel('Enable notifications on this device').check()
-    await page.getByText('From your cluster').waitFor()
-    const known = (name: string): boolean => {
-      const path = join(dataDir, name, 'push.json')
-      return existsSync(path) && readFileSync(path, 'utf8').includes('choir.flac')
-    }
-    const names = ['r0', 'r1', 'r2']
-    await until('all replicas know', 20_000, async () => (names.every(known) ? true : undefined))
-    await page.getByLabel('Enable notifications on this device').uncheck()
-    await until('all replicas forget', 20_000, async () => (names.some(known) ? undefined : true))
-    return 'three replicas; forgotten when it was turned off'
   },
 }
 

@@ -8,7 +8,7 @@ import { leaderKilled, trackerPage } from './cluster.ts'
 import { assertNoOverflow, checkAccessibility } from './heard.ts'
 import { launched, mediaPlayedAndSaved, shared } from './installed.ts'
 import { large, moved, pastedOrDropped, slowed, torrentCreated } from './making.ts'
-import { clusterNotifications, notified, saved, sorted } from './notices.ts'
+import { notified, saved, sorted } from './notices.ts'
 import { relayed } from './relayed.ts'
 import { replicaStopped } from './setup.ts'
 import { crossed, frozen, gap, renewed, twoTabs } from './steady.ts'
@@ -275,7 +275,6 @@ export const SCENARIOS: readonly Scenario[] = [
   refused,
   several,
   notified,
-  clusterNotifications,
   sorted,
   saved,
   launched,

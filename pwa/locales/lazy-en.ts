@@ -8,16 +8,11 @@ export const lazyEn = {
       title: 'Torrent error',
       body: `${name}: ${problem}`,
     }),
-    dying: (name: string, minutes: number) => ({
-      title: 'No seeds left',
-      body: `${name} has had no seeds for ${minutes} minutes. Seed it to keep it available.`,
-    }),
     test: () => ({ title: 'Skep', body: 'Notifications work on this device.' }),
   },
   notifications: 'Notifications',
   tellMe: 'Enable notifications on this device',
   byAgent: 'From your agent: when a download completes or fails.',
-  byCluster: 'From your cluster: when one of your torrents has no seeds left.',
   byPage: 'Push is not available in this browser. Notifications appear only while Skep is open.',
   private: 'Notifications are encrypted for this device. The push service cannot read them.',
   installFirst:

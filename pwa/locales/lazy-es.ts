@@ -6,16 +6,11 @@ export const lazyEs: LazyMessages = {
   notices: {
     done: (name) => ({ title: 'Descarga completa', body: name }),
     failed: (name, problem) => ({ title: 'Error en un torrent', body: `${name}: ${problem}` }),
-    dying: (name, minutes) => ({
-      title: 'No quedan semillas',
-      body: `${name} lleva ${minutes} minutos sin semillas. Compártelo para que siga disponible.`,
-    }),
     test: () => ({ title: 'Skep', body: 'Las notificaciones funcionan en este dispositivo.' }),
   },
   notifications: 'Notificaciones',
   tellMe: 'Activar las notificaciones en este dispositivo',
   byAgent: 'De tu agente: cuando una descarga se completa o falla.',
-  byCluster: 'De tu clúster: cuando uno de tus torrents se queda sin semillas.',
   byPage:
     'Este navegador no dispone de servicio push. Las notificaciones solo aparecen mientras Skep está abierto.',
   private: 'Las notificaciones se cifran para este dispositivo. El servicio push no puede leerlas.',

@@ -19,7 +19,6 @@ type NotificationText = { readonly title: string; readonly body: string }
 export type NotificationMessages = {
   done(name: string): NotificationText
   failed(name: string, problem: string): NotificationText
-  dying(name: string, minutes: number): NotificationText
   test(): NotificationText
 }
 
@@ -48,8 +47,6 @@ function messageFor(notice: Notice, messages: NotificationMessages): Notificatio
       return messages.done(notice.name)
     case 'failed':
       return messages.failed(notice.name, notice.problem)
-    case 'dying':
-      return messages.dying(notice.name, notice.minutes)
     default:
       return null
   }

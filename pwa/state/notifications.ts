@@ -8,7 +8,7 @@ import { send } from './outbox.ts'
 import { textOf } from '../model/notification-text.ts'
 import { showToast } from './toast.ts'
 import { read, write } from './storage.ts'
-import { agent, torrentChangeHook } from './store.ts'
+import { torrentChangeHook } from './store.ts'
 import { subscribe } from './subscribe.ts'
 import { lazyMessages } from '../locales/lazy.ts'
 import type { OpenRouteMessage } from '../worker/shared.ts'
@@ -57,18 +57,12 @@ async function begin(): Promise<void> {
   const place = await subscribe(await navigator.serviceWorker.ready, publicKey).catch(() => null)
   if (place !== null) await send({ command: 'push', subscription: place })
   await setMode(place === null ? 'page' : 'push')
-  if (place !== null && agent.value?.cluster) await cluster((tell) => tell.begin())
 }
-
-/** Runs an action against the cluster and ignores errors. Subscribing is retried at the next startup. */
-const cluster = (action: (tell: typeof import('../cluster/notices.ts')) => Promise<void>): Promise<void> =>
-  import('../cluster/notices.ts').then(action).catch(() => {})
 
 export async function end(): Promise<void> {
   const { pushManager } = await navigator.serviceWorker.ready
   const subscription = (await pushManager?.getSubscription()) ?? null
   await setMode('off')
-  if (agent.value?.cluster) await cluster((tell) => tell.end())
   if (subscription === null) return
   void send({ command: 'push-end', endpoint: subscription.endpoint }).catch(() => {})
   await subscription.unsubscribe()

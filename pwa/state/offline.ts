@@ -16,7 +16,7 @@ let held: { release(): void; readonly done: Promise<unknown> } | null = null
 export async function enableOffline(): Promise<void> {
   listen()
   if (!('serviceWorker' in navigator)) return
-  const registration = await register('/').catch(() => null)
+  const registration = await register().catch(() => null)
   if (registration === null) return
   void resume()
   navigator.serviceWorker.addEventListener('controllerchange', () => location.reload())

@@ -3,7 +3,6 @@
 import { useEffect, useState } from 'preact/hooks'
 import { allow, end, installPrompt, notificationMode, test } from '../state/notifications.ts'
 import { Switch } from '../components/forms/switch.tsx'
-import { agent } from '../state/store.ts'
 import { lazyMessages } from '../locales/lazy.ts'
 
 const asApp = matchMedia('not (display-mode: browser)')
@@ -66,7 +65,6 @@ function Choice() {
       ) : (
         <ul>
           <li>{w.byAgent}</li>
-          {agent.value?.cluster && how !== 'page' ? <li>{w.byCluster}</li> : null}
         </ul>
       )}
       {how === 'page' ? <p class="note">{w.byPage}</p> : how === 'push' ? <p>{w.private}</p> : null}

@@ -10,15 +10,12 @@ declare const trustedTypes:
   | undefined
 
 const WORKER = '/sw.js'
-let url: string | undefined
 
-/** `scope` is `/` for the app. Other scopes hold another sender's push subscription. */
-export function register(scope: string): Promise<ServiceWorkerRegistration> {
+export function register(): Promise<ServiceWorkerRegistration> {
   const rules = { createScriptURL: () => WORKER }
-  // A Trusted Types policy can be created only once.
-  url ??=
+  const url =
     typeof trustedTypes === 'undefined'
       ? WORKER
       : trustedTypes.createPolicy('sw', rules).createScriptURL(WORKER)
-  return navigator.serviceWorker.register(url, { scope })
+  return navigator.serviceWorker.register(url, { scope: '/' })
 }

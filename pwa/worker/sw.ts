@@ -16,12 +16,9 @@ const APP_PATH = /^\/(\?|$)/
 const MAX_SHARED_FILES = 100
 
 handlePushEvents()
-// Under another scope the worker only receives push messages (cluster/notices.ts).
-if (new URL(self.registration.scope).pathname === '/') {
-  precacheAndRoute(self.__WB_MANIFEST)
-  cleanupOutdatedCaches()
-  registerRoute(new NavigationRoute(createHandlerBoundToURL('/index.html'), { allowlist: [APP_PATH] }))
-}
+precacheAndRoute(self.__WB_MANIFEST)
+cleanupOutdatedCaches()
+registerRoute(new NavigationRoute(createHandlerBoundToURL('/index.html'), { allowlist: [APP_PATH] }))
 registerRoute(
   ({ url }) => url.pathname === '/share',
   ({ request }) => shared(request),

@@ -7,7 +7,6 @@ import {
   ADDRESS,
   ADDRESSES,
   bytes,
-  CONTACT,
   choice,
   count,
   HOST,
@@ -16,7 +15,6 @@ import {
   NETWORKS,
   OPTIONAL_FILE,
   OPTIONAL_INTERFACE,
-  ORIGINS,
   optionalCount,
   PORT,
   SWITCH,
@@ -327,21 +325,6 @@ export const OPTIONS: Options<ConfigKey> = {
     default: 'passkey',
     sentence:
       'Which agents may use this replica as a relay for remote control (skep agent --relay): nobody, those with a passkey or client key, or anyone.',
-  },
-  pushServices: {
-    flag: 'push-services',
-    group: 'http',
-    type: ORIGINS,
-    default: [],
-    sentence:
-      'Web Push services that may have private addresses. Notifications are sent to no other private address.',
-  },
-  pushContact: {
-    flag: 'push-contact',
-    group: 'http',
-    type: CONTACT,
-    default: 'mailto:cluster@skep.invalid',
-    sentence: 'Contact address sent to Web Push services. Some services require a real address.',
   },
   tlsCert: {
     flag: 'tls-cert',

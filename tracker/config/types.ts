@@ -73,8 +73,6 @@ export type TrackerConfig = {
   readonly fullScrape: boolean
   readonly maxHttpConnections: number
   readonly relayAgents: 'nobody' | 'passkey' | 'anyone'
-  readonly pushServices: readonly string[]
-  readonly pushContact: string
   readonly tls: 'required' | 'optional' | 'off'
   readonly tlsCert: string | null
   readonly tlsKey: string | null

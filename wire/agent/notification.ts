@@ -1,4 +1,4 @@
-// The notifications that an agent, a cluster or the open web UI can raise. Each state change is reported
+// The notifications that an agent or the open web UI can raise. Each state change is reported
 // once, and data that was merely found on disk does not count as a completed download.
 
 import type { TorrentRow } from './control.ts'
@@ -8,13 +8,6 @@ export type Notice = { readonly from?: string } & (
   | { readonly kind: 'test' }
   | { readonly kind: 'done'; readonly infoHash: string; readonly name: string }
   | { readonly kind: 'failed'; readonly infoHash: string; readonly name: string; readonly problem: string }
-  /** A swarm has had no seeder for `minutes`. */
-  | {
-      readonly kind: 'dying'
-      readonly infoHash: string
-      readonly name: string
-      readonly minutes: number
-    }
 )
 
 /** Maximum length of a name or problem. A push message holds about 3,900 bytes (RFC 8030, section 7.2). */

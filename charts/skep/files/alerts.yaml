@@ -56,6 +56,14 @@ groups:
           summary: The swarm table of {{ $labels.namespace }}/{{ $labels.skep_cluster }} is {{ $value | humanizePercentage }} full
           description: When the table is full, new peers get a response but are not stored. Its capacity is fixed at bootstrap, so back up and restore into a cluster with a larger spec.memory.
           runbook_url: RUNBOOKS#skeptablealmostfull
+      - alert: SkepTorrentsUnseeded
+        expr: min by (namespace, skep_cluster) (min_over_time(skep_torrents_unseeded[5m])) > max by (namespace, skep_cluster) (max_over_time(skep_torrents_unseeded[1d] offset 1h))
+        labels:
+          severity: info
+        annotations:
+          summary: "{{ $value }} torrents of {{ $labels.namespace }}/{{ $labels.skep_cluster }} have leechers but no seeder"
+          description: For 5 minutes, more torrents have had no seeder than at any time in the day before. Their leechers may be unable to finish.
+          runbook_url: RUNBOOKS#skeptorrentsunseeded
       - alert: SkepDatagramsDropped
         expr: rate(skep_udp_events_total{event="socket_drops"}[5m]) > 0
         for: 10m

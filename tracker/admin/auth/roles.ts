@@ -29,7 +29,6 @@ const auditedRule = (role: Role): Rule => ({ role, audited: true })
 export const CALLS: { readonly [K in keyof (typeof Cluster)['method']]: Rule } = {
   status: unaudited('reader'),
   watch: unaudited('reader'),
-  notifyBrowser: unaudited('reader'),
   events: unaudited('reader'),
   getSettings: unaudited('reader'),
   getConfiguration: unaudited('reader'),

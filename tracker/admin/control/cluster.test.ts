@@ -84,7 +84,7 @@ async function world(t: TestContext) {
   }
   const save = async () => ({ totalBytes: 6, pieces: piecesOf('abc', 'def') })
   const top = () => ({ networks: [], torrents: [], named: [] })
-  const member = { top, notices: null as never, members, changes, snapshot: async () => 42, save }
+  const member = { top, members, changes, snapshot: async () => 42, save }
   const routes = clusterRoutes({
     status: async () => ({ name: 'r0', state: State.SERVING, raft: { term: 3n } }),
     born: () => (told.born ? member : null),

@@ -5,20 +5,13 @@ import { setTimeout as wait } from 'node:timers/promises'
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Code, ConnectError, type ConnectRouter } from '@connectrpc/connect'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
-import {
-  AccessList,
-  AccessOperation,
-  Cluster,
-  type StatusResponseSchema,
-} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { AccessList, AccessOperation, Cluster, type StatusResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { Setup } from '../../config/overrides.ts'
-import type { Notices } from '../../notices/notices.ts'
 import { ALLOW, DENY, type AccessOperation as Operation } from '../../swarm/table/access.ts'
 import { type AnyList, DENIED_NETWORKS } from '../../swarm/table/networks.ts'
 import type { Changes } from './changes.ts'
 import { credentialCalls } from './credential-handlers.ts'
 import { type MemberCalls, memberCalls } from './membership-handlers.ts'
-import { notifyBrowser } from './notify-browser.ts'
 import { settingsChange, settingsMessage } from './settings.ts'
 import { type Top, topMessage } from './top.ts'
 import { assertChanged } from './errors.ts'
@@ -31,7 +24,6 @@ export type MemberOperations = {
   readonly members: MemberCalls
   /** Returns the current top clients and torrents. */
   top(): Top
-  readonly notices: Pick<Notices, 'keys' | 'tell'>
   /** Takes a snapshot. Resolves with its index once it is on disk. */
   snapshot(): Promise<number>
   /** Streams a backup of the current state in the portable file format. */
@@ -130,7 +122,6 @@ export const clusterRoutes =
         return changes.access(number)
       },
       top: () => topMessage(requireMember().top()),
-      notifyBrowser: (request) => notifyBrowser(requireMember().notices, request),
       ...memberCalls(() => requireMember().members),
       ...credentialCalls(() => requireMember().changes.credentials),
       snapshot: async () => ({ snapshotIndex: BigInt(await requireMember().snapshot()) }),

@@ -57,7 +57,6 @@ export async function world(t: TestContext, { level = 4, status = {}, leads = tr
   const top = () => ({ networks: [talker], torrents: [], named: [] })
   const member = {
     top,
-    notices: null as never,
     changes,
     members: null as never,
     snapshot: async () => 1,

@@ -8,18 +8,10 @@ import type { LifecycleRequest } from '../../admin/control/cluster.ts'
 import { redirectToLeader } from '../../admin/control/membership-handlers.ts'
 import { topOf } from '../../admin/control/top.ts'
 import { NamedPeers } from '../../frontend/http/named.ts'
-import { startNotices } from '../../notices/start.ts'
 import { type BaseServices, openBaseServices, type RunOptions } from './base-services.ts'
 import { openHttp } from '../listeners/http.ts'
 import { openMember, ownMemberNumber } from './member.ts'
-import {
-  bootstrapWarnings,
-  hostsOf,
-  httpLimitsOf,
-  sharedMemoryOf,
-  udpOptionsOf,
-  udpWarnings,
-} from './components.ts'
+import { bootstrapWarnings, hostsOf, httpLimitsOf, sharedMemoryOf, udpOptionsOf, udpWarnings } from './components.ts'
 import { enterStandby, type StandbyReplica } from '../listeners/standby.ts'
 import { startPeriodicBackups } from '../backups/periodic.ts'
 import { startReport } from '../stats/report.ts'
@@ -117,14 +109,13 @@ export async function run(options: RunOptions, existingBase: BaseServices | null
     const limits = { ...httpLimitsOf(config), port: httpPort, udpPort: udp.ports.udp, ...main, log, tls }
     const http = await openHttp({ ...config, ...shared, ...report.pages, ...limits, named }, door, replica)
     report.countHttp(http, udp.ports.udp)
-    const notices = startNotices({ ...config, keys: networkKey.watched, store, control, log })
-    stops.push(notices.stop, () => http.stop())
+    stops.push(() => http.stop())
 
     // Enable the full control API.
     const changes = changesOf(store, replica.propose, () => redirectToLeader(replica))
     const top = () => topOf([...udp.talkers, talkers], named, monotonicMs())
     const { snapshot, save } = replica
-    const reporting = { status: report.status, ...report.pages, live: report.live, top, notices }
+    const reporting = { status: report.status, ...report.pages, live: report.live, top }
     door.open({ ...reporting, changes, members: replica, replica, snapshot, save })
 
     return {

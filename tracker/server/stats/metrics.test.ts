@@ -43,6 +43,7 @@ const sources = (replica: () => Promise<ReplicaFigures>): MetricSources => ({
   intervalSeconds: () => 1800,
   table: () => ({
     torrents: 2,
+    unseededTorrents: 1,
     torrentsCapacity: 100,
     peers4: 30,
     peers4Capacity: 200,

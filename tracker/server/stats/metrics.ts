@@ -39,6 +39,8 @@ export type ReplicaFigures = {
 
 export type TableFigures = {
   readonly torrents: number
+  /** Number of torrents that had leechers but no seeder in the last table scan. */
+  readonly unseededTorrents: number
   readonly torrentsCapacity: number
   readonly peers4: number
   readonly peers4Capacity: number
@@ -162,6 +164,11 @@ export const METRICS: readonly Metric[] = [
     (f) => f.intervalSeconds,
   ),
   gauge('skep_torrents', 'Torrents in the swarm table', (f) => f.table.torrents),
+  gauge(
+    'skep_torrents_unseeded',
+    'Torrents that have leechers but no seeder',
+    (f) => f.table.unseededTorrents,
+  ),
   gauge(
     'skep_torrents_capacity',
     'Maximum number of torrents in the swarm table',

@@ -52,12 +52,12 @@ test('a replica stays ready through an election, but becomes unready sooner when
   assert.equal(readyForMs([self], 1000), 10_000, 'alone')
 })
 
-test('the table scan counts the seeders and leechers of all torrents', () => {
+test('the table scan counts seeders, leechers and torrents without a seeder', () => {
   const { store, log } = world()
   for (let torrent = 0; torrent < 300; torrent++)
     for (let peer = 0; peer < 3; peer++) {
       const words = new Int32Array(24)
-      words[0] = PUT | (peer === 0 ? SEEDER : 0) | (((1000 + peer) << 16) >> 0)
+      words[0] = PUT | (peer === 0 && torrent >= 10 ? SEEDER : 0) | (((1000 + peer) << 16) >> 0)
       words.fill(torrent + 1, 2, 7)
       words[1] = 0x04030201 + (peer << 24)
       log.table.put(words, 0)
@@ -65,7 +65,7 @@ test('the table scan counts the seeders and leechers of all torrents', () => {
   assert.equal(store.torrentCount, 300)
   const census = createPeerTotals(store)
   census.step()
-  assert.deepEqual([census.seeders, census.leechers], [300, 600])
+  assert.deepEqual([census.seeders, census.leechers, census.unseededTorrents], [290, 610, 10])
 })
 
 test('warns when the log overrides an explicit option, but not a default', () => {

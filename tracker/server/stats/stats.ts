@@ -72,7 +72,7 @@ export const refusalsOf = (sources: Counted): number =>
 export async function statsOf(sources: StatsSources): Promise<object> {
   const { store, control, census } = sources
   const status = await sources.status()
-  const table = tableOf(store)
+  const table = tableOf(sources)
   return {
     name: sources.name,
     id: numberOf(status, status.id),
@@ -135,7 +135,7 @@ const ROLES = {
 export async function statusMessageOf(sources: StatsSources): Promise<StatusMessage> {
   const { store, control } = sources
   const status = await sources.status()
-  const table = tableOf(store)
+  const table = tableOf(sources)
   const disk = await statfs(sources.dataDir).catch(() => null)
   const ready = sources.ready()
   const leader = status.members.find((m) => m.id === status.leader)
@@ -241,10 +241,11 @@ const transferMessageOf = (t: TransferStatus): MessageInitShape<typeof TransferS
   ...(t.secondsLeft !== null && { secondsLeft: t.secondsLeft }),
 })
 
-function tableOf(store: Store): TableFigures {
+function tableOf({ store, census }: StatsSources): TableFigures {
   const { limits } = store.buffers
   return {
     torrents: store.torrentCount,
+    unseededTorrents: census.unseededTorrents,
     torrentsCapacity: limits.torrents,
     peers4: store.peers4.inUse,
     peers4Capacity: limits.pages4 * PAGE,
@@ -259,7 +260,7 @@ function tableOf(store: Store): TableFigures {
 export const metricSourcesOf = (sources: StatsSources): MetricSources => ({
   version: sources.version,
   intervalSeconds: () => sources.control.intervalSeconds,
-  table: () => tableOf(sources.store),
+  table: () => tableOf(sources),
   udp: sources.udp,
   http: sources.http,
   web: sources.web,
@@ -287,7 +288,7 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
     ...sources.warnings,
     ...[...Object.values(sources.listFaults()), sources.saves.fault()].filter((error) => error !== ''),
   ]
-  const table = tableOf(sources.store)
+  const table = tableOf(sources)
   if (status.diskFull) warnings.push('the disk is full: changes are refused until there is room')
   if (status.diskError !== '') warnings.push(`the disk does not take writes: ${status.diskError}`)
   if (status.removed !== '') warnings.push(status.removed)

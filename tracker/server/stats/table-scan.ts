@@ -10,6 +10,8 @@ const STEP_TORRENTS = 65_536
 export type PeerTotals = {
   readonly seeders: number
   readonly leechers: number
+  /** Number of torrents that have leechers but no seeder. */
+  readonly unseededTorrents: number
   /** Scans the next slice. The totals are updated when a full scan completes. */
   step(): void
 }
@@ -18,9 +20,11 @@ export function createPeerTotals(store: Store): PeerTotals {
   let at = 0
   let seeders = 0
   let leechers = 0
+  let unseeded = 0
   const totals = {
     seeders: 0,
     leechers: 0,
+    unseededTorrents: 0,
     step() {
       const top = store.control[C_TORRENT_TOP]!
       const end = Math.min(top, at + STEP_TORRENTS)
@@ -28,11 +32,13 @@ export function createPeerTotals(store: Store): PeerTotals {
         if (store.torrents[at * RECORD + T_STATE] !== 1) continue
         seeders += store.seeders(at * RECORD)
         leechers += store.leechers(at * RECORD)
+        if (store.seeders(at * RECORD) === 0 && store.leechers(at * RECORD) > 0) unseeded++
       }
       if (at < top) return
       totals.seeders = seeders
       totals.leechers = leechers
-      at = seeders = leechers = 0
+      totals.unseededTorrents = unseeded
+      at = seeders = leechers = unseeded = 0
     },
   }
   return totals

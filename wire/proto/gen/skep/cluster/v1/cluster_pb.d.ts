@@ -15,86 +15,6 @@ import type { Message } from "@bufbuild/protobuf";
 export declare const file_skep_cluster_v1_cluster: GenFile;
 
 /**
- * @generated from message skep.cluster.v1.NotifyBrowserRequest
- */
-export declare type NotifyBrowserRequest = Message<"skep.cluster.v1.NotifyBrowserRequest"> & {
-  /**
-   * As the browser's PushSubscription has it; empty: only the key is asked for.
-   *
-   * @generated from field: string endpoint = 1;
-   */
-  endpoint: string;
-
-  /**
-   * Its keys, in base64url.
-   *
-   * @generated from field: string p256dh = 2;
-   */
-  p256dh: string;
-
-  /**
-   * @generated from field: string auth = 3;
-   */
-  auth: string;
-
-  /**
-   * At most 1,000. None: it is told nothing any more.
-   *
-   * @generated from field: repeated skep.cluster.v1.WatchedSwarm swarms = 4;
-   */
-  swarms: WatchedSwarm[];
-};
-
-/**
- * Describes the message skep.cluster.v1.NotifyBrowserRequest.
- * Use `create(NotifyBrowserRequestSchema)` to create a new message.
- */
-export declare const NotifyBrowserRequestSchema: GenMessage<NotifyBrowserRequest>;
-
-/**
- * @generated from message skep.cluster.v1.WatchedSwarm
- */
-export declare type WatchedSwarm = Message<"skep.cluster.v1.WatchedSwarm"> & {
-  /**
-   * 20 bytes.
-   *
-   * @generated from field: bytes info_hash = 1;
-   */
-  infoHash: Uint8Array;
-
-  /**
-   * For the person.
-   *
-   * @generated from field: string name = 2;
-   */
-  name: string;
-};
-
-/**
- * Describes the message skep.cluster.v1.WatchedSwarm.
- * Use `create(WatchedSwarmSchema)` to create a new message.
- */
-export declare const WatchedSwarmSchema: GenMessage<WatchedSwarm>;
-
-/**
- * @generated from message skep.cluster.v1.NotifyBrowserResponse
- */
-export declare type NotifyBrowserResponse = Message<"skep.cluster.v1.NotifyBrowserResponse"> & {
-  /**
-   * By which browsers subscribe (RFC 8292), in base64url: the same at every replica.
-   *
-   * @generated from field: string public_key = 1;
-   */
-  publicKey: string;
-};
-
-/**
- * Describes the message skep.cluster.v1.NotifyBrowserResponse.
- * Use `create(NotifyBrowserResponseSchema)` to create a new message.
- */
-export declare const NotifyBrowserResponseSchema: GenMessage<NotifyBrowserResponse>;
-
-/**
  * @generated from message skep.cluster.v1.StatusRequest
  */
 export declare type StatusRequest = Message<"skep.cluster.v1.StatusRequest"> & {
@@ -1622,7 +1542,7 @@ export declare type RestoreSwarmsRequest = Message<"skep.cluster.v1.RestoreSwarm
   replaceClusterId: string;
 
   /**
-   * The next sheet (tracker/swarm/sheets.ts), little-endian words; the last message has none.
+   * The next sheet (tracker/swarm/snapshot/restore-chunks.ts), little-endian words; the last message has none.
    *
    * @generated from field: bytes chunk = 2;
    */
@@ -3151,17 +3071,6 @@ export declare const Cluster: GenService<{
     methodKind: "unary";
     input: typeof RevokeTokenRequestSchema;
     output: typeof RevokeTokenResponseSchema;
-  },
-  /**
-   * A browser is told by Web Push (RFC 8030) when one of these swarms has had no seeder for five minutes. To be said to every
-   * replica: the one that leads then tells.
-   *
-   * @generated from rpc skep.cluster.v1.Cluster.NotifyBrowser
-   */
-  notifyBrowser: {
-    methodKind: "unary";
-    input: typeof NotifyBrowserRequestSchema;
-    output: typeof NotifyBrowserResponseSchema;
   },
 }>;
 
