@@ -28,8 +28,6 @@ import {
 } from '../http/servers.ts'
 import { CHANGES, type Watching, watching } from './watch.ts'
 
-/** Minimum speed of API announces, as a fraction of the constant server's speed. */
-const GOALS = { json: 0.6, grpc: 0.4 }
 /** Maximum CPU cost of one watcher, as a fraction of a core. */
 const WATCHING_GOAL = 0.1
 const NUMWANT = 30
@@ -244,7 +242,6 @@ async function rowsOf(
 function report(rows: readonly Row[], watched: Watching | null, asJson: boolean): void {
   const us = rows.map(({ costs }) => median(costs))
   const ratios = [1, us[0]! / us[1]!, us[0]! / us[2]!, 1, us[3]! / us[4]!]
-  const goals = [null, GOALS.json, null, null, GOALS.grpc]
   /** Speed relative to ordinary HTTP announces. */
   const ofQuery = us.map((each) => us[2]! / each)
   if (asJson) {
@@ -254,17 +251,15 @@ function report(rows: readonly Row[], watched: Watching | null, asJson: boolean)
       us: us[i],
       ratio: ratios[i],
       ofQuery: ofQuery[i],
-      goal: goals[i],
     }))
     process.stdout.write(`${JSON.stringify({ rows: found, watched })}\n`)
     return
   }
   const cells = rows.map(({ name, bytes }, i) => {
-    const goal = goals[i] == null ? '' : `${goals[i]} ${ratios[i]! >= goals[i]! ? 'met' : 'missed'}`
-    return [name, String(bytes), us[i]!.toFixed(1), ratios[i]!.toFixed(2), ofQuery[i]!.toFixed(2), goal]
+    return [name, String(bytes), us[i]!.toFixed(1), ratios[i]!.toFixed(2), ofQuery[i]!.toFixed(2)]
   })
   process.stdout.write(
-    `${table(['kept connections', 'bytes', 'CPU us', 'speed / constant', '/ by query', 'goal'], cells)}\n`,
+    `${table(['kept connections', 'bytes', 'CPU us', 'speed / constant', '/ by query'], cells)}\n`,
   )
   if (watched === null) return
   const { swarms, share, announces } = watched

@@ -282,3 +282,39 @@ test('returns invalid_argument, not an internal error, for malformed protobuf', 
     assert.equal(((await response.json()) as ResponseBody).code, 'invalid_argument')
   }
 })
+
+test('releases all state when a client disconnects during a pending call', async (t) => {
+  const { port, front, replica } = await setUp(t, { trustedProxies: ['127.0.0.1'] })
+  replica.outcome = null
+  const ids = { infoHash: base64(hash(1)), peerId: base64(hash(2)) }
+  const body = JSON.stringify({ ...ids, port: 9 })
+  const socket = connect(port, '127.0.0.1').on('error', () => {})
+  const head = 'Host: t\r\nX-Forwarded-For: 8.8.8.8\r\nContent-Type: application/json\r\n'
+  const length = `Content-Length: ${body.length}\r\n\r\n`
+  socket.write(`POST /skep.tracker.v1.Tracker/Announce HTTP/1.1\r\n${head}${length}${body}`)
+  await until(() => front.counters().pendingNow === 1)
+  socket.resetAndDestroy()
+  await until(() => front.counters().connectionsNow === 0)
+  await until(() => front.counters().callsNow === 0)
+  const session = connectHttp2(`http://127.0.0.1:${port}`)
+  const [path, type] = ['/skep.tracker.v1.Tracker/Announce', 'application/grpc']
+  const fields = { ':method': 'POST', ':path': path, 'content-type': type, 'x-forwarded-for': '8.8.8.8' }
+  const stream = session.request(fields)
+  stream.on('error', () => {})
+  const message = Buffer.concat([
+    Buffer.from([10, 20]),
+    hash(1),
+    Buffer.from([18, 20]),
+    hash(3),
+    Buffer.from([24, 10]),
+  ])
+  stream.end(Buffer.concat([Buffer.from([0, 0, 0, 0, message.length]), message]))
+  await until(() => front.counters().pendingNow === 2)
+  stream.close(8)
+  await until(() => front.counters().callsNow === 0)
+  session.close()
+  replica.outcome = 1
+  replica.turn()
+  await until(() => front.counters().pendingNow === 0)
+  assert.deepEqual([front.counters().gone, front.counters().callsNow, replica.store.peerCount], [2, 0, 2])
+})

@@ -11,11 +11,10 @@ import { bodyOf } from './body.ts'
 import { redirectToTls } from './general.ts'
 import { isWebSocket } from './handed.ts'
 import { endOfHead, type Head, INCOMPLETE_HEAD, invalidHead, NOT_HTTP, readHead } from './head.ts'
-import { type FastCallRequest, JsonCall, parseFastCall } from './lean.ts'
 import { UNSENT_BYTES } from './listeners.ts'
 import type { ConnectionOwner, ConnectionSource, UpgradeTarget } from './owner.ts'
 import type { Page } from './pages.ts'
-import { callResponse, httpResponse, jsonResponse, pageResponse, streamHead } from './reply.ts'
+import { callResponse, httpResponse, pageResponse, streamHead } from './reply.ts'
 import {
   arrivedOverTls,
   errorCallResponse,
@@ -170,7 +169,6 @@ export class Connection implements Waiter, ConnectionSource {
       }
       const from = at
       let response: string
-      let parsed: FastCallRequest | null
       if (!this.needsTls && plain.read(text, at)) {
         const asker = this.trusted ? owner.networks.client(plain.forwardedFor) : this.asker
         this.closeAfter = plain.close
@@ -179,13 +177,6 @@ export class Connection implements Waiter, ConnectionSource {
         this.busy = !tracker.request(kind, query, queryFrom, queryEnd, asker, this, now)
         response = this.busy ? '' : httpResponse(tracker.status, tracker.body, this.closeAfter)
         at = next
-      } else if (
-        !this.needsTls &&
-        plain.readCall(text, at) &&
-        (parsed = parseFastCall(text, plain)) !== null
-      ) {
-        at = plain.next
-        response = this.handleFastCall(parsed, now)
       } else {
         if (text.charCodeAt(at) === 13 && text.charCodeAt(at + 1) === 10) {
           at += 2
@@ -220,29 +211,6 @@ export class Connection implements Waiter, ConnectionSource {
     if (out !== '') this.write(out)
     owner.worked()
     this.updateFlow()
-  }
-
-  /**
-   * Handles a JSON RPC on the fast path. Returns the response, or '' with `busy` set if it will be sent
-   * later.
-   */
-  private handleFastCall(parsed: FastCallRequest, now: number): string {
-    const { owner } = this
-    const { kind, close, forwardedFor } = owner.plain
-    const asker = this.trusted ? owner.networks.client(forwardedFor) : this.asker
-    this.closeAfter = close
-    this.keepAlive = false
-    owner.leanCall()
-    const form = new JsonCall(parsed, this, () => {
-      this.call?.abort()
-      this.call = null
-      this.reply(jsonResponse(form.status, form.body, this.closeAfter))
-    })
-    this.busy = !owner.tracker.request(kind, '', 0, 0, asker, form, now)
-    if (!this.busy) return jsonResponse(form.status, form.body, close)
-    owner.leanWaits(1)
-    this.call = { abort: () => owner.leanWaits(-1) }
-    return ''
   }
 
   /**

@@ -1,4 +1,4 @@
-// Load tests with thousands of pending RPCs (fast and slow path) and with more connections than the limit.
+// Load tests with thousands of pending RPCs and with more connections than the limit.
 // Every accepted request gets one response, other clients are served meanwhile, and all slots are released
 // afterwards.
 
@@ -27,12 +27,14 @@ const messageOf = (n: number): Buffer => {
   return Buffer.concat([head, message])
 }
 
-/** Announces over gRPC and returns the leecher count. `headers` can force the slow path. */
-function call(session: ClientHttp2Session, n: number, headers: Record<string, string>): Promise<number> {
+/** Announces over gRPC and returns the leecher count. */
+function call(session: ClientHttp2Session, n: number): Promise<number> {
   const path = '/skep.tracker.v1.Tracker/Announce'
   const stream = session.request({
-    ...{ ':method': 'POST', ':path': path, 'content-type': 'application/grpc', te: 'trailers' },
-    ...headers,
+    ':method': 'POST',
+    ':path': path,
+    'content-type': 'application/grpc',
+    te: 'trailers',
   })
   const chunks: Buffer[] = []
   stream.on('data', (chunk: Buffer) => chunks.push(chunk))
@@ -48,35 +50,31 @@ function call(session: ClientHttp2Session, n: number, headers: Record<string, st
   })
 }
 
-for (const [path, headers] of Object.entries({
-  'read by hand': {},
-  'of the general path': { 'grpc-encoding': 'identity' },
-}))
-  test(`responds to ${SESSIONS * STREAMS} calls that await commit and serves other clients meanwhile (${path})`, async (t) => {
-    const { port, replica, front } = await setUp(t, { maxConnections: 200 }, { slots: 8192 })
-    await announce({ port }, 1)
-    replica.outcome = null
-    const sessions = Array.from({ length: SESSIONS }, (_, i) =>
-      connectHttp2(`http://127.0.0.1:${port}`, {
-        createConnection: () => connect({ port, host: '127.0.0.1', localAddress: `127.0.0.${2 + (i >> 3)}` }),
-      }),
-    )
-    const calls = sessions.flatMap((session, i) =>
-      Array.from({ length: STREAMS }, (_, n) => call(session, i * STREAMS + n, headers)),
-    )
-    await until(() => front.counters().pendingNow === calls.length)
-    assert.equal((await get(port, '/livez')).status, 200)
-    assert.equal((await announce({ port }, 1)).incomplete, 1)
-    replica.outcome = APPLIED
-    replica.control.wakeReplica()
-    replica.turn()
-    const leechers = await Promise.all(calls)
-    assert.ok(leechers.every((count) => count > 1 && count <= calls.length + 1))
-    assert.equal(replica.store.peerCount, calls.length + 1)
-    assert.deepEqual([front.counters().pendingNow, front.counters().callsNow], [0, 0])
-    for (const session of sessions) session.destroy()
-    await until(() => front.counters().connectionsNow === 0)
-  })
+test(`responds to ${SESSIONS * STREAMS} calls that await commit and serves other clients meanwhile`, async (t) => {
+  const { port, replica, front } = await setUp(t, { maxConnections: 200 }, { slots: 8192 })
+  await announce({ port }, 1)
+  replica.outcome = null
+  const sessions = Array.from({ length: SESSIONS }, (_, i) =>
+    connectHttp2(`http://127.0.0.1:${port}`, {
+      createConnection: () => connect({ port, host: '127.0.0.1', localAddress: `127.0.0.${2 + (i >> 3)}` }),
+    }),
+  )
+  const calls = sessions.flatMap((session, i) =>
+    Array.from({ length: STREAMS }, (_, n) => call(session, i * STREAMS + n)),
+  )
+  await until(() => front.counters().pendingNow === calls.length)
+  assert.equal((await get(port, '/livez')).status, 200)
+  assert.equal((await announce({ port }, 1)).incomplete, 1)
+  replica.outcome = APPLIED
+  replica.control.wakeReplica()
+  replica.turn()
+  const leechers = await Promise.all(calls)
+  assert.ok(leechers.every((count) => count > 1 && count <= calls.length + 1))
+  assert.equal(replica.store.peerCount, calls.length + 1)
+  assert.deepEqual([front.counters().pendingNow, front.counters().callsNow], [0, 0])
+  for (const session of sessions) session.destroy()
+  await until(() => front.counters().connectionsNow === 0)
+})
 
 test('stays near the connection limit under thousands of connections and releases them all', async (t) => {
   const limit = 256

@@ -49,12 +49,6 @@ export type ConnectionOwner = {
   general(head: Head, client: ClientAddress | null, waiter: Waiter, nowMs: number): SlowPathResult
   /** Handles a gRPC/Connect call. Never rejects. */
   call(request: CallRequest): Promise<CallResponse>
-  /**
-   * `leanCall` counts an RPC handled on the fast path, bypassing `call`. `leanWaits` adjusts the number of
-   * such RPCs that are pending.
-   */
-  leanCall(): void
-  leanWaits(delta: number): void
   readonly webSockets: boolean
   /** Whether TLS is disabled, accepted or required. */
   readonly tls: 'off' | 'optional' | 'required'

@@ -1,15 +1,13 @@
 // Fast-path HTTP/1.1 parser for the requests that make up nearly all traffic: `GET /announce?...` and `GET
-// /scrape?...`, with or without a passkey in the path, and JSON RPCs. It takes a measured 8.5 µs of CPU per
+// /scrape?...`, with or without a passkey in the path. It takes a measured 8.5 µs of CPU per
 // request, against 15 µs with the general parser. All other requests go to head.ts, including any that two
 // parsers could interpret differently: a GET with a body, an unusual line ending, a folded header or a
 // missing Host.
 
-import { SIGNATURE_HEADER } from '@skep/wire/crypto/signing.ts'
 import { PASSKEY_LENGTH } from '../auth/passkey.ts'
 import { MAX_HEAD_BYTES } from './head.ts'
 import { withPasskey } from './places.ts'
 import { MAX_TARGET_BYTES } from './query.ts'
-import { MAX_CALL_BYTES, TRACKER_RPC_PREFIX } from './service.ts'
 import { ANNOUNCE, SCRAPE } from './tracker.ts'
 
 const LF = 10
@@ -32,10 +30,6 @@ export class FastPathParser {
   close = false
   /** All X-Forwarded-For values joined by commas, or '' if there are none. */
   forwardedFor = ''
-  /** State of the current request: whether it is an RPC, its Content-Length, and whether its body is JSON. */
-  private call = false
-  private bytes = -1
-  private json = false
 
   /** Parses a GET request at `from`. Returns true if it is complete and qualifies for the fast path. */
   read(text: string, from: number): boolean {
@@ -51,7 +45,6 @@ export class FastPathParser {
     if (!text.startsWith(' HTTP/1.1\r\n', space)) return false
     if (text.indexOf('\r', from) !== space + 9 || text.indexOf('\n', from) !== space + 10) return false
     this.queryEnd = space
-    this.call = false
     this.query = text
     if (!this.headers(text, from, space + 11)) return false
     if (text.charCodeAt(from + 5) === PASSKEY_PATH_MARK) this.movePasskeyToQuery(text, from)
@@ -77,26 +70,6 @@ export class FastPathParser {
     this.queryEnd = this.query.length
   }
 
-  /** Like `read`, but for a JSON RPC. On success, `queryFrom` and `queryEnd` delimit its body. */
-  readCall(text: string, from: number): boolean {
-    let line: string
-    if (text.startsWith(ANNOUNCE_CALL, from)) {
-      this.kind = ANNOUNCE
-      line = ANNOUNCE_CALL
-    } else if (text.startsWith(SCRAPE_CALL, from)) {
-      this.kind = SCRAPE
-      line = SCRAPE_CALL
-    } else return false
-    this.call = true
-    this.json = false
-    this.bytes = -1
-    if (!this.headers(text, from, from + line.length) || !this.json || this.bytes < 0) return false
-    this.queryFrom = this.next
-    this.queryEnd = this.next + this.bytes
-    this.next = this.queryEnd
-    return this.queryEnd <= text.length
-  }
-
   private headers(text: string, from: number, firstLine: number): boolean {
     this.close = false
     this.forwardedFor = ''
@@ -110,8 +83,6 @@ export class FastPathParser {
         return host
       }
       if (text.indexOf('\n', at) !== end + 1) return false
-      // Leave a NUL byte to the slow path, which rejects it.
-      if (this.call && text.slice(at, end).includes('\0')) return false
       const colon = text.indexOf(':', at)
       if (colon <= at || colon > end || !isToken(text, at, colon)) return false
       switch (text.charCodeAt(at) | 0x20) {
@@ -129,21 +100,13 @@ export class FastPathParser {
               .toLowerCase()
             if (value === 'close') this.close = true
             else if (value !== 'keep-alive') return false
-          } else if (isHeader(text, at, colon, 'content-length')) {
-            const value = text.slice(colon + 1, end).trim()
-            if (!this.call || this.bytes >= 0 || !/^\d{1,5}$/.test(value)) return false
-            this.bytes = Number(value)
-            if (this.bytes > MAX_CALL_BYTES) return false
-          } else if (this.call && !this.acceptCallHeader(text, at, colon, end)) return false
+          } else if (isHeader(text, at, colon, 'content-length')) return false
           break
         case 0x78: // x
           if (isHeader(text, at, colon, 'x-forwarded-for')) {
             const value = text.slice(colon + 1, end).trim()
             this.forwardedFor = this.forwardedFor === '' ? value : `${this.forwardedFor},${value}`
           }
-          break
-        case 0x73: // s
-          if (this.call && isHeader(text, at, colon, SIGNATURE_HEADER)) return false
           break
         case 0x74: // t
         case 0x65: // e
@@ -158,29 +121,7 @@ export class FastPathParser {
       at = end + 2
     }
   }
-
-  /**
-   * Checks a header that affects how an RPC is decoded. Returns false if the slow path must handle the
-   * request.
-   */
-  private acceptCallHeader(text: string, at: number, colon: number, end: number): boolean {
-    if (isHeader(text, at, colon, 'content-type')) {
-      if (
-        this.json ||
-        text
-          .slice(colon + 1, end)
-          .trim()
-          .toLowerCase() !== 'application/json'
-      )
-        return false
-      this.json = true
-    }
-    return !isHeader(text, at, colon, 'content-encoding') && !isHeader(text, at, colon, 'connect-timeout-ms')
-  }
 }
-
-const ANNOUNCE_CALL = `POST ${TRACKER_RPC_PREFIX}Announce HTTP/1.1\r\n`
-const SCRAPE_CALL = `POST ${TRACKER_RPC_PREFIX}Scrape HTTP/1.1\r\n`
 
 const isHeader = (text: string, at: number, colon: number, name: string): boolean =>
   colon - at === name.length && text.slice(at, colon).toLowerCase() === name

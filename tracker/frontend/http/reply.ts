@@ -157,11 +157,6 @@ export function pageResponse(
   )
 }
 
-/** Returns a complete response with a JSON body, which must be ASCII. */
-export const jsonResponse = (status: number, body: string, close: boolean): string =>
-  `HTTP/1.1 ${status} ${STATUS_TEXT[status]}\r\ncontent-type: application/json\r\n` +
-  `Content-Length: ${body.length}\r\n${connectionHeader(close, false)}\r\n${body}`
-
 /** Returns the complete response for a unary RPC. */
 export const callResponse = ({ status, header, body }: UnaryCallResponse, close: boolean): string =>
   `${callHead(status, header)}Content-Length: ${body.length}\r\n` +

@@ -1,5 +1,5 @@
 // Tests that the tracker's rules do not depend on the encoding. The same cases run as BEP 3 queries, as JSON
-// over HTTP/1.1 (fast and slow path) and as gRPC over HTTP/2, and must have the same outcome.
+// over HTTP/1.1 and as gRPC over HTTP/2, and must have the same outcome.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -92,12 +92,11 @@ const resultOf = (message: Message): Result => ({
   ...{ interval: message.intervalSeconds, min: message.minIntervalSeconds },
 })
 
-/** `write` serializes an object as JSON. */
-const byJson = (write: (value: object) => string): Encoding => {
+const byJson = (): Encoding => {
   const call = async (port: number, method: string, value: object, from: ForwardingHeaders = {}) => {
     const headers = { 'Content-Type': 'application/json', ...from }
     const path = `/skep.tracker.v1.Tracker/${method}`
-    const { status, body } = await get(port, path, { method: 'POST', headers, body: write(value) })
+    const { status, body } = await get(port, path, { method: 'POST', headers, body: JSON.stringify(value) })
     const response = JSON.parse(body.toString())
     assert.equal(status === 200, response.code === undefined, body.toString())
     return response
@@ -139,8 +138,7 @@ const byGrpc: Encoding = {
 
 const ENCODINGS: { readonly [name: string]: Encoding } = {
   'by query': byQuery,
-  'by JSON': byJson((value) => JSON.stringify(value)),
-  'by JSON with escapes': byJson((value) => JSON.stringify(value).replace('"peerId"', '"peer\\u0049d"')),
+  'by JSON': byJson(),
   'by gRPC': byGrpc,
 }
 

@@ -396,14 +396,6 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     }
   }
 
-  leanCall(): void {
-    this.counts.calls++
-  }
-
-  leanWaits(more: number): void {
-    this.calls.now += more
-  }
-
   left(connection: TrackedConnection): void {
     this.connections.delete(connection)
     this.places.leave(connection.place, connection.asker)

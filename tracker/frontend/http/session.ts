@@ -1,33 +1,17 @@
 // One HTTP/2 connection. Node does the framing. This class schedules the requests, passes them to the same
 // handlers as HTTP/1.1, and enforces limits on streams, headers, bytes and idle time.
 
-import {
-  constants,
-  performServerHandshake,
-  type ServerHttp2Session,
-  type ServerHttp2Stream,
-} from 'node:http2'
+import { constants, performServerHandshake, type ServerHttp2Session, type ServerHttp2Stream } from 'node:http2'
 import type { Socket } from 'node:net'
-import { SIGNATURE_HEADER } from '@skep/wire/crypto/signing.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { ClientAddress } from './address.ts'
 import { redirectToTls } from './general.ts'
 import { decodePath, type Head } from './head.ts'
-import { ProtoCall, parseProtoAnnounce, parseProtoScrape } from './lean.ts'
 import type { ConnectionOwner, ConnectionSource } from './owner.ts'
 import type { Page } from './pages.ts'
 import { MAX_TARGET_BYTES } from './query.ts'
 import { PAGE_FIELDS } from './reply.ts'
-import {
-  arrivedOverTls,
-  isCall,
-  isStream,
-  MAX_CALL_BYTES,
-  type StreamCallResponse,
-  TRACKER_RPC_PREFIX,
-  type UnaryCallResponse,
-} from './service.ts'
-import { ANNOUNCE, SCRAPE } from './tracker.ts'
+import { arrivedOverTls, isCall, isStream, MAX_CALL_BYTES, type StreamCallResponse, type UnaryCallResponse } from './service.ts'
 import { type AddressQuota, CALL_UNITS, PAGE_UNITS, unitsOf } from './turns.ts'
 import type { Waiter } from './waiter.ts'
 
@@ -63,11 +47,6 @@ type Exchange = {
   streams: boolean
   held: number
 }
-
-const GRPC = new Set(['application/grpc', 'application/grpc+proto'])
-const GRPC_FIELDS: Names = { 'content-type': 'application/grpc+proto' }
-const ANNOUNCE_CALL = `${TRACKER_RPC_PREFIX}Announce`
-const SCRAPE_CALL = `${TRACKER_RPC_PREFIX}Scrape`
 
 export class Session {
   readonly asker: ClientAddress
@@ -196,53 +175,7 @@ export class Session {
     const redirect = needsTls ? redirectToTls({ host, path, query }, this, owner.counts) : null
     if (redirect !== null) this.answer(exchange, this.page(redirect))
     else if (!isCall(path)) this.handleSlowPath(exchange, path, query, asker)
-    else if (!this.tryFastPath(exchange, target, asker)) this.call(exchange, path, asker)
-  }
-
-  /** Tries the gRPC fast path. Returns false if the request does not qualify. */
-  private tryFastPath(exchange: Exchange, target: string, asker: ClientAddress | null): boolean {
-    const { stream, fields, body } = exchange
-    const { owner } = this
-    if (!GRPC.has(text(fields['content-type'])) || fields[':method'] !== 'POST') return false
-    const deadlineMs = deadlineOf(text(fields['grpc-timeout']))
-    if (deadlineMs === null || fields['grpc-encoding'] !== undefined) return false
-    if (fields[SIGNATURE_HEADER] !== undefined) return false
-    const kind = target === ANNOUNCE_CALL ? ANNOUNCE : target === SCRAPE_CALL ? SCRAPE : -1
-    if (kind < 0) return false
-    const parsed = kind === ANNOUNCE ? parseProtoAnnounce(body) : parseProtoScrape(body)
-    if (parsed === null) return false
-    owner.leanCall()
-    const client = {
-      late: false,
-      get gone() {
-        return this.late || stream.destroyed
-      },
-    }
-    let timer: NodeJS.Timeout | undefined
-    const waited = (): void => {
-      clearTimeout(timer)
-      stream.off('close', waited)
-      owner.leanWaits(-1)
-    }
-    const reply = (): void => this.respond(exchange, 200, GRPC_FIELDS, form.body, form.trailer)
-    const form = new ProtoCall(parsed, client, () => {
-      waited()
-      reply()
-    })
-    if (owner.tracker.request(kind, '', 0, 0, asker, form, monotonicMs())) {
-      reply()
-      return true
-    }
-    owner.leanWaits(1)
-    stream.once('close', waited)
-    if (deadlineMs === 0) return true
-    timer = setTimeout(() => {
-      waited()
-      client.late = true
-      form.failed('unknown', 'the operation timed out')
-      reply()
-    }, deadlineMs)
-    return true
+    else this.call(exchange, path, asker)
   }
 
   private call(exchange: Exchange, path: string, asker: ClientAddress | null): void {
@@ -419,22 +352,6 @@ export class Session {
 
 const text = (value: string | string[] | undefined): string =>
   value === undefined ? '' : typeof value === 'string' ? value : value.join(',')
-
-const TIMEOUT_UNITS: { readonly [unit: string]: number } = {
-  ...{ H: 3_600_000, M: 60_000, S: 1000, m: 1, u: 0.001, n: 0.000001 },
-}
-
-/**
- * Parses a `grpc-timeout` header into milliseconds. Returns 0 if it is absent, and null if it is invalid,
- * zero or too long for a timer.
- */
-function deadlineOf(timeout: string): number | null {
-  if (timeout === '') return 0
-  const [, amount, unit] = /^(\d{1,8})([HMSmun])$/.exec(timeout) ?? []
-  if (amount === undefined) return null
-  const milliseconds = Math.ceil(Number(amount) * TIMEOUT_UNITS[unit!]!)
-  return milliseconds < 2 ** 31 && milliseconds > 0 ? milliseconds : null
-}
 
 /** Resolves when the stream has drained or closed. */
 const drained = (stream: ServerHttp2Stream): Promise<void> =>

@@ -12,7 +12,7 @@ const ADDRESS_UNITS = 256
 export const CONNECTION_UNITS = 64
 /** Cost of rendering a page, where an announce costs 1. */
 export const PAGE_UNITS = 16
-/** Cost of an RPC that does not take the fast path (lean.ts). */
+/** Cost of an RPC. */
 export const CALL_UNITS = 8
 /** Cost of a WebSocket message. */
 export const MESSAGE_UNITS = 4
