@@ -32,7 +32,7 @@ const COMMANDS: readonly (readonly [string, string, () => Promise<Run>])[] = [
   [
     'agent',
     'Download and seed torrents: run an agent, or control a running one.',
-    async () => (await import('./agent/command.ts')).agentCommand,
+    async () => (await import('./agent/entry/command.ts')).agentCommand,
   ],
   [
     'multicast',

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { layer } from '@skep/cli/options/layers.ts'
-import { optionsDocument } from './manual.ts'
+import { optionsDocument } from './entry/manual.ts'
 import { TABLE } from './options.ts'
 
 test('docs/agent-options.md matches the option table (npm run generate -- docs)', async () => {

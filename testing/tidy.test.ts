@@ -172,7 +172,7 @@ const DEPENDENCY_WRAPPERS: Record<string, readonly string[]> = {
   ],
   '@kubernetes/client-node': ['operator/kube/kube.ts'],
   yaml: ['cli/', 'charts/'],
-  valibot: ['cli/', 'wire/agent/control.ts', 'wire/agent/control-fields.ts', 'agent/storage/ownership/ledger.ts'],
+  valibot: ['cli/', 'wire/agent/control.ts', 'wire/agent/control-fields.ts', 'agent/storage/guard/ledger.ts'],
   'web-push': ['cli/push.ts'],
   commander: ['cli/command.ts'],
   '@bufbuild/protovalidate': ['tracker/frontend/http/service.ts'],

@@ -30,7 +30,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
   sim: {
     agent: ['Swarms of agents', 'agent/sim/sim.ts'],
     operator: ['The operator against a simulated Kubernetes', 'operator/sim/sim.ts'],
-    tracker: ['Tracker clusters under injected faults', '--max-semi-space-size=32 tracker/sim/sim.ts'],
+    tracker: ['Tracker clusters under injected faults', '--max-semi-space-size=32 tracker/sim/runner/sim.ts'],
   },
   bench: {
     agent: ['File transfer speed, compared with other clients', 'load/bench/agent/main.ts'],
@@ -52,7 +52,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     transport: ['CPU time and bytes of the replica transport', 'load/bench/transport.ts'],
   },
   generate: {
-    docs: ['The option reference pages', 'tracker/config/manual.ts', 'agent/manual.ts'],
+    docs: ['The option reference pages', 'tracker/config/manual.ts', 'agent/entry/manual.ts'],
     manifests: ['The CRDs, manifests/ and the generated files of the chart', 'charts/generate.ts'],
     proto: ['The protobuf code', 'wire/proto/generate.ts'],
     screenshots: ['Screenshots of every screen of the web UI', 'pwa/e2e/screens.ts'],

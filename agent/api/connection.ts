@@ -21,7 +21,7 @@ import type { ControlledAgent, PushApi } from './agent.ts'
 import type { IdempotencyCache } from './result-cache.ts'
 import { DATA_SAVER_INTERVAL_MS, type Feed, type FeedSubscriber } from './feed.ts'
 import type { MediaReadRequest } from './media.ts'
-import { CommandError } from './command-error.ts'
+import { CommandError } from './auth/command-error.ts'
 
 /** Maximum number of commands in flight per connection. */
 const MAX_COMMANDS_IN_FLIGHT = 64

@@ -9,7 +9,7 @@ import type { FileChunk, Media as MediaUrl } from '@skep/wire/agent/control.ts'
 import type { Access } from './auth/access.ts'
 import type { ControlledAgent, MediaFile } from './agent.ts'
 import type { Principal } from './auth/devices.ts'
-import { CommandError } from './command-error.ts'
+import { CommandError } from './auth/command-error.ts'
 
 /** Media types by file extension. SVG, HTML and PDF are excluded because they can contain scripts. */
 const TYPES: Readonly<Record<string, string>> = {

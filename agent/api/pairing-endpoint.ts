@@ -5,7 +5,7 @@ import type { IncomingMessage } from 'node:http'
 import { readPairingRequest } from '@skep/wire/agent/pairing.ts'
 import { readRequestBody } from './body.ts'
 import type { Devices } from './auth/devices.ts'
-import { CommandError } from './command-error.ts'
+import { CommandError } from './auth/command-error.ts'
 
 const MAX_REQUEST_BYTES = 2048
 

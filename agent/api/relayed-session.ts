@@ -18,7 +18,7 @@ import { type PairingReply, readPairingRequest } from '@skep/wire/agent/pairing.
 import { CLOSE_ABNORMAL, EncryptedChannel } from '@skep/wire/crypto/secure-channel.ts'
 import type { Devices, Principal } from './auth/devices.ts'
 import type { Socket } from './connection.ts'
-import { CommandError } from './command-error.ts'
+import { CommandError } from './auth/command-error.ts'
 import type { ConnectionHandlers } from './server.ts'
 
 /** Timeout for the client's first encrypted message, in milliseconds. */

@@ -2,7 +2,7 @@
 // after reconnecting. The cache is bounded by age and size.
 
 import { createHash } from 'node:crypto'
-import { CommandError } from './command-error.ts'
+import { CommandError } from './auth/command-error.ts'
 
 /** Time for which a result is cached after the command arrived, in milliseconds. */
 const TTL_MS = 3600_000

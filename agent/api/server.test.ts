@@ -11,7 +11,7 @@ import { formatPairingCode, PAIRING_PATH, type PairingReply } from '@skep/wire/a
 import { Access } from './auth/access.ts'
 import type { ControlledAgent } from './agent.ts'
 import { Devices, type StoredDevice } from './auth/devices.ts'
-import { CommandError } from './command-error.ts'
+import { CommandError } from './auth/command-error.ts'
 import { type ControlOptions, ControlServer } from './server.ts'
 
 const TOKEN = 'a-token-of-more-than-32-characters-0'

@@ -27,7 +27,7 @@ import { DATA_SAVER_INTERVAL_MS, Feed } from './feed.ts'
 import { Media } from './media.ts'
 import { ControlConnection, type DeviceApi, type Result, type Socket } from './connection.ts'
 import { handlePairingRequest } from './pairing-endpoint.ts'
-import { CommandError } from './command-error.ts'
+import { CommandError } from './auth/command-error.ts'
 
 /** Maximum number of control WebSockets. */
 const MAX_WEBSOCKETS = 64

@@ -11,7 +11,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import { decodeHandshake, encodeHandshake, HANDSHAKE_BYTES } from '@skep/wire/bittorrent/peer-wire.ts'
-import { Disk } from '../storage/disk.ts'
+import { Disk } from '../storage/io/disk.ts'
 import { makeTorrent } from '../create/create.ts'
 import { openPeers, type Peers } from './peer-manager.ts'
 

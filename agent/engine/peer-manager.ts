@@ -3,7 +3,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { peerIdPrefix } from '@skep/wire/bittorrent/peer-id.ts'
-import type { Disk } from '../storage/disk.ts'
+import type { Disk } from '../storage/io/disk.ts'
 import { type MagnetOptions, MagnetRun } from './metadata-loop.ts'
 import { Bucket } from '../peer/rate-limit.ts'
 import { type ConnectionLimits, ConnectionManager, type Encryption } from '../peer/connection-manager.ts'

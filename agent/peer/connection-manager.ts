@@ -8,8 +8,8 @@ import type { Candidate } from '../torrent/state/events.ts'
 import { MseInitiator, MseReceiver } from './encryption/mse-handshake.ts'
 import { obfuscatedInfoHash } from './encryption/keys.ts'
 import { type HandshakeCallbacks, PeerHandshake, ProtocolDetector } from './handshake.ts'
-import type { PeerTransport } from './transport.ts'
-import { dialTcp, listenTcp } from './tcp.ts'
+import type { PeerTransport } from './transport/transport.ts'
+import { dialTcp, listenTcp } from './transport/tcp.ts'
 
 /** A torrent as the connection manager sees it. */
 export type ConnectableTorrent = {

@@ -10,7 +10,7 @@ import {
   type MetadataMessage,
 } from '@skep/wire/bittorrent/extensions.ts'
 import { MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
-import { mayUse } from '../torrent/private-sources.ts'
+import { mayUse } from '../torrent/state/private-sources.ts'
 import type { PeerConnection } from './peer-connection.ts'
 import { MAX_QUEUED_REQUESTS } from './upload-queue.ts'
 

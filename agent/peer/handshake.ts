@@ -8,7 +8,7 @@ import {
   HANDSHAKE_BYTES,
   type Handshake,
 } from '@skep/wire/bittorrent/peer-wire.ts'
-import type { PeerTransport, TransportListener } from './transport.ts'
+import type { PeerTransport, TransportListener } from './transport/transport.ts'
 
 export type HandshakeCallbacks<T> = {
   /** Returns the torrent and our handshake for it, or null if the infohash is unknown. */

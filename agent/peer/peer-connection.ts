@@ -15,7 +15,7 @@ import {
 import type { PeerNumber, TorrentEvent } from '../torrent/state/events.ts'
 import { type BlockSink, IncomingBlock } from './block-receiver.ts'
 import { BlockQueue } from './block-queue.ts'
-import type { PeerTransport, TransportListener } from './transport.ts'
+import type { PeerTransport, TransportListener } from './transport/transport.ts'
 import type { Allowance } from './rate-limit.ts'
 import { type BlockSource, MAX_QUEUED_REQUESTS, UploadQueue } from './upload-queue.ts'
 import { type Sender, type SendScheduler, YIELD_MS } from './write-scheduler.ts'

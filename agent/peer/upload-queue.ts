@@ -3,7 +3,7 @@
 
 import { BLOCK_HEAD_BYTES, encodeBlockHead } from '@skep/wire/bittorrent/peer-wire.ts'
 import { BlockQueue } from './block-queue.ts'
-import type { PeerTransport } from './transport.ts'
+import type { PeerTransport } from './transport/transport.ts'
 import type { Allowance } from './rate-limit.ts'
 
 /** The torrent's source of blocks to upload. */

@@ -13,7 +13,7 @@ import {
 } from '@skep/cli/push.ts'
 import type { Notice } from '@skep/wire/agent/notification.ts'
 import type { PushApi } from '../api/agent.ts'
-import { CommandError } from '../api/command-error.ts'
+import { CommandError } from '../api/auth/command-error.ts'
 
 const MAX_SUBSCRIPTIONS = 200
 /** Maximum number of notifications waiting for a retry. */

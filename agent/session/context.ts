@@ -7,7 +7,7 @@ import type { LocalPeers } from '../discovery/local/local.ts'
 import type { Reach } from '../discovery/address-policy.ts'
 import type { Signer } from '../discovery/trackers/signer.ts'
 import type { Trackers } from '../discovery/trackers/trackers.ts'
-import type { TorrentRecord, TorrentRecordStore } from './state-store.ts'
+import type { TorrentRecord, TorrentRecordStore } from './state/state-store.ts'
 import type { Peers } from '../engine/peer-manager.ts'
 
 export type Shared = {

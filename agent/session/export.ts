@@ -6,7 +6,7 @@ import { type Bencode, decodeMembers, encode } from '@skep/wire/bittorrent/benco
 import { type Contents, sizeOf } from '@skep/wire/bittorrent/contents.ts'
 import type { Exported } from '@skep/wire/agent/control.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
-import type { TorrentRecord } from './state-store.ts'
+import type { TorrentRecord } from './state/state-store.ts'
 import { STORED_LIMITS } from './sources.ts'
 
 const TRACKER_FIELDS = ['announce', 'announce-list']

@@ -1,4 +1,4 @@
-// A torrent's peer discovery through trackers, the DHT and the local network. agent/torrent/private-sources.ts decides which
+// A torrent's peer discovery through trackers, the DHT and the local network. agent/torrent/state/private-sources.ts decides which
 // sources are allowed. Stopping does not wait for the `stopped` announces.
 
 import { withPersonalUrls } from '@skep/wire/tracker/announce-url.ts'
@@ -6,12 +6,12 @@ import type { Metainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import type { DhtSubscription } from '../discovery/dht/dht.ts'
 import type { AnnounceStats } from '../discovery/trackers/tiers.ts'
 import type { TrackerView } from '../discovery/trackers/trackers.ts'
-import type { TorrentRecord } from './state-store.ts'
+import type { TorrentRecord } from './state/state-store.ts'
 import { leftBytes } from './status.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
 import type { Shared } from './context.ts'
 import type { Candidate, Source } from '../torrent/state/events.ts'
-import { mayUse } from '../torrent/private-sources.ts'
+import { mayUse } from '../torrent/state/private-sources.ts'
 
 /** Target number of connected peers. Announces request the difference. */
 const PEERS_WANTED = 50

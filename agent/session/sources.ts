@@ -9,10 +9,10 @@ import { type Contents, type Hash, METAINFO_LIMITS } from '@skep/wire/bittorrent
 import type { Command } from '@skep/wire/agent/control.ts'
 import { magnetLink, readMagnet } from '@skep/wire/bittorrent/magnet.ts'
 import { type Metainfo, readMagnetStub, readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
-import { CommandError } from '../api/command-error.ts'
+import { CommandError } from '../api/auth/command-error.ts'
 import { fetchWithin } from '../discovery/fetch.ts'
 import { mayReferTo, type Reach } from '../discovery/address-policy.ts'
-import type { TorrentRecord } from './state-store.ts'
+import type { TorrentRecord } from './state/state-store.ts'
 import type { Candidate } from '../torrent/state/events.ts'
 
 export const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()

@@ -14,13 +14,13 @@ import type {
 } from '@skep/wire/agent/control.ts'
 import { displayName } from '@skep/wire/bittorrent/magnet.ts'
 import type { TrackerView } from '../discovery/trackers/trackers.ts'
-import type { TorrentRecord } from './state-store.ts'
+import type { TorrentRecord } from './state/state-store.ts'
 import type { PeerConnection } from '../peer/peer-connection.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
 import type { Peer } from '../torrent/state/peer.ts'
-import { priorityOfPieces } from '../torrent/state/priorities.ts'
+import { priorityOfPieces } from '../torrent/picking/priorities.ts'
 import type { Torrent } from '../torrent/state/torrent.ts'
-import { shownFiles, wantedBytes, wantedFiles } from './priorities.ts'
+import { shownFiles, wantedBytes, wantedFiles } from './state/priorities.ts'
 
 /** Maximum number of partial pieces listed in a piece map. */
 const MAX_PARTIAL_PIECES = 1000

@@ -14,15 +14,15 @@ import type {
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { type Metainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import type { MediaFile } from '../api/agent.ts'
-import { CommandError } from '../api/command-error.ts'
+import { CommandError } from '../api/auth/command-error.ts'
 import type { MagnetRun } from '../engine/metadata-loop.ts'
 import type { RunEvents, TorrentRun } from '../engine/torrent-loop.ts'
-import { DataUnavailable } from '../storage/ownership/errors.ts'
+import { DataUnavailable } from '../storage/guard/errors.ts'
 import type { Deletion } from '../storage/ownership/remove.ts'
 import type { Candidate, Source } from '../torrent/state/events.ts'
 import type { Shared } from './context.ts'
-import { agentStoppingError, metadataUnknownError, notRunningError } from './errors.ts'
-import { EventLog } from './event-log.ts'
+import { agentStoppingError, metadataUnknownError, notRunningError } from './state/errors.ts'
+import { EventLog } from './state/event-log.ts'
 import {
   addDhtNodes,
   announceStatsOf,
@@ -41,9 +41,9 @@ import {
   wantedFiles,
   withFiles,
   withPeerSettings,
-} from './priorities.ts'
+} from './state/priorities.ts'
 import { fetchExactSource, filesOf, peersOf, type TorrentSource, torrentOf } from './sources.ts'
-import { hashesOf, type TorrentRecord, withFileUrls } from './state-store.ts'
+import { hashesOf, type TorrentRecord, withFileUrls } from './state/state-store.ts'
 import {
   countsOf,
   fileRows,
@@ -53,7 +53,7 @@ import {
   torrentRow,
   trackerRows,
 } from './status.ts'
-import { mediaOf } from './stream-reader.ts'
+import { mediaOf } from './state/stream-reader.ts'
 import { fingerprintOf, type Operation, TorrentFiles } from './torrent-files.ts'
 
 type Priorities = Pick<Extract<Command, { command: 'prioritize' }>, 'files' | 'peers' | 'sequential'>

@@ -6,7 +6,7 @@ import { spawnSync } from 'node:child_process'
 import { mkdirSync, rmSync, statfsSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { Disk } from './disk.ts'
+import { Disk } from './io/disk.ts'
 import { preallocator } from './fs/preallocate.ts'
 import {
   ALL,

@@ -4,16 +4,16 @@
 
 import { LEAF_BYTES } from '../../wire/bittorrent/merkle.ts'
 import { hasBit, setBit } from '../torrent/state/bitfield.ts'
-import { PieceBuffers } from './piece-buffers.ts'
-import type { PieceVerifier } from './digest.ts'
-import type { Disk, MemoryConsumer } from './disk.ts'
-import type { Folder } from './file-set.ts'
+import { PieceBuffers } from './io/piece-buffers.ts'
+import type { PieceVerifier } from './io/digest.ts'
+import type { Disk, MemoryConsumer } from './io/disk.ts'
+import type { Folder } from './io/file-set.ts'
 import type { Part } from './hashing/job.ts'
-import { FileChanged } from './ownership/errors.ts'
+import { FileChanged } from './guard/errors.ts'
 import { pause } from './fs/sleep.ts'
-import { ReadBackCheck } from './final-check.ts'
-import type { Resume } from './resume.ts'
-import { ReadCache } from './read-cache.ts'
+import { ReadBackCheck } from './io/final-check.ts'
+import type { Resume } from './io/resume.ts'
+import { ReadCache } from './io/read-cache.ts'
 
 /** Retry interval after a disk error. */
 const RETRY_MS = 1000

@@ -6,7 +6,7 @@ import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { Disk } from './disk.ts'
+import { Disk } from './io/disk.ts'
 import { BLOCK, filesOf, KIB, newFolder, read, recordStoreEvents, send, torrent } from './sim/torrent.ts'
 import { openStore } from './store.ts'
 

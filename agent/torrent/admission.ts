@@ -3,9 +3,9 @@
 
 import { fillSlots, rechoke } from './choker.ts'
 import type { Effects, PeerInfo, Rank } from './state/events.ts'
-import { removeAvailability, updateInterest } from './interest.ts'
+import { removeAvailability, updateInterest } from './picking/interest.ts'
 import { Peer } from './state/peer.ts'
-import { releaseRequests } from './requests.ts'
+import { releaseRequests } from './picking/requests.ts'
 import type { Torrent } from './state/torrent.ts'
 
 /** Dialing stops at this share of the connection limit. The rest is left for incoming connections. */

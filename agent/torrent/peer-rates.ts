@@ -4,7 +4,7 @@
 import { BLOCK_BYTES } from './state/partial-piece.ts'
 import type { Effects } from './state/events.ts'
 import type { Peer } from './state/peer.ts'
-import { releaseRequests } from './requests.ts'
+import { releaseRequests } from './picking/requests.ts'
 import type { Torrent } from './state/torrent.ts'
 
 /** Measurement interval. */

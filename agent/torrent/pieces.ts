@@ -5,7 +5,7 @@ import { dropUseless } from './admission.ts'
 import { clearBit, hasBit, setBit } from './state/bitfield.ts'
 import { onHashFailure, onHashSuccess } from './smart-ban.ts'
 import type { Effects } from './state/events.ts'
-import { countOpen, countWanted, reopen, updateInterest } from './interest.ts'
+import { countOpen, countWanted, reopen, updateInterest } from './picking/interest.ts'
 import type { Torrent } from './state/torrent.ts'
 
 export function verified(

@@ -7,7 +7,7 @@
 import { dropPeer } from './admission.ts'
 import type { PartialPiece } from './state/partial-piece.ts'
 import type { Effects, PeerNumber } from './state/events.ts'
-import { removePeerPiece } from './interest.ts'
+import { removePeerPiece } from './picking/interest.ts'
 import type { Peer } from './state/peer.ts'
 import type { Torrent } from './state/torrent.ts'
 

@@ -10,26 +10,26 @@ import {
   rank,
   resolveDuplicates,
 } from './admission.ts'
-import { read } from './sequential.ts'
+import { read } from './picking/sequential.ts'
 import { ban, banCorruptSenders, chargeFloodCost, onUnrequestedBlock } from './smart-ban.ts'
 import { choke, fillSlots, rechoke } from './choker.ts'
 import type { Effects, PeerNumber, TorrentEvent } from './state/events.ts'
-import { recordHint, sendAllowedFast } from './fast.ts'
+import { recordHint, sendAllowedFast } from './picking/fast.ts'
 import { enablePex, onPex, sendPex } from './pex.ts'
-import { addPeerPiece, applyBitfield, markSeeder, removePeerPiece, updateInterest } from './interest.ts'
+import { addPeerPiece, applyBitfield, markSeeder, removePeerPiece, updateInterest } from './picking/interest.ts'
 import { measurePeers } from './peer-rates.ts'
 import { DEFAULT_PEER_REQQ, type Peer } from './state/peer.ts'
 import { lost, restore, updateCompletion, verified } from './pieces.ts'
-import { prioritize } from './state/priorities.ts'
-import { onReject, restoreRejected, restoreRejectedIfDue } from './rejects.ts'
+import { prioritize } from './picking/priorities.ts'
+import { onReject, restoreRejected, restoreRejectedIfDue } from './picking/rejects.ts'
 import {
   fillPipeline,
   fillStarvedPipelines,
   receive,
   releaseExclusivePieces,
   releaseRequests,
-} from './requests.ts'
-import { expire } from './stalled-pieces.ts'
+} from './picking/requests.ts'
+import { expire } from './picking/stalled-pieces.ts'
 import type { Torrent } from './state/torrent.ts'
 import { request, served } from './uploads.ts'
 

@@ -9,7 +9,7 @@ import { setTimeout } from 'node:timers/promises'
 import { UsageError } from '@skep/cli/command.ts'
 import type { Logger } from '@skep/cli/log.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
-import type { Origin, TorrentRecord } from '../session/state-store.ts'
+import type { Origin, TorrentRecord } from '../session/state/state-store.ts'
 import { findFiles, isHidden } from '../create/files.ts'
 import type { AgentConfig } from '../options.ts'
 

@@ -13,7 +13,7 @@ import {
   PeerDecoder,
   type PeerMessages,
 } from '@skep/wire/bittorrent/peer-wire.ts'
-import type { PeerTransport, TransportListener } from '../peer/transport.ts'
+import type { PeerTransport, TransportListener } from '../peer/transport/transport.ts'
 import { BLOCK_BYTES } from '../torrent/state/partial-piece.ts'
 import type { Failures } from './failures.ts'
 import { FileError, Reader, type ReaderOptions, type ServerError } from './reader.ts'

@@ -98,7 +98,7 @@ test('.dockerignore includes and excludes the same paths as the builder', () => 
   const wanted = ['*', ...[...files, 'package-lock.json', ...more, ...WORKSPACES].map((path) => `!${path}`)]
   assert.deepEqual(lines, [...wanted, ...EXCLUDED_PATTERNS])
   assert.ok(isExcluded('tracker/swarm/testdata/announce.txt'))
-  assert.ok(isExcluded('tracker/sim/sim.ts'))
+  assert.ok(isExcluded('tracker/sim/runner/sim.ts'))
   assert.ok(isExcluded('raft/core/main.go'))
   assert.ok(!isExcluded('tracker/similar.ts'))
 })

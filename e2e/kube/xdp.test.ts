@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { xdpErrorOf } from '../../operator/members.ts'
 import type { TrackerConfig } from '../../tracker/config/types.ts'
-import { udpWarnings } from '../../tracker/server/startup/components.ts'
+import { udpWarnings } from '../../tracker/server/components.ts'
 
 const parsedError = (udpEngine: string, queues: number, why = ''): string | null => {
   const config = { udpEngine, udpInterface: 'eth0', udpPort: 6969, udpWorkers: 2 } as TrackerConfig

@@ -3,10 +3,10 @@
 // count its instructions and cache misses (docs/performance/benchmarks.md). Refuses: to stand for a whole
 // tracker.
 
-import { Announcer } from '@skep/tracker/swarm/announce.ts'
+import { Announcer } from '@skep/tracker/swarm/queries/announce.ts'
 import { bootstrappedTable } from '@skep/tracker/swarm/bootstrap.case.ts'
 import { ConnectionIds } from '@skep/tracker/swarm/credentials/connection-id.ts'
-import { BatchWriter, batchEntry } from '@skep/tracker/swarm/entry.ts'
+import { BatchWriter, batchEntry } from '@skep/tracker/swarm/entries/entry.ts'
 import { mixInto } from '@skep/tracker/swarm/table/hashing.ts'
 import { limitsFor } from '@skep/tracker/swarm/table/layout.ts'
 import { digest } from '@skep/tracker/swarm/snapshot/snapshot.ts'

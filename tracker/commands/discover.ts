@@ -7,9 +7,9 @@ import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { addFlags, configOf } from '@skep/cli/options/flags.ts'
 import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import { parseMilliseconds } from '@skep/cli/options/values.ts'
-import type { Found } from '../multicast/discovery-client.ts'
+import type { Found } from '../multicast/common/discovery-client.ts'
 import { linksNow } from '../multicast/common/links.ts'
-import { discoverTrackers } from '../multicast/discover.ts'
+import { discoverTrackers } from '../multicast/discovery/discover.ts'
 import { DISCOVER_KEYS, TABLE } from '../multicast/options.ts'
 
 /** Default timeout. It outlasts an election, during which no sidecar responds. */

@@ -29,6 +29,6 @@ function loaded(path: string, by: string, seen: Map<string, string>): Map<string
 for (const command of ['tracker/commands/discover.ts', 'tracker/multicast/main.ts'])
   test(`${command} does not statically import the native libc bindings`, () => {
     const files = loaded(command, '', new Map())
-    assert.ok(files.has('tracker/multicast/discover.ts'))
+    assert.ok(files.has('tracker/multicast/discovery/discover.ts'))
     assert.equal(files.get('tracker/native/libc.ts'), undefined)
   })

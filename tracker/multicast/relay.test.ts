@@ -40,7 +40,7 @@ async function open(address: string): Promise<Socket> {
 async function world(replica: (forwarded: ForwardedRequest) => void) {
   const { Relay } = native as typeof import('./relay.ts')
   const { Pump } = await import('./event-loop.ts')
-  const { Presence } = await import('./presence.ts')
+  const { Presence } = await import('./common/presence.ts')
   const { Clocks } = await import('./common/sockets.ts')
   const port = await open('127.0.0.1')
   port.on('message', (bytes, from) => {

@@ -4,10 +4,10 @@
 import type { Random } from '@skep/testing/sim/random.ts'
 import type { LogStore } from '../replica/log/log.ts'
 import { Bootstrap as Newborn } from '../replica/membership/bootstrap/flow.ts'
-import type { BootstrapRecord } from '../swarm/entry.ts'
+import type { BootstrapRecord } from '../swarm/entries/entry.ts'
 import type { Limits } from '../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../swarm/table/settings.ts'
-import type { NodeEnvironment } from './env/host.ts'
+import type { NodeEnvironment } from './host.ts'
 
 /** Small enough for quick digests, and large enough for a flood. */
 export const LIMITS: Limits = {

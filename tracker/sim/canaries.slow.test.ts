@@ -3,9 +3,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Fault } from './faults.ts'
-import { CANARIES, type Canary } from './env/host.ts'
-import { runSeed } from './run.ts'
+import type { Fault } from './runner/faults.ts'
+import { CANARIES, type Canary } from './host.ts'
+import { runSeed } from './runner/run.ts'
 
 const MAX_SEEDS = 100
 

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { CANARIES, type Canary } from './env/host.ts'
-import { runSeed } from './run.ts'
+import { CANARIES, type Canary } from './host.ts'
+import { runSeed } from './runner/run.ts'
 
 const MAX_SEEDS = 100
 const EXPECTED: Partial<Record<Canary, RegExp>> = {

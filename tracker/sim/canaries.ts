@@ -6,10 +6,10 @@ import type { LogDisk } from '../replica/log/disk.ts'
 import type { LogBatch, LogStore } from '../replica/log/log.ts'
 import type { Machine } from '../replica/machine.ts'
 import type { Rejection } from '../replica/transport/frames/frame-body.ts'
-import { Announcer, CHANGE, NONE } from '../swarm/announce.ts'
+import { Announcer, CHANGE, NONE } from '../swarm/queries/announce.ts'
 import { COMPLETED, KIND_MASK, LEAVE, PUT, SEEDER, STARTED, WORD_HASH } from '../swarm/table/change.ts'
 import type { Store } from '../swarm/table/store.ts'
-import type { Canary } from './env/host.ts'
+import type { Canary } from './host.ts'
 
 /** skip-fsync: the store acknowledges writes without syncing them. */
 export const canaryDisk = (canary: Canary | null, disk: LogDisk): LogDisk => {

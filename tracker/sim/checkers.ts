@@ -2,14 +2,14 @@
 // must be consistent with that history and must not be stale. No change may be applied twice or out of order.
 // The first violation is recorded, and the caller decides when to stop.
 
-import { Announcer } from '../swarm/announce.ts'
+import { Announcer } from '../swarm/queries/announce.ts'
 import { LEAVE, PUT, SEEDER } from '../swarm/table/change.ts'
 import { digest, usedBytes } from '../swarm/snapshot/snapshot.ts'
 import { BUFFER_NAMES, type Store } from '../swarm/table/store.ts'
 import type { ChangeRing } from '../threads/ring.ts'
 import { type Change, decode, peerName, type Recorded, ReferenceModel, type Section } from './history.ts'
 import type { ByteTotals } from './passkeys.ts'
-import type { Witness } from './env/host.ts'
+import type { Witness } from './host.ts'
 import type { Trace } from './env/trace.ts'
 import { ROLES } from './env/trace.ts'
 

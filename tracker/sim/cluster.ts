@@ -1,5 +1,5 @@
 // A simulated cluster in one thread and in virtual time: members with virtual disks, a seeded network, and
-// clients. It provides the operations; faults.ts injects the failures and workload.ts generates the requests.
+// clients. It provides the operations; runner/faults.ts injects the failures and workload.ts generates the requests.
 
 import { MemberClock, VirtualClock } from '@skep/testing/sim/clock.ts'
 import { type Crash, type DiskFault, VirtualDisk } from '@skep/testing/sim/disk.ts'
@@ -11,7 +11,7 @@ import { BootstrapError } from '../replica/membership/bootstrap/flow.ts'
 import { IncarnationRejected } from '../replica/directory/incarnations.ts'
 import type { MembershipRequest } from '../replica/membership/requests.ts'
 import { BULK } from '../replica/transport/transport.ts'
-import type { BootstrapRecord } from '../swarm/entry.ts'
+import type { BootstrapRecord } from '../swarm/entries/entry.ts'
 import { allocate } from '../swarm/table/layout.ts'
 import { Store } from '../swarm/table/store.ts'
 import { producerBuffers } from '../threads/producer.ts'
@@ -24,9 +24,9 @@ import { Connections } from './env/connections.ts'
 import { simulatedLogDisk } from './env/disk.ts'
 import { type Datagram, type Endpoint, FrontEnd } from './front-end.ts'
 import { SimulatedPasskey } from './passkeys.ts'
-import { type Frame, KEEPALIVE_MS, type Member, MISSED } from './env/host.ts'
+import { type Frame, KEEPALIVE_MS, type Member, MISSED } from './host.ts'
 import { Restores } from './restores.ts'
-import type { ClusterOptions, SimulatedNode } from './env/node.ts'
+import type { ClusterOptions, SimulatedNode } from './node.ts'
 import { DISK_FAULTS, Trace } from './env/trace.ts'
 import { drawUpgrade, levelAt } from './upgrade.ts'
 import { Client, clientOfTransaction, type SimulatedClient, type WorkloadWorld } from './workload.ts'

@@ -18,7 +18,7 @@ import type { UdpSocket } from '../frontend/udp/socket/socket.ts'
 import { WorkerLoop } from '../frontend/udp/worker-loop.ts'
 import { Browsers } from './browsers.ts'
 import { canaryAnnouncer } from './canaries.ts'
-import type { Canary } from './env/host.ts'
+import type { Canary } from './host.ts'
 
 /** A client's address: one raw word for IPv4 or four for IPv6, and the port in network byte order. */
 export type Endpoint = { readonly family: 4 | 6; readonly address: readonly number[]; readonly port: number }

@@ -26,7 +26,7 @@ import {
   REPLACE,
   RESTORE_CHUNK,
   SECTION_WORDS,
-} from '../swarm/entry.ts'
+} from '../swarm/entries/entry.ts'
 import { BUCKET_MS } from '../swarm/table/layout.ts'
 import { Model, type ModelSwarm } from '../swarm/reference-model.ts'
 import { Account, type ReportedTotals } from './passkeys.ts'

@@ -6,13 +6,13 @@ import type { Identity } from '../replica/membership/bootstrap/decide.ts'
 import type { IncarnationRegistry } from '../replica/directory/incarnations.ts'
 import type { MembersMachine } from '../replica/directory/members-machine.ts'
 import { type View, viewFromMember } from '../replica/membership/view.ts'
-import { MAX_OBSERVED_ADDRESSES, MemberReports } from '../replica/thread/status/status-report.ts'
+import { MAX_OBSERVED_ADDRESSES, MemberReports } from '../replica/thread/common/status-report.ts'
 import { type PendingRingBatch, RingFeed } from '../replica/thread/changes/feed.ts'
-import { desiredNumbersOf } from '../replica/thread/status/view.ts'
-import { type BootstrapRecord, bootstrapEntry } from '../swarm/entry.ts'
-import type { SwarmMachine } from '../swarm/machine.ts'
+import { desiredNumbersOf } from '../replica/thread/view.ts'
+import { type BootstrapRecord, bootstrapEntry } from '../swarm/entries/entry.ts'
+import type { SwarmMachine } from '../swarm/machine/machine.ts'
 import type { SimulatedNetwork } from './member-network.ts'
-import { KEEPALIVE_MS, MISSED, type NodeEnvironment } from './env/host.ts'
+import { KEEPALIVE_MS, MISSED, type NodeEnvironment } from './host.ts'
 
 export const feedOf = (
   place: NodeEnvironment,

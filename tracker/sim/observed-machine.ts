@@ -4,7 +4,7 @@
 import type { Machine } from '../replica/machine.ts'
 import type { Replica } from '../replica/replica.ts'
 import { canaryMachine, canaryOrder } from './canaries.ts'
-import type { NodeEnvironment } from './env/host.ts'
+import type { NodeEnvironment } from './host.ts'
 
 /** `member` returns null during startup, when a restore is of the member's own snapshot. */
 export const observedMachine = (

@@ -6,7 +6,7 @@ import type { Random } from '@skep/testing/sim/random.ts'
 import { EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
 import { encodePasskey } from '../frontend/auth/passkey.ts'
 import type { Member } from '../replica/member.ts'
-import { addEntry } from '../swarm/credentials/credential-entry.ts'
+import { addEntry } from '../swarm/entries/credential-entry.ts'
 import {
   CREDENTIALS_FROM,
   credentialKeys,
@@ -14,9 +14,9 @@ import {
   PASSKEYS_OFF,
   passkeyMode,
 } from '../swarm/credentials/credentials.ts'
-import { settingsEntry } from '../swarm/entry.ts'
+import { settingsEntry } from '../swarm/entries/entry.ts'
 import type { Store } from '../swarm/table/store.ts'
-import type { NodeEnvironment } from './env/host.ts'
+import type { NodeEnvironment } from './host.ts'
 
 const NAME = 'crowd'
 /** Time after which every serving member has applied a new setting. */

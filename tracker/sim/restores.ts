@@ -4,10 +4,10 @@
 
 import type { Member } from '../replica/member.ts'
 import type { Directory } from '../replica/directory/directory.ts'
-import { replaceEntry, restoreChunkEntry } from '../swarm/entry.ts'
+import { replaceEntry, restoreChunkEntry } from '../swarm/entries/entry.ts'
 import { REPLACED_FROM } from '../swarm/snapshot/replace.ts'
 import { recordWords, restoreChunksOf } from '../swarm/snapshot/restore-chunks.ts'
-import type { NodeEnvironment } from './env/host.ts'
+import type { NodeEnvironment } from './host.ts'
 import { raiseClusterVersion } from './upgrade.ts'
 
 type Leader = Pick<Member<unknown>, 'peers' | 'others' | 'propose'>

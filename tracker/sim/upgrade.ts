@@ -6,9 +6,9 @@ import type { Random } from '@skep/testing/sim/random.ts'
 import type { Member } from '../replica/member.ts'
 import type { Directory } from '../replica/directory/directory.ts'
 import { nextVersionUpgrade } from '../replica/membership/cluster-version.ts'
-import { clusterVersionEntry } from '../swarm/entry.ts'
+import { clusterVersionEntry } from '../swarm/entries/entry.ts'
 import { MAX_CLUSTER_VERSION } from '../swarm/table/cluster-version.ts'
-import type { NodeEnvironment } from './env/host.ts'
+import type { NodeEnvironment } from './host.ts'
 
 /** Time by which all replicas are upgraded. */
 const UPGRADED_BY_MS = 7000

@@ -3,8 +3,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Apply } from './apply.ts'
-import { BatchWriter, batchEntry, bootstrapEntry } from './entry.ts'
+import { Apply } from './machine/apply.ts'
+import { BatchWriter, batchEntry, bootstrapEntry } from './entries/entry.ts'
 import { allocate, C_BATCHES, limitsFor } from './table/layout.ts'
 import { DEFAULT_SETTINGS } from './table/settings.ts'
 import { Store } from './table/store.ts'

@@ -1,7 +1,7 @@
 // Creates a table bootstrapped at the newest cluster version, with its state machine. For tests and fuzzers.
 
-import { Apply } from './apply.ts'
-import { bootstrapEntry } from './entry.ts'
+import { Apply } from './machine/apply.ts'
+import { bootstrapEntry } from './entries/entry.ts'
 import { allocate, type Limits } from './table/layout.ts'
 import { MAX_CLUSTER_VERSION } from './table/cluster-version.ts'
 import { DEFAULT_SETTINGS } from './table/settings.ts'

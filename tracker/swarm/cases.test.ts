@@ -26,8 +26,8 @@ import { test } from 'node:test'
 import { type Case, integerOption, runCases } from '@skep/testing/datadriven.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { type AccessOperation, ALLOW, DENY } from './table/access.ts'
-import { Announcer } from './announce.ts'
-import { Apply } from './apply.ts'
+import { Announcer } from './queries/announce.ts'
+import { Apply } from './machine/apply.ts'
 import {
   AWAY,
   COMPLETED,
@@ -41,15 +41,15 @@ import {
   WORD_DETAILS,
   WORD_PASSKEY,
 } from './table/change.ts'
-import { addEntry, revokeEntry } from './credentials/credential-entry.ts'
+import { addEntry, revokeEntry } from './entries/credential-entry.ts'
 import { type Credential, credentialNamed, credentialsOf } from './credentials/credentials.ts'
-import { accessEntry, BatchWriter, batchEntry, bootstrapEntry, settingsEntry } from './entry.ts'
+import { accessEntry, BatchWriter, batchEntry, bootstrapEntry, settingsEntry } from './entries/entry.ts'
 import { memberAt } from './peers/socket-owners.ts'
 import { allocate, limitsFor, PAGE } from './table/layout.ts'
-import { publicationRecord, readPublication } from './publications.ts'
+import { publicationRecord, readPublication } from './table/publications.ts'
 import { DEFAULT_SETTINGS } from './table/settings.ts'
 import { Store } from './table/store.ts'
-import { WebAnnouncer, webRecord } from './web-announce.ts'
+import { WebAnnouncer, webRecord } from './queries/web-announce.ts'
 
 const DECISION_NAMES = ['none', 'refresh', 'change', 'denied', 'busy']
 const WORDS = 24

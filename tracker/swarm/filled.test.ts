@@ -8,7 +8,7 @@ import { PUT, WORD_ADDRESS, WORD_HASH, WORD_TAG } from './table/change.ts'
 import { mixInto } from './table/hashing.ts'
 import { limitsFor } from './table/layout.ts'
 import { filledParts } from './snapshot/snapshot.ts'
-import { Table } from './table.ts'
+import { Table } from './peers/table.ts'
 
 const PAGE_BYTES = 4096
 const PEERS = 20_000

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Announcer, NONE, REFRESH } from './announce.ts'
+import { Announcer, NONE, REFRESH } from './queries/announce.ts'
 import { bootstrappedTable } from './bootstrap.case.ts'
 import { compact, PUT } from './table/change.ts'
 import { C_BUCKET, C_FAMILIES, F_TOP, limitsFor, PAGE } from './table/layout.ts'

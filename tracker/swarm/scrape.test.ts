@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Announcer } from './announce.ts'
+import { Announcer } from './queries/announce.ts'
 import { bootstrappedTable } from './bootstrap.case.ts'
 import { COMPLETED, compact, PUT, SEEDER, WORD_ADDRESS, WORD_HASH, WORD_TAG } from './table/change.ts'
 import { limitsFor } from './table/layout.ts'

@@ -6,7 +6,7 @@ import { randomBytes } from 'node:crypto'
 import type { DeviceRow } from '@skep/wire/agent/control.ts'
 import type { PairingRefusal, PairingReply, PairingRequest } from '@skep/wire/agent/pairing.ts'
 import { Pairing } from './pairing.ts'
-import { CommandError } from '../command-error.ts'
+import { CommandError } from './command-error.ts'
 import { secretHash } from './secrets.ts'
 
 const MAX_DEVICES = 100

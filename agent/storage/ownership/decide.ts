@@ -2,7 +2,7 @@
 // facts come from inspect.ts.
 
 import { type FileState, fileTimeOf, hasId, isUnchanged, type Mark, sameSizeAndTime } from '../fs/file-state.ts'
-import { type FileRecord, isWritable, type Role } from './ledger.ts'
+import { type FileRecord, isWritable, type Role } from '../guard/ledger.ts'
 
 /** What the pieces that overlap a file reveal about it. */
 export type Evidence = {

@@ -2,12 +2,12 @@
 
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import { type FileState, hasId, sameSizeAndTime } from '../fs/file-state.ts'
-import type { Folder } from '../file-set.ts'
+import type { Folder } from '../io/file-set.ts'
 import type { Stretch } from '../fs/layout.ts'
-import type { Resume } from '../resume.ts'
+import type { Resume } from '../io/resume.ts'
 import type { Evidence } from './decide.ts'
-import { DataUnavailable } from './errors.ts'
-import { isWritable } from './ledger.ts'
+import { DataUnavailable } from '../guard/errors.ts'
+import { isWritable } from '../guard/ledger.ts'
 
 /** An interrupted write ends at a multiple of this within the file, or at a block boundary. */
 const PAGE_BYTES = 4096

@@ -19,14 +19,14 @@ import {
 } from '../fs/file-state.ts'
 import { nameRulesAt } from '../fs/name-rules.ts'
 import { adaptPaths, safeName } from '../fs/names.ts'
-import type { Resume } from '../resume.ts'
+import type { Resume } from '../io/resume.ts'
 import { type Inspection, inspect, recordVerdicts, type TorrentData } from './inspect.ts'
-import { fullPath, type Ledger, type Location } from './ledger.ts'
-import { isWritablePath, Paths } from './paths.ts'
+import { fullPath, type Ledger, type Location } from '../guard/ledger.ts'
+import { isWritablePath, Paths } from '../guard/paths.ts'
 import { detach, forgetLostPieces } from './place.ts'
-import { parentsOf, sameEntry, type User } from './registry.ts'
+import { parentsOf, sameEntry, type User } from '../guard/registry.ts'
 import { findUsers, handOver, isTorrentData, type KeptFile } from './release.ts'
-import { copyFile, linkFile, recoverTransfers, renameFile, sameBytes } from './transfer.ts'
+import { copyFile, linkFile, recoverTransfers, renameFile, sameBytes } from '../guard/transfer.ts'
 
 /**
  * | action    | what happens                                                                   |

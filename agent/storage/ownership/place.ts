@@ -17,13 +17,13 @@ import {
 } from '../fs/file-state.ts'
 import { nameRulesAt } from '../fs/name-rules.ts'
 import { namesOf, numbered, spelledPaths } from '../fs/names.ts'
-import { DataUnavailable } from './errors.ts'
-import { openChecked } from './guard.ts'
+import { DataUnavailable } from '../guard/errors.ts'
+import { openChecked } from '../guard/guard.ts'
 import { type Inspection, type InspectOptions, inspect, recordVerdicts, type TorrentData } from './inspect.ts'
-import { isWritable, type Location } from './ledger.ts'
-import { Paths } from './paths.ts'
-import { topOf } from './registry.ts'
-import { copyFile, type Range, recoverTransfers } from './transfer.ts'
+import { isWritable, type Location } from '../guard/ledger.ts'
+import { Paths } from '../guard/paths.ts'
+import { topOf } from '../guard/registry.ts'
+import { copyFile, type Range, recoverTransfers } from '../guard/transfer.ts'
 
 const MAX_WATCHED_FILES = 16
 

@@ -3,8 +3,8 @@
 import type { KeptFile } from '../../../wire/agent/control.ts'
 import type { FileState } from '../fs/file-state.ts'
 import type { Inspection, TorrentData } from './inspect.ts'
-import { isWritable, type Ledger } from './ledger.ts'
-import type { User } from './registry.ts'
+import { isWritable, type Ledger } from '../guard/ledger.ts'
+import type { User } from '../guard/registry.ts'
 
 export type { KeptFile }
 

@@ -4,11 +4,11 @@ import { unlink } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { directoryId, fileAt, isUnchanged } from '../fs/file-state.ts'
 import { inspect, type TorrentData } from './inspect.ts'
-import type { Ledger, Location } from './ledger.ts'
-import { deletePartsFile, Paths } from './paths.ts'
+import type { Ledger, Location } from '../guard/ledger.ts'
+import { deletePartsFile, Paths } from '../guard/paths.ts'
 import { defaultPaths, type PlaceOptions } from './place.ts'
 import { findUsers, handOver, isTorrentData, type KeptFile } from './release.ts'
-import { recoverTransfers } from './transfer.ts'
+import { recoverTransfers } from '../guard/transfer.ts'
 
 export type Deletion = {
   readonly deleted: number

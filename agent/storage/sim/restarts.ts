@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { Random } from '@skep/testing/sim/random.ts'
-import { Disk } from '../disk.ts'
+import { Disk } from '../io/disk.ts'
 import type { TorrentData } from '../ownership/inspect.ts'
-import { Ledger } from '../ownership/ledger.ts'
+import { Ledger } from '../guard/ledger.ts'
 import { loadData, openStore, type Store, type StoreOptions } from '../store.ts'
 import { BLOCK, KIB, newFolder, type RecordedEvents, recordStoreEvents, send, torrent } from './torrent.ts'
 

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after } from 'node:test'
 import type { Contents } from '../../../wire/bittorrent/contents.ts'
-import type { Disk } from '../disk.ts'
+import type { Disk } from '../io/disk.ts'
 import type { Store, StoreEvents } from '../store.ts'
 
 export const BLOCK = 16 * 1024

@@ -3,7 +3,7 @@
 // Addresses have already passed the SSRF policy in agent/discovery/address-policy.ts.
 
 import type { Candidate, PeerNumber, Source } from './events.ts'
-import { mayUse } from '../private-sources.ts'
+import { mayUse } from './private-sources.ts'
 
 /** Maximum number of known addresses per torrent. */
 const MAX_KNOWN = 2000

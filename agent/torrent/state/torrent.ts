@@ -2,7 +2,7 @@
 // reads it. Time and randomness are injected.
 
 import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
-import type { Reader } from '../sequential.ts'
+import type { Reader } from '../picking/sequential.ts'
 import { bytesOfBits, countBits, hasBit } from './bitfield.ts'
 import type { HashFailure } from '../smart-ban.ts'
 import { Candidates } from './candidates.ts'
@@ -10,7 +10,7 @@ import type { PeerNumber, Rank } from './events.ts'
 import { InFlight } from './in-flight.ts'
 import type { Peer } from './peer.ts'
 import { Picker } from './picker.ts'
-import { priorityOfPieces } from './priorities.ts'
+import { priorityOfPieces } from '../picking/priorities.ts'
 import type { Spread } from '../initial-seeding.ts'
 
 export type Settings = {

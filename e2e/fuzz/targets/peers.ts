@@ -3,7 +3,7 @@
 
 import { MseInitiator, MseReceiver } from '@skep/agent/peer/encryption/mse-handshake.ts'
 import { KeyPair, type Keys } from '@skep/agent/peer/encryption/keys.ts'
-import type { PeerTransport } from '@skep/agent/peer/transport.ts'
+import type { PeerTransport } from '@skep/agent/peer/transport/transport.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import {
   decodeExtendedHandshake,

@@ -3,7 +3,7 @@
 
 import { hash as sumOf } from 'node:crypto'
 import { crc32 } from 'node:zlib'
-import { readResume, writeResume } from '@skep/agent/storage/resume.ts'
+import { readResume, writeResume } from '@skep/agent/storage/io/resume.ts'
 import { CONTENTS } from '@skep/agent/storage/sim/restarts.ts'
 import { PieceRoots } from '@skep/agent/torrent/state/piece-layers.ts'
 import type { Random } from '@skep/testing/sim/random.ts'

@@ -3,7 +3,7 @@
 // partitioned. No request may get two responses. A second upgrade turns multicast off. Unicast clients
 // announce throughout.
 
-import type { Found } from '../../../tracker/multicast/discovery-client.ts'
+import type { Found } from '../../../tracker/multicast/common/discovery-client.ts'
 import { type GroupClientProcess, type GroupReport, startGroupClient } from '../../lan/multicast-client.ts'
 import { runProgram } from '../cluster/lab.ts'
 import {

@@ -2,7 +2,7 @@
 // Rejects out-of-range settings and list updates with a stale revision.
 
 import { type AccessOperation, ALLOW, accessEntries, accessState, DENY } from '../../swarm/table/access.ts'
-import { accessEntry, networksEntry, settingsEntry } from '../../swarm/entry.ts'
+import { accessEntry, networksEntry, settingsEntry } from '../../swarm/entries/entry.ts'
 import { C_ACCESS, MAX_DENIED_NETWORKS } from '../../swarm/table/layout.ts'
 import {
   type AnyList,

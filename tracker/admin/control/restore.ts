@@ -5,8 +5,8 @@
 
 import { randomBytes } from 'node:crypto'
 import { setTimeout as wait } from 'node:timers/promises'
-import { clusterIdOf } from '../../swarm/apply.ts'
-import { replaceEntry, restoreChunkEntry } from '../../swarm/entry.ts'
+import { clusterIdOf } from '../../swarm/machine/apply.ts'
+import { replaceEntry, restoreChunkEntry } from '../../swarm/entries/entry.ts'
 import { C_RESTORED } from '../../swarm/table/layout.ts'
 import { REPLACED_FROM } from '../../swarm/snapshot/replace.ts'
 import { RestoreChunkValidator } from '../../swarm/snapshot/restore-chunks.ts'

@@ -18,7 +18,7 @@ import { checkExport, chunksIn, ExportDamaged, type ExportHeader, readFilePieces
 import { type Difference, differenceOf } from '../../swarm/snapshot/difference.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
-import { newRestoredIdentity, rehashTable, tableOf } from '../../swarm/snapshot/snapshot-keys.ts'
+import { newRestoredIdentity, rehashTable, tableOf } from '../../swarm/machine/backup-conversion.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { CtlContext } from './common/subcommand.ts'
 

@@ -14,9 +14,9 @@ import {
   rewritten,
   saveExport,
 } from '../../replica/snapshot/export.ts'
-import type { BootstrapRecord } from '../../swarm/entry.ts'
+import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
 import { PAGE } from '../../swarm/table/layout.ts'
-import { anonymizeSnapshot } from '../../swarm/snapshot/snapshot-keys.ts'
+import { anonymizeSnapshot } from '../../swarm/machine/backup-conversion.ts'
 import { type CtlContext, type CtlSubcommand, KEYS } from './common/subcommand.ts'
 import { piecesOf, restore, verifyBackup } from './restore.ts'
 import { toJson } from './common/format.ts'

@@ -13,7 +13,7 @@ import { decodeUdpResponse, encodeRequest, type Request } from '@skep/wire/track
 import { WebSocket } from 'ws'
 import { get, setUp } from '../http/client.case.ts'
 import { LocalReplica, MEMBER } from '../http/local.case.ts'
-import { settingsEntry } from '../../swarm/entry.ts'
+import { settingsEntry } from '../../swarm/entries/entry.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 import { APPLIED } from '../../threads/outcome.ts'
 import { producerBuffers } from '../../threads/producer.ts'

@@ -2,11 +2,11 @@
 // front end's changes from its rings and applies them to a real swarm table on the same thread, or reports a
 // configured failure instead.
 
-import { Apply } from '../../swarm/apply.ts'
-import { BatchWriter, batchEntry, bootstrapEntry } from '../../swarm/entry.ts'
+import { Apply } from '../../swarm/machine/apply.ts'
+import { BatchWriter, batchEntry, bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { allocate, limitsFor, type StoreBuffers } from '../../swarm/table/layout.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
-import { PUBLICATIONS_FROM } from '../../swarm/publications.ts'
+import { PUBLICATIONS_FROM } from '../../swarm/table/publications.ts'
 import { DEFAULT_SETTINGS, type Settings } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { APPLIED, type Outcome, OutcomeRing, REFUSED } from '../../threads/outcome.ts'

@@ -10,7 +10,7 @@ import type {
   ScrapeResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import type { PresentedCredential, SignedCall } from '../auth/presented-credential.ts'
-import type { Publication } from '../../swarm/publications.ts'
+import type { Publication } from '../../swarm/table/publications.ts'
 import { addressText, type ClientAddress } from './address.ts'
 import type { FailureKind, RequestCodec } from './form.ts'
 import type { AnnounceQuery, ScrapeQuery } from './query.ts'

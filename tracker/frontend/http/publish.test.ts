@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { DENY } from '../../swarm/table/access.ts'
-import { accessEntry, settingsEntry } from '../../swarm/entry.ts'
+import { accessEntry, settingsEntry } from '../../swarm/entries/entry.ts'
 import { REFUSED, UNKNOWN } from '../../threads/outcome.ts'
 import { hash } from './client.case.ts'
 import {

@@ -14,8 +14,8 @@ import {
   type Publication,
   publicationOf,
   publicationRecord,
-} from '../../swarm/publications.ts'
-import { SwarmRow } from '../../swarm/row.ts'
+} from '../../swarm/table/publications.ts'
+import { SwarmRow } from '../../swarm/queries/row.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { ClientAddress } from './address.ts'

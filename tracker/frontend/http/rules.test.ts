@@ -15,7 +15,7 @@ import {
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { DENY } from '../../swarm/table/access.ts'
-import { accessEntry, networksEntry } from '../../swarm/entry.ts'
+import { accessEntry, networksEntry } from '../../swarm/entries/entry.ts'
 import { APPLIED, REFUSED, UNKNOWN } from '../../threads/outcome.ts'
 import { WAITING } from '../../threads/state.ts'
 import { get, hash, line, raw, type Setup, setUp, until } from './client.case.ts'

@@ -1,6 +1,6 @@
 // Looks up swarm counts for scrapes, either for the requested torrents or for all of them.
 
-import type { Announcer } from '../../swarm/announce.ts'
+import type { Announcer } from '../../swarm/queries/announce.ts'
 import { C_TORRENT_TOP, RECORD, T_STATE } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { ScrapeQuery } from './query.ts'

@@ -12,7 +12,7 @@ import {
   strictAnnounceReply,
 } from '@skep/wire/tracker/http-tracker.ts'
 import { DENY } from '../../swarm/table/access.ts'
-import { accessEntry } from '../../swarm/entry.ts'
+import { accessEntry } from '../../swarm/entries/entry.ts'
 import { APPLIED, REFUSED, UNKNOWN } from '../../threads/outcome.ts'
 import { SERVING, WAITING } from '../../threads/state.ts'
 import { announce, failure, get, hash, ports, query, scrape, setUp, until } from './client.case.ts'

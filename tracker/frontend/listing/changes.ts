@@ -4,8 +4,8 @@
 // list; a watcher that falls further behind must start over.
 
 import { C_TORRENT_TOP, RECORD, T_SEQUENCE } from '../../swarm/table/layout.ts'
-import { publicationWords } from '../../swarm/publications.ts'
-import { SwarmRow } from '../../swarm/row.ts'
+import { publicationWords } from '../../swarm/table/publications.ts'
+import { SwarmRow } from '../../swarm/queries/row.ts'
 import type { Store } from '../../swarm/table/store.ts'
 
 /** Maximum number of removed torrents that are remembered. */

@@ -1,8 +1,8 @@
 // Swarm filter. Matches a case-insensitive substring of the name or a prefix of the info hash. An empty
 // filter matches all swarms.
 
-import { nameOf } from '../../swarm/publications.ts'
-import type { SwarmRow } from '../../swarm/row.ts'
+import { nameOf } from '../../swarm/table/publications.ts'
+import type { SwarmRow } from '../../swarm/queries/row.ts'
 
 export class Filter {
   readonly text: string

@@ -9,8 +9,8 @@ import {
   type ListSwarmsResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { publicationMessage } from '../http/message.ts'
-import { publicationOf } from '../../swarm/publications.ts'
-import type { SwarmRow } from '../../swarm/row.ts'
+import { publicationOf } from '../../swarm/table/publications.ts'
+import type { SwarmRow } from '../../swarm/queries/row.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { BadToken, type Pages } from './pages.ts'
 

@@ -19,7 +19,7 @@ import {
   service,
   WRITE_TOKEN_HEADERS,
 } from '../http/service.case.ts'
-import { publicationRecord } from '../../swarm/publications.ts'
+import { publicationRecord } from '../../swarm/table/publications.ts'
 import { startListing } from './start.ts'
 
 async function world(t: TestContext, way: string, local: LocalReplicaOptions = {}) {

@@ -3,8 +3,8 @@
 // reread when a page is served.
 
 import { C_TORRENT_TOP, RECORD } from '../../swarm/table/layout.ts'
-import { nameOf } from '../../swarm/publications.ts'
-import { SwarmRow } from '../../swarm/row.ts'
+import { nameOf } from '../../swarm/table/publications.ts'
+import { SwarmRow } from '../../swarm/queries/row.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { Filter } from './filter.ts'
 

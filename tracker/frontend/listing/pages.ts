@@ -4,7 +4,7 @@
 
 import { createHash } from 'node:crypto'
 import { RECORD } from '../../swarm/table/layout.ts'
-import { SwarmRow } from '../../swarm/row.ts'
+import { SwarmRow } from '../../swarm/queries/row.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { Filter } from './filter.ts'
 import { keyOf, type ListQuery, ordered } from './order.ts'

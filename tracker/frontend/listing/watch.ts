@@ -4,9 +4,9 @@
 // watchers.ts.
 
 import { RECORD } from '../../swarm/table/layout.ts'
-import { PeersRow, type SwarmPeer } from '../../swarm/peers-row.ts'
-import { publicationWords } from '../../swarm/publications.ts'
-import { SwarmRow } from '../../swarm/row.ts'
+import { PeersRow, type SwarmPeer } from '../../swarm/queries/peers-row.ts'
+import { publicationWords } from '../../swarm/table/publications.ts'
+import { SwarmRow } from '../../swarm/queries/row.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { Changes, Gone } from './changes.ts'
 import type { Filter } from './filter.ts'

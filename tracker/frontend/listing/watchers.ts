@@ -11,7 +11,7 @@ import type {
   WatchSwarmsRequest,
   WatchSwarmsResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import type { SwarmPeer } from '../../swarm/peers-row.ts'
+import type { SwarmPeer } from '../../swarm/queries/peers-row.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { Changes } from './changes.ts'

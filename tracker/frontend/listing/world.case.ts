@@ -2,15 +2,15 @@
 // applied as real log entries.
 
 import fc from 'fast-check'
-import { Apply } from '../../swarm/apply.ts'
+import { Apply } from '../../swarm/machine/apply.ts'
 import { LEAVE, PUT, SEEDER } from '../../swarm/table/change.ts'
-import { BatchWriter, batchEntry, bootstrapEntry } from '../../swarm/entry.ts'
+import { BatchWriter, batchEntry, bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { allocate, limitsFor } from '../../swarm/table/layout.ts'
-import { publicationOf, publicationRecord } from '../../swarm/publications.ts'
-import type { SwarmRow } from '../../swarm/row.ts'
+import { publicationOf, publicationRecord } from '../../swarm/table/publications.ts'
+import type { SwarmRow } from '../../swarm/queries/row.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
-import { webRecord } from '../../swarm/web-announce.ts'
+import { webRecord } from '../../swarm/queries/web-announce.ts'
 
 const LIMITS = limitsFor(1 << 20, false)
 export type Swarm = { seeders: Set<number>; leechers: Set<number>; name: string | null; seconds: number }

@@ -2,7 +2,7 @@
 // byte by byte. The caller decides the outcome of each change.
 
 import type { Budget } from '../../ratelimit/rate-limiter.ts'
-import { Announcer } from '../../swarm/announce.ts'
+import { Announcer } from '../../swarm/queries/announce.ts'
 import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { Store } from '../../swarm/table/store.ts'

@@ -3,8 +3,8 @@
 // cannot commit.
 
 import { writeSync } from 'node:fs'
-import { Apply } from '../../swarm/apply.ts'
-import { BatchWriter, batchEntry, bootstrapEntry } from '../../swarm/entry.ts'
+import { Apply } from '../../swarm/machine/apply.ts'
+import { BatchWriter, batchEntry, bootstrapEntry } from '../../swarm/entries/entry.ts'
 import { allocate, limitsFor, type StoreBuffers } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS, type Settings } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'

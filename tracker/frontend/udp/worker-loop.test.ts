@@ -12,7 +12,7 @@ import {
   type UdpResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
 import { ID_KEY_WORDS, WINDOW_MS } from '../../swarm/credentials/connection-id.ts'
-import { clusterVersionEntry, settingsEntry } from '../../swarm/entry.ts'
+import { clusterVersionEntry, settingsEntry } from '../../swarm/entries/entry.ts'
 import { C_ID_KEYS, T_SEQUENCE } from '../../swarm/table/layout.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { Store } from '../../swarm/table/store.ts'

@@ -3,7 +3,7 @@
 // is nothing left to do and then sleeps. Without a lease only connect requests are served, and the lease is
 // checked again before each batch is sent. protocol/packet.ts handles the individual datagrams.
 
-import { MAX_PREFETCH_BATCH } from '../../swarm/prefetch.ts'
+import { MAX_PREFETCH_BATCH } from '../../swarm/machine/prefetch.ts'
 import { APPLIED, type OutcomeRing } from '../../threads/outcome.ts'
 import type { ChangeRing, WordRing } from '../../threads/ring.ts'
 import { type Control, STOPPING } from '../../threads/state.ts'

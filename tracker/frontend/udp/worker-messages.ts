@@ -2,7 +2,7 @@
 
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import type { ProducerBuffers } from '../../threads/producer.ts'
-import type { ProxiedListener } from './open.ts'
+import type { ProxiedListener } from './socket/open.ts'
 import type { XdpOpened, XdpShare } from './xdp/assignment.ts'
 
 export type WorkerLimits = {

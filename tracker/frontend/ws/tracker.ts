@@ -12,11 +12,11 @@ import {
   scrapeReply,
   type WebRequest,
 } from '@skep/wire/tracker/web-tracker.ts'
-import { BUSY, CHANGE, DENIED } from '../../swarm/announce.ts'
+import { BUSY, CHANGE, DENIED } from '../../swarm/queries/announce.ts'
 import { AWAY, COMPLETED, LEAVE, PUT, SEEDER, STARTED } from '../../swarm/table/change.ts'
 import { memberAt, WEB_FROM } from '../../swarm/peers/socket-owners.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { WebAnnouncer, webRecord } from '../../swarm/web-announce.ts'
+import { WebAnnouncer, webRecord } from '../../swarm/queries/web-announce.ts'
 import { APPLIED, REFUSED } from '../../threads/outcome.ts'
 import { PendingChanges, type PendingCommit } from '../../threads/pending.ts'
 import type { ProducerBuffers } from '../../threads/producer.ts'

@@ -5,7 +5,7 @@
 import { createSocket, type Socket } from 'node:dgram'
 import type { Endpoint } from '@skep/cli/options/values.ts'
 import { mappedAddress } from '@skep/wire/net/proxy-header.ts'
-import { Networks } from '../../frontend/udp/filter/networks.ts'
+import { Networks } from '../../frontend/udp/socket/networks.ts'
 import type { Counts } from './counters.ts'
 import type { Link } from './links.ts'
 import { openGroupFile } from './sockets.ts'

@@ -11,7 +11,7 @@ import {
 } from '@skep/wire/net/dns.ts'
 import type { Facts } from '../common/replica-state.ts'
 import type { Link } from '../common/links.ts'
-import { addressesOn } from '../presence.ts'
+import { addressesOn } from '../common/presence.ts'
 
 /** The multicast DNS groups. */
 export const GROUPS = {

@@ -1,15 +1,15 @@
 // Dispatches commands from the main thread to the replica's components, and tags each response with the
 // command's number.
 
-import { PUBLICATIONS_FROM } from '../../swarm/publications.ts'
+import { PUBLICATIONS_FROM } from '../../swarm/table/publications.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import { drain } from './status/drain.ts'
+import { drain } from './drain.ts'
 import type { ReplicaShutdown } from './shutdown.ts'
-import type { OwnFault, ReplicaCommand, ReplicaResponses, TimelineEvent } from './messages.ts'
+import type { OwnFault, ReplicaCommand, ReplicaResponses, TimelineEvent } from './common/messages.ts'
 import { recordAuditEvent } from './changes/audit.ts'
 import { DEFAULT_COMMIT_TIMEOUT_MS, type Parts } from './components.ts'
-import type { BackupStreams } from './changes/backup.ts'
-import { type LoopState, statusOf } from './status/status.ts'
+import type { BackupStreams } from './backup.ts'
+import { type LoopState, statusOf } from './status.ts'
 
 export type CommandHandlerOptions = {
   readonly parts: Parts

@@ -3,7 +3,7 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { Announcer } from '../../swarm/announce.ts'
+import { Announcer } from '../../swarm/queries/announce.ts'
 import { PUT, SEEDER, WORD_HASH, WORD_TAG } from '../../swarm/table/change.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
@@ -12,7 +12,7 @@ import { type ProducerBuffers, producerBuffers } from '../../threads/producer.ts
 import { ChangeRing } from '../../threads/ring.ts'
 import { Control, controlBuffer } from '../../threads/state.ts'
 import { openReplica, type ReplicaHandle } from './handle.ts'
-import type { ReplicaOptions } from './messages.ts'
+import type { ReplicaOptions } from './common/messages.ts'
 
 export const MEMORY = 32 * 1024 * 1024
 

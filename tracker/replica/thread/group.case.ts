@@ -8,7 +8,7 @@ import { APPLIED } from '../../threads/outcome.ts'
 import { controlBuffer } from '../../threads/state.ts'
 import { FrontEnd, MEMORY, withDir } from './front-end.case.ts'
 import { openReplica, type ReplicaHandle } from './handle.ts'
-import type { ReplicaOptions } from './messages.ts'
+import type { ReplicaOptions } from './common/messages.ts'
 
 export type TestReplica = { readonly name: string; readonly handle: ReplicaHandle; readonly front: FrontEnd }
 

@@ -4,14 +4,14 @@ import assert from 'node:assert/strict'
 import { cp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { settingsEntry } from '../../swarm/entry.ts'
+import { settingsEntry } from '../../swarm/entries/entry.ts'
 import { DEFAULT_SETTINGS, readSettings } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { APPLIED } from '../../threads/outcome.ts'
 import { controlBuffer, SERVING } from '../../threads/state.ts'
 import { FrontEnd, MEMORY, seeders, started, withDir } from './front-end.case.ts'
 import { ReplicaFailed } from './handle.ts'
-import type { ReplicaOptions } from './messages.ts'
+import type { ReplicaOptions } from './common/messages.ts'
 
 test('acknowledged changes survive restarts and a snapshot', () =>
   withDir(async (dir) => {

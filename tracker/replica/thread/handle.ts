@@ -21,7 +21,7 @@ import type {
   ReplicaStatus,
   ReplicaThreadEvent,
   TimelineEvent,
-} from './messages.ts'
+} from './common/messages.ts'
 
 /**
  * Young generation limit of the replica thread. Its allocations are short-lived, and V8's default would let

@@ -7,13 +7,13 @@ import { encodeIdentity } from '../membership/bootstrap/decide.ts'
 import { IncarnationRejected } from '../directory/incarnations.ts'
 import { outgrownIndex } from '../../swarm/peers/torrent-index.ts'
 import { monotonicMs, SERVING, STOPPING, WAITING } from '../../threads/state.ts'
-import { transferLeadershipForDrain } from './status/drain.ts'
+import { transferLeadershipForDrain } from './drain.ts'
 import { ReplicaShutdown } from './shutdown.ts'
 import { createCommandHandler } from './commands.ts'
 import { assemble, type Opened, type Parts } from './components.ts'
-import { BackupStreams } from './changes/backup.ts'
+import { BackupStreams } from './backup.ts'
 import { Sleeper } from './sleeper.ts'
-import type { LoopState } from './status/status.ts'
+import type { LoopState } from './status.ts'
 
 /** Interval between syncs of the log's mark and, with `--fsync interval`, of the log itself. */
 const FLUSH_MS = 1000

@@ -4,10 +4,10 @@
 
 import { leaveGroup } from '../membership/leave.ts'
 import { monotonicMs, STOPPING } from '../../threads/state.ts'
-import type { ReplicaCommand } from './messages.ts'
+import type { ReplicaCommand } from './common/messages.ts'
 import type { Parts } from './components.ts'
-import type { BackupStreams } from './changes/backup.ts'
-import { viewOf } from './status/view.ts'
+import type { BackupStreams } from './backup.ts'
+import { viewOf } from './view.ts'
 
 /** How long a graceful stop waits for work in progress. */
 const STOP_WAIT_MS = 3000

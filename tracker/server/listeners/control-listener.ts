@@ -27,7 +27,7 @@ import type { Probe } from '../../frontend/http/health.ts'
 import { controlToken, networkKeyName, type WatchedKeys } from '../../admin/keys/network-key.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 import type { CertificateFigures } from '../stats/metrics.ts'
-import { controlNamesOf } from '../startup/components.ts'
+import { controlNamesOf } from '../components.ts'
 import type { Tls } from './tls.ts'
 
 /** The running member that the control API delegates to. */

@@ -8,7 +8,7 @@ import type { XdpOffer } from './xdp-engine.ts'
 import { type OpenControlListener, openControlListener } from '../listeners/control-listener.ts'
 import { openDataDir } from './data-dir.ts'
 import { type OpenHealth, openHealth } from '../listeners/health.ts'
-import { hostsOf } from './components.ts'
+import { hostsOf } from '../components.ts'
 import { openTls, type Tls } from '../listeners/tls.ts'
 
 export type RunOptions = {

@@ -2,7 +2,7 @@
 
 import type { Logger } from '@skep/cli/log.ts'
 import type { RefusedDial } from '../../replica/transport/transport.ts'
-import type { ReplicaStatus } from '../../replica/thread/messages.ts'
+import type { ReplicaStatus } from '../../replica/thread/common/messages.ts'
 import { monotonicMs } from '../../threads/state.ts'
 
 /** How long a rejected connection is reported in warnings. */

@@ -323,7 +323,7 @@ export class Accounting extends Accounts {
     c[SWEEP] = at
   }
 
-  /** Copies all accounts into a table that has no readers yet and uses another hash key (tracker/swarm/snapshot/copy.ts). */
+  /** Copies all accounts into a table that has no readers yet and uses another hash key (tracker/swarm/machine/copy.ts). */
   copyFrom(from: Store): void {
     const theirs = new Int32Array(from.buffers.accounts)
     for (let number = 1; number <= from.control[TOP]!; number++) {

@@ -3,14 +3,14 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Apply } from '../apply.ts'
+import { Apply } from '../machine/apply.ts'
 import {
   addEntry,
   type NewCredential,
   revokeEntry,
   rotateEntry,
   validateCredential,
-} from './credential-entry.ts'
+} from '../entries/credential-entry.ts'
 import {
   CredentialLookup,
   credentialKeys,
@@ -21,11 +21,11 @@ import {
   passkeyMode,
   R_NUMBER,
 } from './credentials.ts'
-import { bootstrapEntry, clusterVersionEntry, settingsEntry } from '../entry.ts'
+import { bootstrapEntry, clusterVersionEntry, settingsEntry } from '../entries/entry.ts'
 import { allocate, limitsFor } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
-import { rehashSnapshot, withoutKeys } from '../snapshot/snapshot-keys.ts'
+import { rehashSnapshot, withoutKeys } from '../machine/backup-conversion.ts'
 import { Store } from '../table/store.ts'
 
 const LIMITS = limitsFor(32 << 20, false)

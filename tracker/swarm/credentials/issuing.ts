@@ -3,7 +3,7 @@
 // and ignored, and the proposer checks the result. To stay deterministic, it uses neither randomness nor the
 // local clock.
 
-import { type CredentialChange, fromStoredKind } from './credential-entry.ts'
+import { type CredentialChange, fromStoredKind } from '../entries/credential-entry.ts'
 import {
   CREDENTIALS_FROM,
   credentialsRevision,
@@ -155,7 +155,7 @@ export class Issuing {
 }
 
 /**
- * Copies the credentials into a backup table that has no readers yet (tracker/swarm/snapshot/copy.ts). Passkeys and client keys keep
+ * Copies the credentials into a backup table that has no readers yet (tracker/swarm/machine/copy.ts). Passkeys and client keys keep
  * their numbers and totals, but no secrets are copied. Tokens are left out, so that a backup cannot grant
  * control of a cluster.
  */

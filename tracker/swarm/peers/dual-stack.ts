@@ -4,9 +4,9 @@
 // torrent with a larger set keeps a tag index of (tag, endpoint hash) units. Tag 0 means no tag and never
 // matches.
 
-import { type Family, formOf, sizeOf } from './family.ts'
+import { type Family, formOf, sizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
-import { WHOLE } from './pages.ts'
+import { WHOLE } from '../table/pages.ts'
 import type { Store } from '../table/store.ts'
 
 const {

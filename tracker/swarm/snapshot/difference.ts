@@ -2,7 +2,7 @@
 // another table. Both tables must be copies that are not in use.
 
 import { formatIPv4, formatIPv6 } from '@skep/wire/net/ip.ts'
-import type { Family } from '../peers/family.ts'
+import type { Family } from '../table/family.ts'
 import { BUCKET_MS, E_LEECHERS, E_SEEDERS, T_LEECHERS, T_SEEDERS } from '../table/layout.ts'
 import { torrentsOf } from './restore-chunks.ts'
 import type { Store } from '../table/store.ts'

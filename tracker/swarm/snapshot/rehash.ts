@@ -4,8 +4,8 @@
 // about half a second (docs/decisions/0010-keyed-tables.md).
 
 import { rehashAccessTable } from '../table/access.ts'
-import type { HashKey } from '../entry.ts'
-import { formOf } from '../peers/family.ts'
+import type { HashKey } from '../entries/entry.ts'
+import { formOf } from '../table/family.ts'
 import {
   C_CLUSTER_VERSION,
   C_HASH_KEY,
@@ -19,8 +19,8 @@ import {
   T_STATE,
   TAGGED,
 } from '../table/layout.ts'
-import { WHOLE } from '../peers/pages.ts'
-import type { Table } from '../table.ts'
+import { WHOLE } from '../table/pages.ts'
+import type { Table } from '../peers/table.ts'
 import { rehashIndex } from '../peers/torrent-index.ts'
 import { countPairs, indexTags } from '../peers/dual-stack.ts'
 

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { accessEntries, DENY } from '../table/access.ts'
-import { Apply } from '../apply.ts'
+import { Apply } from '../machine/apply.ts'
 import { COMPLETED, DETAILS, IPV6, LEAVE, PUT, SEEDER } from '../table/change.ts'
 import {
   accessEntry,
@@ -16,10 +16,10 @@ import {
   replaceEntry,
   restoreChunkEntry,
   settingsEntry,
-} from '../entry.ts'
+} from '../entries/entry.ts'
 import { allocate, BUCKET_MS, type Limits, limitsFor } from '../table/layout.ts'
-import { SwarmMachine } from '../machine.ts'
-import { publicationRecord } from '../publications.ts'
+import { SwarmMachine } from '../machine/machine.ts'
+import { publicationRecord } from '../table/publications.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { RestoreChunkValidator, restoreChunksOf, torrentsOf } from './restore-chunks.ts'
 import { digest } from './snapshot.ts'

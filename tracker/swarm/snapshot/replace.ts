@@ -6,8 +6,8 @@
 import { allowed } from '../table/access.ts'
 import { addressClass4, addressClass6, PUBLIC } from '../table/address.ts'
 import { DETAIL_WORDS } from '../table/change.ts'
-import { lifeBucketsOf } from '../expiry.ts'
-import type { Family } from '../peers/family.ts'
+import { lifeBucketsOf } from '../peers/expiry.ts'
+import type { Family } from '../table/family.ts'
 import {
   C_BUCKET,
   C_TORRENT_TOP,
@@ -24,11 +24,11 @@ import {
   T_PUBLICATION,
   T_STATE,
 } from '../table/layout.ts'
-import { freePublication, writePublication } from '../publications.ts'
+import { freePublication, writePublication } from '../table/publications.ts'
 import { AGE, DETAILED, HEAD, MORE, peerWords, recordWords, SEEDS } from './restore-chunks.ts'
-import type { Table } from '../table.ts'
+import type { Table } from '../peers/table.ts'
 import { rebuildTagState } from '../peers/dual-stack.ts'
-import { hasWeb } from '../web-peers.ts'
+import { hasWeb } from '../peers/web-peers.ts'
 
 /** First cluster version that supports restoring into a running cluster. */
 export const REPLACED_FROM = 3

@@ -11,14 +11,14 @@
 //   7     time buckets since the last peer left + 1, 0 if there are peers
 //   8     number of IPv4 peers in this record
 //   9     number of IPv6 peers in this record
-//   10    size of the publication in words (tracker/swarm/publications.ts), 0 for none
+//   10    size of the publication in words (tracker/swarm/table/publications.ts), 0 for none
 //   11    age of the publication in seconds
 //
 // The publication follows, and then the peers, IPv4 first. Each peer has its address (1 or 4 words), `port <<
 // 16 | SEEDS | age in buckets`, its tag, and its details (0 or 12 words).
 
 import { DETAIL_WORDS } from '../table/change.ts'
-import type { Family } from '../peers/family.ts'
+import type { Family } from '../table/family.ts'
 import {
   C_BUCKET,
   C_TORRENT_TOP,
@@ -31,7 +31,7 @@ import {
   T_SEEDERS,
   T_STATE,
 } from '../table/layout.ts'
-import { publicationRecord, publicationWords, readPublication } from '../publications.ts'
+import { publicationRecord, publicationWords, readPublication } from '../table/publications.ts'
 import type { Store } from '../table/store.ts'
 import { tagOf } from '../peers/dual-stack.ts'
 

@@ -3,7 +3,7 @@
 // on disk yet. Snapshots include staged chunks, and a member restored from one keeps them in memory.
 // Out-of-order chunks are ignored, and an abandoned restore is dropped after a timeout in cluster time.
 
-import { ENTRY_WORDS } from '../entry.ts'
+import { ENTRY_WORDS } from '../entries/entry.ts'
 import { openChunk, STAGED, sealChunk } from './snapshot.ts'
 
 /** A restore is abandoned this long after its last chunk, in milliseconds of cluster time. */

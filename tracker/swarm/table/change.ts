@@ -1,6 +1,6 @@
 // The change record: one peer update as a fixed sequence of 32-bit words. Front ends build it, a ring carries
 // it to the replica thread, and the log stores it in compact form. Addresses, ports, hashes and IDs stay in
-// network byte order. tracker/swarm/announce.ts classifies a record before it is logged, and tracker/swarm/apply.ts applies it
+// network byte order. tracker/swarm/queries/announce.ts classifies a record before it is logged, and tracker/swarm/machine/apply.ts applies it
 // afterwards.
 //
 // Layout in the ring (RECORD_WORDS = 24, threads/ring.ts):

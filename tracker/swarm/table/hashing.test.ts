@@ -5,8 +5,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { allowed, DENY } from './access.ts'
-import { Announcer } from '../announce.ts'
-import { Apply } from '../apply.ts'
+import { Announcer } from '../queries/announce.ts'
+import { Apply } from '../machine/apply.ts'
 import { IPV6, LEAVE, PUT, SEEDER } from './change.ts'
 import {
   accessEntry,
@@ -15,13 +15,13 @@ import {
   bootstrapEntry,
   clusterVersionEntry,
   type HashKey,
-} from '../entry.ts'
-import { formOf, sizeOf } from '../peers/family.ts'
+} from '../entries/entry.ts'
+import { formOf, sizeOf } from './family.ts'
 import { mixInto } from './hashing.ts'
 import { allocate, C_INDEX_LEVEL, C_INDEX_OLD, limitsFor, RECORD, T_LEECHERS, T_STATE } from './layout.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
 import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
-import { anonymizeSnapshot, rehashSnapshot } from '../snapshot/snapshot-keys.ts'
+import { anonymizeSnapshot, rehashSnapshot } from '../machine/backup-conversion.ts'
 import { Store } from './store.ts'
 
 const SEED = 0x5eed

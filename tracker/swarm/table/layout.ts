@@ -7,12 +7,12 @@
 //   5      seqlock sequence (odd while being written)
 //   6      completed downloads
 //   7      flags
-//   8-9    set of IPv4 leechers (tracker/swarm/peers/family.ts)
+//   8-9    set of IPv4 leechers (tracker/swarm/table/family.ts)
 //   10-11  set of IPv4 seeders
 //   12     extension record + 1, 0 for none
 //   13     state: 0 free, 1 in use
 //   14     time bucket in which the last peer left
-//   15     free list link, or publication + 1 (tracker/swarm/publications.ts), 0 for none
+//   15     free list link, or publication + 1 (tracker/swarm/table/publications.ts), 0 for none
 //
 // Extension record (16 words), in `extensions`, only for torrents that need one:
 //   0-1    set of IPv6 leechers
@@ -27,7 +27,7 @@
 // Peer unit, in 16-bit elements, in `peers4` (12 bytes) and `peers6` (24 bytes): address (2 or 8), port (1),
 // time bucket of the last announce (1), tag (2).
 //
-// A WebSocket (WebRTC) peer uses an IPv6 unit (tracker/swarm/web-peers.ts). The last 18 bytes of its peer_id replace
+// A WebSocket (WebRTC) peer uses an IPv6 unit (tracker/swarm/peers/web-peers.ts). The last 18 bytes of its peer_id replace
 // address and port. The first two bytes and one bit per owning replica (tracker/swarm/peers/socket-owners.ts) replace the tag.
 //
 // Tag unit (8 bytes), in `tags`: tag (2 elements), hash of the peer's address (2).

@@ -5,8 +5,8 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { type AccessOperation, ALLOW, accessEntries, accessState, allowed, DENY } from './access.ts'
 import { addressClass4, addressClass6, BOGON, PRIVATE, PUBLIC } from './address.ts'
-import { Announcer, CHANGE, DENIED, NONE } from '../announce.ts'
-import { Apply, clusterIdOf, MAX_STEP_MS } from '../apply.ts'
+import { Announcer, CHANGE, DENIED, NONE } from '../queries/announce.ts'
+import { Apply, clusterIdOf, MAX_STEP_MS } from '../machine/apply.ts'
 import { LEAVE, PUT, SEEDER } from './change.ts'
 import { ConnectionIds, WINDOW_MS } from '../credentials/connection-id.ts'
 import {
@@ -18,7 +18,7 @@ import {
   idKeyEntry,
   readBootstrapRecord,
   settingsEntry,
-} from '../entry.ts'
+} from '../entries/entry.ts'
 import { allocate, limitsFor } from './layout.ts'
 import { DEFAULT_SETTINGS, validateSettings } from './settings.ts'
 import { Store } from './store.ts'

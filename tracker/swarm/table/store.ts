@@ -2,12 +2,12 @@
 // methods that write (counters, extension records) may be called only on the replica thread.
 
 import { CopyOnWrite } from './cow.ts'
-import { Directory } from '../peers/directory.ts'
-import { Family } from '../peers/family.ts'
+import { Directory } from './directory.ts'
+import { Family } from './family.ts'
 import { Hashing } from './hashing.ts'
 import type { Counter, StoreBuffers } from './layout.ts'
 import * as layout from './layout.ts'
-import { Pages } from '../peers/pages.ts'
+import { Pages } from './pages.ts'
 import { readSettings, type Settings } from './settings.ts'
 
 const {
@@ -170,7 +170,7 @@ export class Store {
 
   /**
    * Returns the word offset of the torrent with the info_hash at words[at], or -1. Sets `sequence` if it is
-   * found. `guess` is a record to try first (tracker/swarm/prefetch.ts).
+   * found. `guess` is a record to try first (tracker/swarm/machine/prefetch.ts).
    */
   torrent(words: Int32Array, at: number, guess = -1): number {
     return guess >= 0 && this.isOf(guess, words, at) ? guess : this.search(words, at)

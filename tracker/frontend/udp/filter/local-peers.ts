@@ -6,7 +6,7 @@
 import { LSD_GROUP_4, LSD_GROUP_6, LSD_PORT } from '@skep/wire/bittorrent/lsd.ts'
 import { mappedAddress } from '@skep/wire/net/proxy-header.ts'
 import { ANNOUNCE_BYTES } from '@skep/wire/tracker/udp-tracker.ts'
-import { Announcer } from '../../../swarm/announce.ts'
+import { Announcer } from '../../../swarm/queries/announce.ts'
 import { IPV6, LEAVE, PUT, peerTag, WORD_ADDRESS, WORD_HASH, WORD_TAG } from '../../../swarm/table/change.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import { RECORD_WORDS } from '../../../threads/ring.ts'

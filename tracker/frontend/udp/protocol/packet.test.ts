@@ -12,7 +12,7 @@ import {
 } from '@skep/wire/tracker/udp-tracker.ts'
 import { Budget } from '../../../ratelimit/rate-limiter.ts'
 import { DENY } from '../../../swarm/table/access.ts'
-import { accessEntry } from '../../../swarm/entry.ts'
+import { accessEntry } from '../../../swarm/entries/entry.ts'
 import type { Settings } from '../../../swarm/table/settings.ts'
 import { APPLIED, REFUSED, UNKNOWN } from '../../../threads/outcome.ts'
 import { producerBuffers } from '../../../threads/producer.ts'

@@ -15,7 +15,7 @@ import {
   PRIVATE,
   PUBLIC,
 } from '../../../swarm/table/address.ts'
-import { type Announcer, BUSY, DENIED, NONE, REFRESH } from '../../../swarm/announce.ts'
+import { type Announcer, BUSY, DENIED, NONE, REFRESH } from '../../../swarm/queries/announce.ts'
 import * as change from '../../../swarm/table/change.ts'
 import type { ConnectionIds } from '../../../swarm/credentials/connection-id.ts'
 import { PASSKEYS_OFF, PASSKEYS_REQUIRED } from '../../../swarm/credentials/credentials.ts'

@@ -3,9 +3,9 @@
 // normally.
 
 import * as wire from '@skep/wire/tracker/udp-tracker.ts'
-import type { Announcer } from '../../../swarm/announce.ts'
+import type { Announcer } from '../../../swarm/queries/announce.ts'
 import { IPV6, SEEDER, WORD_ADDRESS, WORD_HASH } from '../../../swarm/table/change.ts'
-import { MAX_PREFETCH_BATCH, ReadAhead } from '../../../swarm/prefetch.ts'
+import { MAX_PREFETCH_BATCH, ReadAhead } from '../../../swarm/machine/prefetch.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import type { ChangeRing } from '../../../threads/ring.ts'
 import { ADDRESS_WORDS, type Inbox } from '../socket/slots.ts'

@@ -12,8 +12,8 @@
 
 import { LOCAL, ProxyHeader, SPP, writeSpp } from '@skep/wire/net/proxy-header.ts'
 import { type Counts, PROXIED, PROXIED_MALFORMED, PROXIED_UNTRUSTED } from '../socket/counters.ts'
-import { type Networks, proxiesAt } from '../filter/networks.ts'
-import type { ProxiedListener } from '../open.ts'
+import { type Networks, proxiesAt } from '../socket/networks.ts'
+import type { ProxiedListener } from '../socket/open.ts'
 import {
   ADDRESS_WORDS,
   AF_INET6,

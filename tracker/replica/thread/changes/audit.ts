@@ -2,7 +2,7 @@
 // request. If the proposal is rejected, the event is recorded locally only. Requests do not wait for this.
 
 import type { EventKind } from '../../events.ts'
-import { type Note, noteEntry } from '../../../swarm/entry.ts'
+import { type Note, noteEntry } from '../../../swarm/entries/entry.ts'
 import { monotonicMs } from '../../../threads/state.ts'
 
 type EventSink = {

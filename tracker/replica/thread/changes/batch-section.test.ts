@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { DETAILS, IPV6, LEAVE, PUT } from '../../../swarm/table/change.ts'
-import { BatchWriter } from '../../../swarm/entry.ts'
+import { BatchWriter } from '../../../swarm/entries/entry.ts'
 import { validateSection } from './batch-section.ts'
 
 const MEMBER = 2 ** 45 + 77

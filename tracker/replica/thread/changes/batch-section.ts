@@ -3,9 +3,9 @@
 // deterministically, when they are applied.
 
 import { loggedWords } from '../../../swarm/table/change.ts'
-import { CHANGES, PART_WORDS, PUBLICATIONS, REFRESHES, SECTION_WORDS } from '../../../swarm/entry.ts'
-import { publicationWords } from '../../../swarm/publications.ts'
-import { areValidRefreshes } from '../../../swarm/refreshes.ts'
+import { CHANGES, PART_WORDS, PUBLICATIONS, REFRESHES, SECTION_WORDS } from '../../../swarm/entries/entry.ts'
+import { publicationWords } from '../../../swarm/table/publications.ts'
+import { areValidRefreshes } from '../../../swarm/peers/refreshes.ts'
 
 /**
  * Returns the reason why `section` is not a well-formed batch `number` of that member and incarnation, or

@@ -7,11 +7,11 @@
 
 import { writeSync } from 'node:fs'
 import type { Fed, Feed } from '../../batches/feed.ts'
-import { BatchWriter, batchEntry } from '../../../swarm/entry.ts'
+import { BatchWriter, batchEntry } from '../../../swarm/entries/entry.ts'
 import { APPLIED, type Outcome, OutcomeRing, REFUSED, UNKNOWN } from '../../../threads/outcome.ts'
 import type { ProducerBuffers } from '../../../threads/producer.ts'
 import { ChangeRing, WordRing } from '../../../threads/ring.ts'
-import { PUBLISHER, Publishing } from './publishing.ts'
+import { PUBLISHER, Publishing } from '../common/publishing.ts'
 import { validateSection } from './batch-section.ts'
 
 /** Maximum size of a batch. */

@@ -4,7 +4,7 @@
 import type { MessagePort } from 'node:worker_threads'
 import { type Frame, RELAY } from '../../transport/frames/frame.ts'
 import type { FromMembers, ToMember } from '../../../threads/relay.ts'
-import type { Network } from '../network.ts'
+import type { Network } from '../common/network.ts'
 
 export class Relaying {
   private readonly port: MessagePort | undefined

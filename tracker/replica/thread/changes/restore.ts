@@ -8,11 +8,11 @@ import type { LogStore } from '../../log/log.ts'
 import { memberIdOf } from '../../membership/bootstrap/decide.ts'
 import { BootstrapError, type Load } from '../../membership/bootstrap/flow.ts'
 import { checkExport, readFilePieces, restoreExport } from '../../snapshot/export.ts'
-import type { BootstrapRecord } from '../../../swarm/entry.ts'
+import type { BootstrapRecord } from '../../../swarm/entries/entry.ts'
 import type { Limits } from '../../../swarm/table/layout.ts'
 import { MAX_CLUSTER_VERSION } from '../../../swarm/table/cluster-version.ts'
-import { newRestoredIdentity } from '../../../swarm/snapshot/snapshot-keys.ts'
-import type { ReplicaOptions } from '../messages.ts'
+import { newRestoredIdentity } from '../../../swarm/machine/backup-conversion.ts'
+import type { ReplicaOptions } from '../common/messages.ts'
 
 /**
  * Creates the restore step for `file`. The callback returns the reason why a table with the given limits does

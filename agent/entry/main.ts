@@ -1,0 +1,107 @@
+// Runs `skep agent`, a headless BitTorrent client that is controlled through its control port. Any startup
+// failure ends the process with a message and a specific exit code.
+
+import { readFileSync } from 'node:fs'
+import { resolve } from 'node:path'
+import { setTimeout } from 'node:timers/promises'
+import { setFlagsFromString } from 'node:v8'
+import { CertificateError } from '@skep/cli/tls/certificates.ts'
+import { newCommand, UsageError } from '@skep/cli/command.ts'
+import { INTERNAL, IO, NO_PERMISSION, OK, TEMPORARY, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
+import { addFlags, configOf } from '@skep/cli/options/flags.ts'
+import { usersUmask } from '@skep/cli/process-setup.ts'
+import { type Logger, openLogger } from '@skep/cli/log.ts'
+import { shellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
+import { catchSignals, ForcedExitError } from '@skep/cli/signals.ts'
+import { invitation } from '../commands/pair.ts'
+import { CALLS } from '../commands/commands.ts'
+import { DataDirInUseError, openAgent } from '../startup/agent.ts'
+import { colocatedCluster, colocatedServices, colocatedTrackers, TABLE } from '../options.ts'
+import { PortTaken } from '../startup/ports.ts'
+
+/** Shutdown timeout in milliseconds. Final announces and disk flushes normally take a few seconds at most. */
+const STOP_MS = 12_000
+const NAME_COLUMNS = 12
+
+export async function runAgent(args: string[]): Promise<number> {
+  const command = addFlags(
+    newCommand('skep agent', `Run a headless BitTorrent client.\n${commandList()}`),
+    TABLE,
+  )
+  command.usage('[options]\n       skep agent <command> [options]')
+  await command.parseAsync(args, { from: 'user' })
+  const { config: parsed, sources, print } = configOf(command, TABLE, process.env)
+  if (print !== null) {
+    process.stdout.write(print)
+    return OK
+  }
+  const config = { ...parsed, trackers: [...parsed.trackers, ...colocatedTrackers(process.env)] }
+  process.title = 'skep agent'
+  // Limit heap growth. Otherwise V8 keeps 60 MB of garbage while idle after a burst. Blocks are stored
+  // off-heap.
+  setFlagsFromString('--semi-space-growth-factor=1 --heap-growing-percent=20')
+  // Downloads follow the user's umask. The agent's private files have explicit modes.
+  process.umask(usersUmask)
+  const log = openLogger({ level: config.logLevel, format: config.logFormat, name: config.name ?? 'agent' })
+  // A bug in the background work for one torrent must not stop all the others at every start.
+  process.on('unhandledRejection', (err) =>
+    log.error({ err }, 'a background task failed; please report this bug'),
+  )
+  const signals = catchSignals()
+  const isDefault = (key: keyof typeof config): boolean => sources.get(key) === 'default'
+  try {
+    const { stop, offer, ...endpoints } = await openAgent({
+      ...{ config, isDefault, version: version(), log },
+      services: colocatedServices(process.env),
+      cluster: colocatedCluster(process.env),
+    })
+    log.info({ ...endpoints, pid: process.pid }, 'ready')
+    // `skep start` waits for the IPC message sent below.
+    const isUsual = resolve(config.dataDir) === resolve(TABLE.options.dataDir.default)
+    const where = isUsual ? [] : ['--data-dir', config.dataDir]
+    const again = `${skepCommand()} ${shellWords(['agent', 'pair', ...where])}`
+    const shown = { drawn: true, hostFlag: '--agent-control-host', again }
+    process.send?.({ ...endpoints, invitation: invitation(offer(), shown) })
+    log.info({ why: await signals.first }, 'shutting down; notifying trackers')
+    const timeout = setTimeout(STOP_MS, true, { ref: false })
+    if (await Promise.race([stop().then(() => false), signals.second, timeout]))
+      log.warn(`shutdown timed out after ${STOP_MS / 1000} s; files will be rechecked at the next start`)
+    log.info('stopped')
+    return OK
+  } catch (error) {
+    return reportFatal(error, log)
+  }
+}
+
+/** Formats the subcommand list like commander does, for display above the options in the help text. */
+const commandList = (): string =>
+  [
+    '\nCommands for a running agent (each has its own --help):',
+    ...CALLS.map(({ name, summary }) => `  ${name.padEnd(NAME_COLUMNS)}${summary}`),
+  ].join('\n')
+
+/** Logs a fatal error and returns the exit code for its cause. */
+function reportFatal(error: unknown, log: Logger): number {
+  const { code, syscall, message } = error as NodeJS.ErrnoException
+  if (error instanceof ForcedExitError) {
+    log.fatal(message)
+    return OK + 130
+  }
+  if (error instanceof PortTaken) {
+    log.fatal(message)
+    return UNAVAILABLE
+  }
+  if (error instanceof UsageError || error instanceof CertificateError) {
+    log.fatal(message)
+    return error.exitCode
+  }
+  if (error instanceof DataDirInUseError || syscall !== undefined) {
+    log.fatal(message)
+    return code === 'ENOSPC' ? TEMPORARY : code === 'EACCES' || code === 'EROFS' ? NO_PERMISSION : IO
+  }
+  log.fatal({ err: error }, 'the agent crashed; please report this bug')
+  return INTERNAL
+}
+
+const version = (): string =>
+  JSON.parse(readFileSync(new URL('../../package.json', import.meta.url), 'utf8')).version

@@ -1,0 +1,58 @@
+// Generates docs/agent-options.md from the option table and the metrics. Run it with `npm run generate --
+// docs`.
+
+import { writeFileSync } from 'node:fs'
+import { fileURLToPath } from 'node:url'
+import { manualTables } from '@skep/cli/options/manual.ts'
+import { TABLE } from '../options.ts'
+import { agentMetrics } from '../startup/metrics.ts'
+
+const EMPTY_SOURCES = {
+  agent: {
+    torrentRows: () => [],
+    agentRow: () => ({
+      ...{
+        name: '',
+        version: '',
+        listenPort: 0,
+        downBytesPerSecond: 0,
+        upBytesPerSecond: 0,
+        downLimit: null,
+      },
+      ...{ upLimit: null, alternative: false, freeBytes: null, dhtNodes: null, cluster: false, trackers: [] },
+    }),
+  },
+  totals: () => ({ down: 0, up: 0, wasted: 0, wrongPieces: 0, bannedPeers: 0 }),
+  dht: () => null,
+}
+
+/** Returns the full text of docs/agent-options.md. */
+export async function optionsDocument(): Promise<string> {
+  const metrics = await agentMetrics(EMPTY_SOURCES).getMetricsAsJSON()
+  const lines = [
+    '# Agent options and metrics',
+    '',
+    'All options and metrics of `skep agent`. This page is generated from `agent/options.ts` and',
+    '`agent/startup/metrics.ts` (`npm run generate -- docs`); a test fails when they differ. See also [Use the agent](agent/usage.md).',
+    '',
+    'Each option is read from these sources, in order of precedence:',
+    '',
+    '1. a flag: `--max-up 2MB`',
+    '2. an environment variable: `SKEP_AGENT_MAX_UP=2MB`',
+    '3. a YAML or JSON file, named by `--config FILE` or `SKEP_AGENT_CONFIG`, under the key `agent:`, so that the agent can',
+    "   share the tracker's file: `agent: { max-up: 2MB }`",
+    '4. its default',
+    '',
+    '`skep agent --print-config` prints each value and its source. The agent of `skep start` also reads the',
+    'variables and the file. `skep start` has five flags for it: `--agent on|off`,',
+    '`--agent-control-host`, `--agent-control-port`, `--agent-listen-port` and `--agent-download-dir`.',
+  ]
+  const metricLines = [
+    ...['', '## Metrics', '', '| metric | kind | meaning |', '| --- | --- | --- |'],
+    ...metrics.map(({ name, type, help }) => `| \`${name}\` | ${type} | ${help} |`),
+  ]
+  return `${[...lines, ...manualTables(TABLE), ...metricLines].join('\n')}\n`
+}
+
+if (process.argv[1] === fileURLToPath(import.meta.url))
+  writeFileSync(new URL('../../docs/agent-options.md', import.meta.url), await optionsDocument())

@@ -1,0 +1,32 @@
+// The transport interface: an ordered byte stream to one peer. It is implemented by TCP (tcp.ts) and by the
+// MSE wrapper (agent/peer/encryption/rc4-transport.ts).
+
+export type PeerTransport = {
+  readonly address: string
+  readonly port: number
+  readonly incoming: boolean
+  readonly encrypted: boolean
+  /** The listener for incoming data. It is replaced when a handshake completes. */
+  hears: TransportListener
+  /** Bytes written but not yet accepted by the OS. */
+  readonly waitingBytes: number
+  /** Corks the stream. Writes are held until `send` and go out in one system call if possible. */
+  gather(): void
+  send(): void
+  /**
+   * Writes `bytes`. The caller must not modify them until `taken` is called, or ever if `taken` is omitted.
+   */
+  write(bytes: Uint8Array, taken?: () => void): void
+  /** Stops reading until `resume`, which applies backpressure to the peer. */
+  pause(): void
+  resume(): void
+  /** Closes immediately and discards unsent data. The listener's `closed` is called afterwards. */
+  close(): void
+}
+
+export type TransportListener = {
+  /** Receives data. `bytes` is valid only during the call and may be modified. */
+  bytes(bytes: Buffer, from: number, to: number): void
+  /** Called once, after all other calls. */
+  closed(reason: string): void
+}

@@ -1,0 +1,12 @@
+// Errors for commands that cannot run in the current state of the torrent or the agent.
+
+import { CommandError } from '../../api/auth/command-error.ts'
+
+export const metadataUnknownError = (): CommandError =>
+  new CommandError('impossible', 'the metadata of the torrent has not been downloaded yet')
+
+export const notRunningError = (): CommandError =>
+  new CommandError('impossible', 'the torrent is not running; start it with skep agent resume')
+
+export const agentStoppingError = (): CommandError =>
+  new CommandError('impossible', 'the agent is shutting down')

@@ -1,0 +1,123 @@
+// The user's priorities and limits for a torrent's files and peers. This module translates them from the
+// control protocol to the engine's terms; state-store.ts persists them.
+
+import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import type { FilePriority, PeerPriority } from '@skep/wire/agent/control.ts'
+import { CommandError } from '../../api/auth/command-error.ts'
+import type { TorrentRecord } from './state-store.ts'
+import type { TorrentRun } from '../../engine/torrent-loop.ts'
+import type { Candidate, Rank } from '../../torrent/state/events.ts'
+
+const WANTED: { readonly [P in FilePriority]: number } = { skip: 0, low: 1, normal: 2, high: 3 }
+const RANKS: { readonly [P in PeerPriority]: Rank } = {
+  ban: 'banned',
+  normal: 'normal',
+  boost: 'boosted',
+  pin: 'pinned',
+}
+
+/** A change of limits, in bytes per second. Null means unlimited, and undefined leaves a limit unchanged. */
+export type LimitsSet = {
+  readonly down?: number | null | undefined
+  readonly up?: number | null | undefined
+}
+
+/**
+ * Settings for a peer. They apply per IP address, because most peers use a new source port for each
+ * connection.
+ */
+export type PeerSettings = {
+  readonly priority: PeerPriority
+  /** The port that the peer was last specified with. */
+  readonly port: number
+  /** Rate limits in bytes per second. Null means that the peer has no limit of its own. */
+  readonly down: number | null
+  readonly up: number | null
+}
+
+const DEFAULT_PEER_SETTINGS = { priority: 'normal', down: null, up: null } as const
+
+/**
+ * Returns `peers` with one peer's settings updated. Omitted fields stay unchanged. An entry that has only
+ * default values is removed.
+ */
+export function withPeerSettings(
+  peers: TorrentRecord['peers'],
+  { address, port }: Candidate,
+  said: Partial<PeerSettings>,
+): TorrentRecord['peers'] {
+  const settings = { ...DEFAULT_PEER_SETTINGS, ...peers[address], ...said, port }
+  const { [address]: _, ...others } = peers
+  const hasOverrides = settings.priority !== 'normal' || settings.down !== null || settings.up !== null
+  return hasOverrides ? { ...others, [address]: settings } : others
+}
+
+/** Parses `ADDRESS:PORT` as the control protocol spells it, with IPv6 addresses in brackets. */
+export function candidateOf(peer: string): Candidate {
+  const at = peer.lastIndexOf(':')
+  return {
+    address: peer.slice(0, at).replaceAll(/[[\]]/g, '').toLowerCase(),
+    port: Number(peer.slice(at + 1)),
+  }
+}
+
+/** Returns the engine's priority (0 to 3) for each file, or null if all are normal. */
+export const wantedFiles = ({ files }: Contents, said: TorrentRecord['files']): readonly number[] | null =>
+  Object.keys(said).length === 0 ? null : files.map((_, file) => WANTED[said[file] ?? 'normal'])
+
+type FilePriorityChange = { readonly file: number; readonly priority: FilePriority }
+
+/**
+ * Returns the file priorities with the given changes applied. Throws an `unknown` error if a file does not
+ * exist.
+ */
+export function withFiles(
+  contents: Contents,
+  kept: TorrentRecord['files'],
+  files: readonly FilePriorityChange[],
+): TorrentRecord['files'] {
+  const shown = shownFiles(contents)
+  const said = { ...kept }
+  for (const { file, priority } of files) {
+    const at = shown[file]
+    if (at === undefined) throw new CommandError('unknown', `file ${file} not found in the torrent`)
+    said[at] = priority
+  }
+  return said
+}
+
+/**
+ * Maps the file numbers that users see to indexes in the torrent. Pad files are omitted, so the numbering has
+ * no gaps.
+ */
+export const shownFiles = ({ files }: Contents): readonly number[] =>
+  files.flatMap(({ padding }, file) => (padding ? [] : file))
+
+/** Returns the total size of the files that are not skipped, excluding pad files. */
+export const wantedBytes = ({ files }: Contents, said: TorrentRecord['files']): number =>
+  files.reduce(
+    (sum, { lengthBytes, padding }, file) => (padding || said[file] === 'skip' ? sum : sum + lengthBytes),
+    0,
+  )
+
+/** Applies a peer's settings to a running torrent. `before` holds its previous settings. */
+export function applyPeerSettings(
+  run: TorrentRun,
+  address: string,
+  settings: PeerSettings | undefined,
+  before?: PeerSettings,
+): void {
+  const { priority, down, up } = settings ?? DEFAULT_PEER_SETTINGS
+  run.limitPeer(address, { down, up })
+  run.hear({ kind: 'rank', address, rank: RANKS[priority] })
+  // Connect to a pinned peer right away. An unbanned peer must be added again, because the ban removed it.
+  const { port } = settings ?? before ?? { port: 0 }
+  const isUnbanned = before?.priority === 'ban' && priority !== 'ban'
+  if ((priority === 'pin' || isUnbanned) && port > 0) run.found('manual', [{ address, port }])
+}
+
+/** Applies the saved sequential mode and peer settings to a torrent that is starting. */
+export function applySavedSettings(run: TorrentRun, kept: TorrentRecord): void {
+  if (kept.sequential) run.hear({ kind: 'sequential', on: true })
+  for (const [address, settings] of Object.entries(kept.peers)) applyPeerSettings(run, address, settings)
+}

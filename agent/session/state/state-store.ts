@@ -1,0 +1,249 @@
+// Persists the agent's torrents: one small JSON file per torrent, next to the original .torrent file. Changes
+// are saved before a command is acknowledged, so they survive a crash. Piece state is stored separately as
+// resume data (agent/storage/io/resume.ts).
+
+import { readdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { FilePriority } from '@skep/wire/agent/control.ts'
+import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
+import { CommandError } from '../../api/auth/command-error.ts'
+import {
+  makePrivateFolder,
+  readFileIfExists,
+  removeFile,
+  writeFileAtomic,
+} from '../../storage/fs/state-files.ts'
+import type { Candidate } from '../../torrent/state/events.ts'
+import type { PeerSettings } from './priorities.ts'
+
+/**
+ * The source of a torrent in --publish-dir: its path, and in `look` a fingerprint of the files at creation
+ * time.
+ */
+export type Origin = { readonly path: string; readonly look: string }
+
+export type TorrentRecord = {
+  /** The info-hash as 40 hex digits, as in `TorrentRow`. */
+  readonly infoHash: string
+  /** The v2 info-hash as 64 hex digits. Null for a v1 torrent, or if it is not known yet. */
+  readonly infoHashV2: string | null
+  readonly name: string
+  /** The magnet link that the torrent was added with, or null if it came from a file. */
+  readonly link: string | null
+  /** The torrent's own announce URLs, by tier. */
+  readonly tiers: readonly (readonly string[])[]
+  /** Additional announce URLs from the user. */
+  readonly trackers: readonly string[]
+  /** Web seed URLs (BEP 19). */
+  readonly webSeeds: readonly string[]
+  readonly folder: string
+  /** The previous folders while a move is not finished; otherwise empty. */
+  readonly from: readonly string[]
+  readonly paused: boolean
+  /** Pause as soon as the metadata has been received. */
+  readonly untilMetadata: boolean
+  readonly sequential: boolean
+  /** Rate limits in bytes per second. Null means that the torrent has no limit of its own. */
+  readonly downLimit: number | null
+  readonly upLimit: number | null
+  readonly labels: readonly string[]
+  /** Unix time in milliseconds. */
+  readonly addedAt: number
+  readonly completedAt: number | null
+  /**
+   * The state of the `completed` announce (BEP 3). `waiting`: the torrent has never had all its pieces.
+   * `due`: this agent downloaded the last one. `done`: a tracker acknowledged it, or the data was on disk.
+   */
+  readonly completedEvent: 'waiting' | 'due' | 'done'
+  /** Lifetime totals, across restarts. */
+  readonly downloadedBytes: number
+  readonly uploadedBytes: number
+  /** File priorities by index in the torrent. Files without an entry are `normal`. */
+  readonly files: Readonly<Record<number, FilePriority>>
+  /** The most recently connected peers, which are tried first at the next start. */
+  readonly met: readonly Candidate[]
+  /** Per-peer settings by address. */
+  readonly peers: Readonly<Record<string, PeerSettings>>
+  /** True if the torrent was created from local files with `publish`. */
+  readonly whole: boolean
+  /** The user allows the first start to overwrite existing files. */
+  readonly overwrite: boolean
+  /** False for a torrent that a version without file ledgers added. */
+  readonly hasLedger: boolean
+  /** `remove --data` has begun to delete the files. After a crash, the next start finishes it. */
+  readonly removing: boolean
+  /** `verify` was requested and has not finished. The torrent's next start hashes all files. */
+  readonly verifying: boolean
+  /** Set for a torrent from --publish-dir, whose files the agent never changes. Otherwise null. */
+  readonly origin: Origin | null
+  /** Paths below `folder` that files get at the first start instead of their own. The ledger has the rest. */
+  readonly names: Readonly<Record<number, string>>
+}
+
+/** Default field values, for new torrents and for files written by earlier versions. */
+export const RECORD_DEFAULTS = {
+  ...{ infoHashV2: null, link: null, tiers: [], trackers: [], webSeeds: [], from: [], names: {} },
+  ...{ paused: false, untilMetadata: false, sequential: false, whole: false, origin: null },
+  ...{ downLimit: null, upLimit: null, completedAt: null, downloadedBytes: 0, uploadedBytes: 0 },
+  ...{ files: {}, met: [], peers: {}, labels: [] },
+  completedEvent: 'waiting',
+  overwrite: false,
+  hasLedger: false,
+  removing: false,
+  verifying: false,
+} satisfies Partial<TorrentRecord>
+
+/** Returns the 20-byte handshake info-hashes of a torrent whose metadata is not known yet. */
+export function hashesOf({ infoHash, infoHashV2 }: TorrentRecord): Uint8Array[] {
+  const names = new Set([infoHash, infoHashV2?.slice(0, 2 * INFO_HASH_BYTES) ?? infoHash])
+  return [...names].map((name) => Uint8Array.fromHex(name))
+}
+
+/**
+ * Maximum number of URLs per torrent, applied separately to its own trackers, user trackers and web seeds.
+ */
+const MAX_URLS = 100
+
+/** Merges the trackers of a duplicate `add` into the existing ones. Returns null if none is new. */
+export function withTrackers(
+  { trackers, tiers }: TorrentRecord,
+  named: TorrentRecord['trackers'],
+  others: TorrentRecord['tiers'],
+): Pick<TorrentRecord, 'trackers' | 'tiers'> | null {
+  const own = new Set(tiers.flat())
+  const newNamed = named
+    .filter((url) => !trackers.includes(url))
+    .slice(0, Math.max(0, MAX_URLS - trackers.length))
+  const newOthers = others.flat().filter((url) => !own.has(url))
+  if (newNamed.length === 0 && newOthers.length === 0) return null
+  const further = newOthers.slice(0, Math.max(0, MAX_URLS - own.size)).map((url) => [url])
+  return { trackers: [...trackers, ...newNamed], tiers: [...tiers, ...further] }
+}
+
+/**
+ * The trackers and web seeds of a magnet link after its .torrent file has arrived. Those of the file come
+ * first. With `replace`, the link's trackers are dropped if the file has any.
+ */
+export function withFileUrls(
+  kept: TorrentRecord,
+  { tiers, webSeeds }: Pick<TorrentRecord, 'tiers' | 'webSeeds'>,
+  replace: boolean,
+): Pick<TorrentRecord, 'tiers' | 'webSeeds'> {
+  const more = replace && tiers.length > 0 ? null : withTrackers({ ...kept, tiers }, [], kept.tiers)
+  return { tiers: more?.tiers ?? tiers, webSeeds: [...new Set([...webSeeds, ...kept.webSeeds])] }
+}
+
+/** `kept.webSeeds` followed by the new ones of `urls`, or null if none is added. */
+export function withWebSeeds({ webSeeds }: TorrentRecord, urls: readonly string[]): string[] | null {
+  const all = [...new Set([...webSeeds, ...urls])].slice(0, MAX_URLS)
+  return all.length > webSeeds.length ? all : null
+}
+
+/** Number of state files that are read concurrently. */
+const CONCURRENT_READS = 16
+const NAME = /^([0-9a-f]{40})\.json$/
+
+export class TorrentRecordStore {
+  private readonly folder: string
+  /** The pending write for each torrent, and the state to write after it. */
+  private readonly writing = new Map<string, Promise<void>>()
+  private readonly next = new Map<string, TorrentRecord>()
+
+  constructor(dataDir: string) {
+    this.folder = join(dataDir, 'torrents')
+  }
+
+  /**
+   * Loads all torrents in the order they were added. `broken` is called for each unreadable file, which is
+   * left in place.
+   */
+  async all(broken: (path: string, why: string) => void): Promise<TorrentRecord[]> {
+    await makePrivateFolder(this.folder)
+    const names = (await readdir(this.folder)).filter((name) => NAME.test(name))
+    const found: TorrentRecord[] = []
+    const read = async (): Promise<void> => {
+      for (let name = names.pop(); name !== undefined; name = names.pop()) {
+        const path = join(this.folder, name)
+        try {
+          const kept: TorrentRecord = {
+            ...RECORD_DEFAULTS,
+            ...JSON.parse(String(await readFileIfExists(path))),
+          }
+          if (`${kept.infoHash}.json` !== name) throw new Error('the file name does not match the info-hash')
+          found.push(kept)
+        } catch (error) {
+          broken(path, (error as Error).message)
+        }
+      }
+    }
+    await Promise.all(Array.from({ length: CONCURRENT_READS }, read))
+    return found.sort((a, b) => a.addedAt - b.addedAt || (a.infoHash < b.infoHash ? -1 : 1))
+  }
+
+  /**
+   * Saves a torrent's state and resolves once it is on disk. Saves that arrive during a write are coalesced
+   * into one. Rejects with an `impossible` error if the write fails.
+   */
+  save(kept: TorrentRecord): Promise<void> {
+    const { infoHash } = kept
+    this.next.set(infoHash, kept)
+    const writing = this.writing.get(infoHash) ?? Promise.resolve()
+    const mine: Promise<void> = writing
+      .catch(() => {})
+      .then(async () => {
+        const last = this.next.get(infoHash)
+        if (last === undefined) return
+        this.next.delete(infoHash)
+        await writeState(join(this.folder, `${infoHash}.json`), JSON.stringify(last)).catch((error) => {
+          // The callers whose changes this write has merged must try again, and not report success.
+          if (this.writing.get(infoHash) !== mine && !this.next.has(infoHash)) this.next.set(infoHash, last)
+          throw error
+        })
+      })
+    this.writing.set(infoHash, mine)
+    const done = (): void => {
+      if (this.writing.get(infoHash) === mine) this.writing.delete(infoHash)
+    }
+    mine.then(done, done)
+    return mine
+  }
+
+  /** Saves a .torrent file. Rejects with an `impossible` error if the write fails. */
+  saveTorrent(infoHash: string, bytes: Uint8Array): Promise<void> {
+    return writeState(this.torrentPath(infoHash), bytes)
+  }
+
+  /** Returns the stored .torrent file, or null if the metadata is not known yet. */
+  torrent(infoHash: string): Promise<Buffer | null> {
+    return readFileIfExists(this.torrentPath(infoHash))
+  }
+
+  torrentPath(infoHash: string): string {
+    return join(this.folder, `${infoHash}.torrent`)
+  }
+
+  /** Path of the torrent's resume data. */
+  statePath(infoHash: string): string {
+    return join(this.folder, `${infoHash}.resume`)
+  }
+
+  /** Path of the torrent's file ledger. */
+  ledgerPath(infoHash: string): string {
+    return join(this.folder, `${infoHash}.files`)
+  }
+
+  async forget(infoHash: string): Promise<void> {
+    this.next.delete(infoHash)
+    await this.writing.get(infoHash)?.catch(() => {})
+    // Delete the JSON file first. Without it, the other files are ignored at startup.
+    await removeFile(join(this.folder, `${infoHash}.json`))
+    await removeFile(this.torrentPath(infoHash))
+    await removeFile(this.statePath(infoHash))
+  }
+}
+
+/** Writes a file, and reports a failure such as a full disk as a command error rather than a bug. */
+const writeState = (path: string, bytes: string | Uint8Array): Promise<void> =>
+  writeFileAtomic(path, bytes).catch(({ message }: Error) => {
+    throw new CommandError('impossible', `cannot save the state: ${message}`)
+  })

@@ -1,0 +1,80 @@
+// Streams a file sequentially to a media player while it downloads. Pieces that the player is waiting for are
+// prioritized. Each reader buffers one chunk at a time.
+
+import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
+import type { MediaFile } from '../../api/agent.ts'
+import { CommandError } from '../../api/auth/command-error.ts'
+import type { TorrentRecord } from './state-store.ts'
+import type { TorrentRun } from '../../engine/torrent-loop.ts'
+
+/**
+ * Maximum size of one read. Reads are aligned to this size within a piece, like the chunks of the read cache.
+ */
+const READ_CHUNK_BYTES = 64 * 1024
+
+let readers = 0
+
+/**
+ * Returns a streamable file by its index in the torrent. Throws if the file is skipped and the torrent is
+ * incomplete.
+ */
+export function mediaOf(run: TorrentRun, contents: Contents, kept: TorrentRecord, file: number): MediaFile {
+  if (kept.files[file] === 'skip' && !run.torrent.seeding)
+    throw new CommandError('impossible', 'the file is skipped; change its priority first')
+  const { offsetBytes, lengthBytes, path } = contents.files[file]!
+  return {
+    name: path.at(-1) ?? kept.name,
+    sizeBytes: lengthBytes,
+    read: (from, to, signal) => readBytes(run, offsetBytes + from, offsetBytes + to, signal),
+  }
+}
+
+/**
+ * Yields the torrent's bytes from offset `from` to `to` (exclusive). Ends early if `signal` aborts or the run
+ * stops.
+ */
+async function* readBytes(
+  run: TorrentRun,
+  from: number,
+  to: number,
+  signal: AbortSignal,
+): AsyncIterable<Uint8Array> {
+  const { contents } = run
+  const { pieceLengthBytes } = contents
+  const reader = ++readers
+  const last = Math.floor((to - 1) / pieceLengthBytes)
+  let wake = (): void => {}
+  const changed = (): void => wake()
+  run.readers.add(changed)
+  signal.addEventListener('abort', changed)
+  try {
+    for (let at = from; at < to; ) {
+      const piece = Math.floor(at / pieceLengthBytes)
+      const begin = at % pieceLengthBytes
+      const stretch = READ_CHUNK_BYTES - (begin % READ_CHUNK_BYTES)
+      const length = Math.min(to - at, stretch, pieceBytes(contents, piece) - begin)
+      const here = run.has(piece)
+      const lent = here ? run.lend(piece, begin, length) : null
+      if (lent !== null) {
+        // Copy the bytes. A slow client could otherwise pin the shared cache memory indefinitely.
+        const bytes = Buffer.from(lent)
+        run.release(lent)
+        yield bytes
+        at += length
+        continue
+      }
+      const next = new Promise<void>((resolve) => {
+        wake = resolve
+      })
+      if (here) run.load(piece, begin, length)
+      else run.hear({ kind: 'read', reader, first: piece, last })
+      if (signal.aborted || run.stopped) return
+      await next
+      if (signal.aborted || run.stopped) return
+    }
+  } finally {
+    run.readers.delete(changed)
+    signal.removeEventListener('abort', changed)
+    if (!run.stopped) run.hear({ kind: 'read', reader, first: 0, last: -1 })
+  }
+}

@@ -1,0 +1,134 @@
+// Verifies pieces against the torrent's hashes, either incrementally or from a precomputed hash. Hybrid
+// torrents are verified by their v1 SHA-1 hashes, because not every peer supports v2.
+
+import { createHash, type Hash, hash } from 'node:crypto'
+import { type Contents, pieceBytes } from '../../../wire/bittorrent/contents.ts'
+import { heightOf, LEAF_BYTES, merkleRoot, widthOf } from '../../../wire/bittorrent/merkle.ts'
+import type { PieceRoots } from '../../torrent/state/piece-layers.ts'
+import type { HashBatcher } from '../hashing/batcher.ts'
+import type { HashKind } from '../hashing/job.ts'
+import { hashLeaves, lanesCount, type Parts } from '../hashing/multi-buffer.ts'
+
+const SHA1_BYTES = 20
+
+export type Digest = {
+  update(bytes: Uint8Array): void
+  /**
+   * Verifies a piece that is entirely in memory, given as whole chunks. This is faster than `update`, so
+   * callers should not hash the piece beforehand. Null if no faster method is available.
+   */
+  readonly rightAtOnce: ((parts: Parts) => Promise<boolean>) | null
+  /** True if the hash matches. Call it after the last `update`. */
+  right(): boolean | Promise<boolean>
+}
+
+/** Verifies the pieces of one torrent. */
+export type PieceVerifier = {
+  readonly sums: HashKind
+  /** False if the piece's expected hash is not known yet, as in a v2 torrent from a magnet link. */
+  knows(piece: number): boolean
+  knowsAll(): boolean
+  /** Returns an incremental digest for the piece. Bytes must be supplied in order. */
+  digest(piece: number): Digest
+  /**
+   * True if the hash, as computed by a hashing thread for the algorithm `sums`, matches the piece. False for
+   * null.
+   */
+  right(piece: number, sum: Uint8Array | null): boolean
+  /**
+   * Returns a 20-byte block hash for comparing blocks: SHA-1 for v1 torrents, otherwise the truncated SHA-256
+   * leaf hash.
+   */
+  blockSum(block: Uint8Array): Uint8Array
+}
+
+/**
+ * Creates the verifier for a torrent. `roots` is required for v2-only torrents; verification waits until a
+ * piece's root is known.
+ */
+export function createPieceVerifier(
+  contents: Contents,
+  roots: PieceRoots | null,
+  batcher: HashBatcher,
+): PieceVerifier {
+  const { pieceHashes } = contents
+  const name = contents.infoHashV2 === null ? 'sha1' : 'sha256'
+  const blockSum = (block: Uint8Array): Uint8Array => hash(name, block, 'buffer').subarray(0, SHA1_BYTES)
+  if (pieceHashes !== null) {
+    const expected = (piece: number): Uint8Array =>
+      pieceHashes.subarray(piece * SHA1_BYTES, (piece + 1) * SHA1_BYTES)
+    return {
+      sums: 'sha1',
+      blockSum,
+      knows: () => true,
+      knowsAll: () => true,
+      digest: (piece) => sha1Digest(expected(piece), batcher),
+      right: (piece, sum) => sum !== null && Buffer.compare(sum, expected(piece)) === 0,
+    }
+  }
+  if (roots === null) throw new Error('a torrent of version 2 without the roots of its pieces')
+  return {
+    sums: 'tree',
+    blockSum,
+    knows: (piece) => roots.of(piece) !== null,
+    knowsAll: () => roots.complete,
+    digest: (piece) => merkleDigest(() => roots.of(piece) ?? roots.known(piece)),
+    right(piece, sum) {
+      const expected = roots.of(piece)
+      if (sum === null || expected === null) return false
+      const width = widthOf(Math.ceil(pieceBytes(contents, piece) / LEAF_BYTES))
+      const root = merkleRoot(sum, expected.width / width, hashBytes, heightOf(width))
+      return Buffer.compare(root, expected.root) === 0
+    },
+  }
+}
+
+/**
+ * The expected Merkle root of a piece and its number of leaves (`width`). Null if the root will never be
+ * known.
+ */
+type Expected = ReturnType<PieceRoots['of']>
+
+const hashBytes = (name: string, bytes: Uint8Array): Uint8Array => hash(name, bytes, 'buffer')
+
+/** Returns a digest for a v1 piece. `expected` is its 20-byte SHA-1 hash (BEP 3). */
+function sha1Digest(expected: Uint8Array, batcher: HashBatcher): Digest {
+  let hash: Hash | null = null
+  return {
+    update: (bytes) => void (hash ??= createHash('sha1')).update(bytes),
+    right: () => hash?.digest().equals(expected) ?? false,
+    rightAtOnce:
+      lanesCount() > 1 ? async (parts) => Buffer.compare(await batcher.sum(parts), expected) === 0 : null,
+  }
+}
+
+/** Returns a digest for a v2 piece (BEP 52). `expected` is called only after all data has been hashed. */
+export function merkleDigest(expected: () => Expected | Promise<Expected>): Digest {
+  const leaves: Uint8Array[] = []
+  /** Hash state of the current leaf if only part of it has arrived. */
+  let partialLeaf: Hash | null = null
+  let partialLeafBytes = 0
+  return {
+    rightAtOnce: null,
+    update(bytes) {
+      const whole = partialLeafBytes > 0 ? 0 : bytes.length - (bytes.length % LEAF_BYTES)
+      if (whole > 0) leaves.push(hashLeaves(bytes.subarray(0, whole)))
+      for (let at = whole; at < bytes.length; ) {
+        const part = bytes.subarray(at, at + LEAF_BYTES - partialLeafBytes)
+        at += part.length
+        partialLeaf = (partialLeaf ?? createHash('sha256')).update(part)
+        partialLeafBytes = (partialLeafBytes + part.length) % LEAF_BYTES
+        if (partialLeafBytes > 0) continue
+        leaves.push(partialLeaf.digest())
+        partialLeaf = null
+      }
+    },
+    async right() {
+      if (partialLeaf !== null) leaves.push(partialLeaf.digest())
+      const is = await expected()
+      return (
+        is !== null && Buffer.from(is.root).equals(merkleRoot(Buffer.concat(leaves), is.width, hashBytes))
+      )
+    },
+  }
+}

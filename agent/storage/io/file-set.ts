@@ -1,0 +1,268 @@
+// Presents a torrent's files as one range of bytes. Padding and gaps read as zeros and are never stored. The
+// bytes that a piece has of skipped files go to the torrent's parts file. All file access goes through the
+// `FileGuard`.
+
+import type { FileHandle } from 'node:fs/promises'
+import { failure } from '../fs/file-state.ts'
+import type { Handles } from '../fs/handles.ts'
+import type { Part } from '../hashing/job.ts'
+import type { Layout, Stretch } from '../fs/layout.ts'
+import { FileChanged } from '../guard/errors.ts'
+import type { FileGuard } from '../guard/guard.ts'
+import type { Preallocate } from '../fs/preallocate.ts'
+
+export type FolderResources = { readonly handles: Handles; readonly preallocate: Preallocate | null }
+
+export class Folder {
+  readonly layout: Layout
+  readonly guard: FileGuard
+  /** Skipped files whose bytes are in the parts file. */
+  readonly aside: Set<number>
+  /** Files that were written since the caller last cleared this set. */
+  readonly dirty = new Set<number>()
+  private readonly resources: FolderResources
+  private readonly allocated = new Set<number>()
+  private writes = 0
+  /** Set while `quietly` holds back writes. */
+  private writeBarrier: Promise<void> | null = null
+  private onWritesDrained: () => void = () => {}
+
+  constructor(layout: Layout, resources: FolderResources, guard: FileGuard, aside: Iterable<number> = []) {
+    this.layout = layout
+    this.resources = resources
+    this.guard = guard
+    this.aside = new Set(aside)
+  }
+
+  /**
+   * Writes a range within one piece. Throws `FileChanged` or the file system's error. Any part of the range
+   * may then have been written.
+   */
+  async write(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
+    while (this.writeBarrier !== null) await this.writeBarrier
+    const piece = Math.floor(offsetBytes / this.layout.contents.pieceLengthBytes)
+    this.writes++
+    try {
+      for (const stretch of this.layout.stretches(offsetBytes, lengthOf(views))) {
+        const { file, at } = this.locate(stretch)
+        await this.writeFile(file, at, cut(views, stretch), piece)
+      }
+    } finally {
+      if (--this.writes === 0) this.onWritesDrained()
+    }
+  }
+
+  /** Writes to one file. Without `views`, it only creates the file. */
+  async writeFile(file: number, at: number, views: readonly Uint8Array[], piece?: number): Promise<void> {
+    await this.guard.write(file, {
+      piece,
+      // An inspection does not look at the path of a file that is aside.
+      cannotWait: this.aside.has(file),
+      matches: async (handle) => {
+        const existing = Buffer.allocUnsafe(lengthOf(views))
+        const { bytesRead } = await handle.read(existing, 0, existing.length, at)
+        return existing.subarray(0, bytesRead).equals(Buffer.concat(views))
+      },
+      apply: async (handle) => {
+        if (views.length > 0) await this.allocate(file, handle)
+        await transfer(handle, 'writev', views, at)
+        this.dirty.add(file)
+      },
+    })
+  }
+
+  /** The parts file is not preallocated, because it is nearly all holes. */
+  private async allocate(file: number, handle: FileHandle): Promise<void> {
+    const { preallocate } = this.resources
+    const lengthBytes = this.layout.contents.files[file]?.lengthBytes
+    if (preallocate === null || lengthBytes === undefined || this.allocated.has(file)) return
+    await preallocate(handle, this.guard.ledger.pathOf(file), lengthBytes)
+    this.allocated.add(file)
+  }
+
+  /** Throws `FileChanged`, ENODATA if a file is too short, or the file system's error. */
+  async read(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
+    const stretches = this.layout.stretches(offsetBytes, lengthOf(views))
+    let covered = 0
+    for (const { lengthBytes } of stretches) covered += lengthBytes
+    if (covered < lengthOf(views)) for (const view of views) view.fill(0)
+    for (const stretch of stretches) {
+      const { file, at } = this.locate(stretch)
+      await this.readFile(file, at, cut(views, stretch))
+    }
+  }
+
+  /** Reads from one file. Throws like `read`. */
+  async readFile(file: number, at: number, views: readonly Uint8Array[]): Promise<void> {
+    try {
+      await this.guard.read(file, (handle) => transfer(handle, 'readv', views, at))
+    } catch (error) {
+      throw (await this.guard.hasChanged(file)) ? new FileChanged(this.guard.ledger.pathOf(file)) : error
+    }
+  }
+
+  /**
+   * Calls `work` with a range as parts for a hashing thread. Only the largest files stay open during the
+   * call. The others are read into memory, so a piece with thousands of files needs few descriptors.
+   */
+  async open<T>(
+    offsetBytes: number,
+    lengthBytes: number,
+    work: (parts: readonly Part[]) => Promise<T>,
+  ): Promise<T> {
+    const { handles } = this.resources
+    const stretches = this.layout.stretches(offsetBytes, lengthBytes)
+    const bySize = stretches.toSorted((a, b) => b.lengthBytes - a.lengthBytes)
+    const sources = new Map<Stretch, Pick<Part, 'file' | 'offsetBytes'>>()
+    for (const stretch of bySize.splice(handles.groupLimit)) {
+      const { file, at } = this.locate(stretch)
+      const bytes = new Uint8Array(stretch.lengthBytes)
+      await this.readFile(file, at, [bytes])
+      sources.set(stretch, { file: bytes, offsetBytes: 0 })
+    }
+    const openFrom = (index: number): Promise<T> => {
+      const stretch = bySize[index]
+      if (stretch === undefined) return work(partsOf(stretches, sources, lengthBytes))
+      const { file, at } = this.locate(stretch)
+      return this.guard.read(file, ({ fd }) => {
+        sources.set(stretch, { file: fd, offsetBytes: at })
+        return openFrom(index + 1)
+      })
+    }
+    return await handles.reserve(bySize.length, () => openFrom(0))
+  }
+
+  /**
+   * Sets the skipped files. A skipped file that does not exist yet is not created. A file that is wanted
+   * again gets its bytes from the parts file, for the pieces that `keeps` selects. Returns the files that
+   * came back.
+   */
+  async skip(skipped: ReadonlySet<number>, keeps: (piece: number) => boolean): Promise<readonly number[]> {
+    const back: number[] = []
+    await this.quietly(async () => {
+      await this.guard.settle()
+      for (const [file, { lengthBytes, padding }] of this.layout.contents.files.entries()) {
+        if (padding || lengthBytes === 0 || skipped.has(file) === this.aside.has(file)) continue
+        if (!skipped.has(file)) {
+          await this.restoreFromParts(file, keeps)
+          back.push(file)
+        } else if ((this.guard.marks[file]?.sizeBytes ?? 0n) === 0n) this.aside.add(file)
+      }
+    })
+    return back
+  }
+
+  private async restoreFromParts(file: number, keeps: (piece: number) => boolean): Promise<void> {
+    const { pieceLengthBytes } = this.layout.contents
+    const { first, last } = this.layout.piecesOf(file)!
+    const { partsFile } = this.guard.ledger
+    for (let piece = first; piece <= last && this.guard.marks[partsFile] !== null; piece++) {
+      if (!keeps(piece)) continue
+      const all = this.layout.stretches(piece * pieceLengthBytes, this.layout.pieceBytes(piece))
+      const stretch = all.find((one) => one.file === file)!
+      const buffer = Buffer.allocUnsafe(stretch.lengthBytes)
+      // The end of a partial piece may not have been written yet.
+      const { bytesRead } = await this.guard.read(partsFile, (parts) =>
+        parts.read(buffer, 0, buffer.length, this.locate(stretch).at),
+      )
+      await this.writeFile(file, stretch.offsetBytes, [buffer.subarray(0, bytesRead)])
+    }
+    this.aside.delete(file)
+  }
+
+  /** Runs `work` while nothing is written. Reads continue. */
+  async quietly<T>(work: () => Promise<T>): Promise<T> {
+    while (this.writeBarrier !== null) await this.writeBarrier
+    const { promise, resolve } = Promise.withResolvers<void>()
+    this.writeBarrier = promise
+    try {
+      if (this.writes > 0)
+        await new Promise<void>((onWritesDrained) => (this.onWritesDrained = onWritesDrained))
+      return await work()
+    } finally {
+      this.onWritesDrained = () => {}
+      this.writeBarrier = null
+      resolve()
+    }
+  }
+
+  /** Flushes a file to disk. A file that has changed is skipped: its mark makes the next start hash it. */
+  async sync(file: number): Promise<void> {
+    if (this.guard.marks[file] === null) return
+    try {
+      await this.guard.read(file, (handle) => handle.datasync())
+    } catch (error) {
+      if (!(error instanceof FileChanged)) throw error
+    }
+  }
+
+  close(): Promise<void> {
+    return this.guard.close()
+  }
+
+  /** Returns the file that stores a stretch, which may be the parts file, and the offset in it. */
+  private locate({ file, offsetBytes }: Stretch): { file: number; at: number } {
+    if (!this.aside.has(file)) return { file, at: offsetBytes }
+    return {
+      file: this.guard.ledger.partsFile,
+      at: this.layout.contents.files[file]!.offsetBytes + offsetBytes,
+    }
+  }
+}
+
+const lengthOf = (views: readonly Uint8Array[]): number => views.reduce((sum, view) => sum + view.length, 0)
+
+/** Lists the parts of a range in order, with zeros for the gaps between its stretches. */
+function partsOf(
+  stretches: readonly Stretch[],
+  sources: ReadonlyMap<Stretch, Pick<Part, 'file' | 'offsetBytes'>>,
+  lengthBytes: number,
+): Part[] {
+  const parts: Part[] = []
+  let end = 0
+  const zerosUpTo = (offset: number): void => {
+    if (offset > end) parts.push({ file: null, offsetBytes: 0, lengthBytes: offset - end })
+  }
+  for (const stretch of stretches) {
+    zerosUpTo(stretch.fromBytes)
+    parts.push({ ...sources.get(stretch)!, lengthBytes: stretch.lengthBytes })
+    end = stretch.fromBytes + stretch.lengthBytes
+  }
+  zerosUpTo(lengthBytes)
+  return parts
+}
+
+/** Reads or writes all of `views`, repeating the call after a short transfer. */
+async function transfer(
+  file: FileHandle,
+  call: 'readv' | 'writev',
+  views: readonly Uint8Array[],
+  offsetBytes: number,
+): Promise<void> {
+  const lengthBytes = lengthOf(views)
+  for (let done = 0; done < lengthBytes; ) {
+    const rest = done === 0 ? views : cut(views, { fromBytes: done, lengthBytes: lengthBytes - done })
+    const result = await (call === 'readv'
+      ? file.readv(rest, offsetBytes + done)
+      : file.writev(rest, offsetBytes + done))
+    const moved = 'bytesRead' in result ? result.bytesRead : result.bytesWritten
+    if (moved === 0) throw failure('ENODATA', 'a file is shorter than the torrent says')
+    done += moved
+  }
+}
+
+/** Returns the views that cover a range of the concatenation of `views`. */
+function cut(
+  views: readonly Uint8Array[],
+  { fromBytes, lengthBytes }: Pick<Stretch, 'fromBytes' | 'lengthBytes'>,
+): Uint8Array[] {
+  const found: Uint8Array[] = []
+  let begin = 0
+  for (const view of views) {
+    const from = Math.max(0, fromBytes - begin)
+    const to = Math.min(view.length, fromBytes + lengthBytes - begin)
+    if (from < to) found.push(from === 0 && to === view.length ? view : view.subarray(from, to))
+    begin += view.length
+  }
+  return found
+}

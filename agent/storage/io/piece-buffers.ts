@@ -1,0 +1,415 @@
+// Buffers the pieces that are being downloaded. Blocks are stored in memory chunks, complete chunks are
+// hashed in order, and a piece is written once its hash matches. Large pieces are written as they arrive, so
+// memory use does not depend on the piece length. The torrent core decides which blocks to accept.
+
+import { bytesOfBits, hasBit, setBit } from '../../torrent/state/bitfield.ts'
+import type { Digest } from './digest.ts'
+import { CHUNK_BYTES, type Memory } from '../fs/memory.ts'
+
+const BLOCK_BYTES = 16 * 1024
+const BLOCKS_PER_CHUNK = CHUNK_BYTES / BLOCK_BYTES
+/** Larger pieces are written before their hash is known. */
+const MAX_BUFFERED_PIECE_BYTES = 4 * 1024 * 1024
+/** Number of chunks per disk operation when a piece is written early or read back for hashing. */
+const RUN_CHUNKS = 16
+/** Length of a block hash (the size of a SHA-1 digest). */
+const BLOCK_HASH_BYTES = 20
+const NONE = -1
+
+/** Block state flags: being received, complete in memory, written to disk. */
+const RECEIVING = 1
+const IN_MEMORY = 2
+const ON_DISK = 4
+
+type PartialPiece = {
+  readonly piece: number
+  readonly lengthBytes: number
+  /** For each chunk of the piece, the index of its memory chunk, or -1 if it has none. */
+  readonly chunks: Int32Array
+  readonly blocks: Uint8Array
+  digest: Digest
+  /** Number of leading chunks that have been hashed. */
+  hashed: number
+  /** Number of leading chunks that have been written or are being written. */
+  written: number
+  /** Number of blocks that were downloaded again because their first sender was not trusted. */
+  replaced: number
+  /** Tail of the write queue. Resolves when all queued writes are done. */
+  writing: Promise<void>
+  /** True once the piece has been submitted for verification or discarded. */
+  over: boolean
+}
+
+/**
+ * The operations that the piece buffers need from a torrent's store. `write` keeps waiting while the disk
+ * fails.
+ */
+export type PieceBackend = {
+  pieceBytes(piece: number): number
+  digest(piece: number): Digest
+  write(piece: number, begin: number, views: readonly Uint8Array[]): Promise<void>
+  read(piece: number, begin: number, views: readonly Uint8Array[]): Promise<void>
+  /** Transfers a chunk of a verified piece to the read cache. */
+  keep(piece: number, chunk: number, memoryChunk: number): void
+  sum(block: Uint8Array): Uint8Array
+}
+
+export type VerifyResult = { readonly ok: boolean; readonly sums: Uint8Array | null }
+
+export class PieceBuffers {
+  private readonly memory: Memory
+  private readonly backend: PieceBackend
+  private readonly open = new Map<number, PartialPiece>()
+  private latest: PartialPiece | null = null
+  /**
+   * Unfinished writes of discarded pieces. The next attempt at such a piece queues its writes behind them.
+   */
+  private readonly draining = new Map<number, Promise<void>>()
+  /** Pieces that are being verified or written. Their memory will be released soon. */
+  private readonly verifying = new Map<number, Promise<VerifyResult>>()
+  private spilling = false
+
+  constructor(memory: Memory, backend: PieceBackend) {
+    this.memory = memory
+    this.backend = backend
+  }
+
+  /**
+   * Returns the memory offset for the piece's byte at `begin`. Returns -1 if memory is full; `Memory.onRoom`
+   * is called once there is space.
+   */
+  place(piece: number, begin: number): number {
+    const partial = this.latest?.piece === piece ? this.latest : this.partial(piece)
+    const index = Math.floor(begin / CHUNK_BYTES)
+    let chunk = partial.chunks[index]!
+    if (chunk === NONE) {
+      chunk = this.memory.take()
+      if (chunk === NONE) {
+        void this.spill()
+        return NONE
+      }
+      partial.chunks[index] = chunk
+    }
+    const block = Math.floor(begin / BLOCK_BYTES)
+    if ((partial.blocks[block]! & (IN_MEMORY | ON_DISK)) !== 0) this.replace(partial, block)
+    partial.blocks[block]! |= RECEIVING
+    return chunk * CHUNK_BYTES + (begin % CHUNK_BYTES)
+  }
+
+  /** Resets a block that another peer is sending again. Restarts the hash if it already covers the block. */
+  private replace(partial: PartialPiece, block: number): void {
+    partial.replaced++
+    partial.blocks[block] = 0
+    const index = Math.floor(block / BLOCKS_PER_CHUNK)
+    partial.written = Math.min(partial.written, index)
+    if (partial.hashed <= index) return
+    partial.digest = this.backend.digest(partial.piece)
+    partial.hashed = 0
+  }
+
+  /** Marks a block as completely received. */
+  filled(piece: number, begin: number): void {
+    const partial = this.open.get(piece)
+    if (partial === undefined) return
+    partial.blocks[Math.floor(begin / BLOCK_BYTES)] = IN_MEMORY
+    if (partial.lengthBytes > MAX_BUFFERED_PIECE_BYTES) {
+      this.hashAvailable(partial)
+      this.writeBehind(partial)
+    } else if (partial.digest.rightAtOnce === null) this.hashAvailable(partial)
+  }
+
+  /** Discards a partially received block after its sender disconnected. */
+  abandoned(piece: number, begin: number): void {
+    const partial = this.open.get(piece)
+    if (partial !== undefined) partial.blocks[Math.floor(begin / BLOCK_BYTES)]! &= ~RECEIVING
+  }
+
+  /** Restores the blocks that a previous run wrote to disk. `blocks` is a bitfield, high bit first. */
+  resume(piece: number, blocks: Uint8Array): void {
+    const partial = this.partial(piece)
+    for (const block of partial.blocks.keys()) if (hasBit(blocks, block)) partial.blocks[block] = ON_DISK
+  }
+
+  /**
+   * Verifies a piece whose blocks have all arrived. If the hash matches, the piece is written before this
+   * resolves.
+   */
+  verify(piece: number, withSums: boolean): Promise<VerifyResult> {
+    const verdict = this.verifyAndWrite(this.partial(piece), withSums)
+    this.verifying.set(piece, verdict)
+    const over = (): unknown => this.verifying.delete(piece)
+    verdict.then(over, over)
+    return verdict
+  }
+
+  private async verifyAndWrite(partial: PartialPiece, withSums: boolean): Promise<VerifyResult> {
+    this.detach(partial)
+    try {
+      const ok = await this.hashMatches(partial)
+      const sums = withSums || !ok ? await this.sums(partial) : null
+      if (ok) {
+        await this.write(partial, 0, partial.chunks.length)
+        this.keep(partial)
+      }
+      return { ok, sums }
+    } finally {
+      this.free(partial)
+    }
+  }
+
+  private async hashMatches(partial: PartialPiece): Promise<boolean> {
+    await partial.writing
+    const { chunks, digest, hashed } = partial
+    const { rightAtOnce } = digest
+    if (
+      rightAtOnce !== null &&
+      hashed === 0 &&
+      chunks.every((_, index) => this.isChunkComplete(partial, index))
+    )
+      return rightAtOnce(this.views(partial, 0, partial.blocks.length))
+    await this.hashRest(partial)
+    return digest.right()
+  }
+
+  discard(piece: number): void {
+    const partial = this.open.get(piece)
+    if (partial === undefined) return
+    this.detach(partial)
+    const over = partial.writing.then(
+      () => this.free(partial),
+      () => this.free(partial),
+    )
+    this.draining.set(piece, over)
+    void over.then(() => this.draining.get(piece) === over && this.draining.delete(piece))
+  }
+
+  /** True if the piece is partially downloaded or being verified, so it may have useful data on disk. */
+  knows(piece: number): boolean {
+    return this.open.has(piece) || this.verifying.has(piece)
+  }
+
+  /** Resolves when every piece under verification has been written or has failed. */
+  async rest(): Promise<void> {
+    await Promise.allSettled(this.verifying.values())
+  }
+
+  /**
+   * Returns, for each partial piece, a bitfield (high bit first) of its blocks on disk. If `writing` is set,
+   * blocks in memory are written first.
+   */
+  async settle(writing: boolean): Promise<Map<number, Uint8Array>> {
+    const found = new Map<number, Uint8Array>()
+    for (const partial of [...this.open.values()]) {
+      if (writing) await this.write(partial, 0, partial.chunks.length)
+      if (partial.over) continue
+      const blocks = new Uint8Array(bytesOfBits(partial.blocks.length))
+      for (const [block, state] of partial.blocks.entries())
+        if ((state & ON_DISK) !== 0) setBit(blocks, block)
+      if (blocks.some((byte) => byte !== 0)) found.set(partial.piece, blocks)
+    }
+    return found
+  }
+
+  /** Discards all partial pieces and releases their memory. */
+  clear(): void {
+    for (const piece of [...this.open.keys()]) this.discard(piece)
+  }
+
+  private partial(piece: number): PartialPiece {
+    let partial = this.open.get(piece)
+    if (partial === undefined) {
+      const lengthBytes = this.backend.pieceBytes(piece)
+      partial = {
+        piece,
+        lengthBytes,
+        chunks: new Int32Array(Math.ceil(lengthBytes / CHUNK_BYTES)).fill(NONE),
+        blocks: new Uint8Array(Math.ceil(lengthBytes / BLOCK_BYTES)),
+        digest: this.backend.digest(piece),
+        hashed: 0,
+        written: 0,
+        replaced: 0,
+        writing: this.draining.get(piece) ?? Promise.resolve(),
+        over: false,
+      }
+      this.open.set(piece, partial)
+    }
+    this.latest = partial
+    return partial
+  }
+
+  private detach(partial: PartialPiece): void {
+    partial.over = true
+    this.open.delete(partial.piece)
+    if (this.latest === partial) this.latest = null
+  }
+
+  /** True if every block of the chunk is in memory. */
+  private isChunkComplete(partial: PartialPiece, index: number): boolean {
+    const end = Math.min(partial.blocks.length, (index + 1) * BLOCKS_PER_CHUNK)
+    for (let block = index * BLOCKS_PER_CHUNK; block < end; block++)
+      if ((partial.blocks[block]! & IN_MEMORY) === 0) return false
+    return true
+  }
+
+  private view(partial: PartialPiece, index: number): Uint8Array {
+    const at = partial.chunks[index]! * CHUNK_BYTES
+    return this.memory.bytes.subarray(at, at + this.chunkBytes(partial, index))
+  }
+
+  private chunkBytes(partial: PartialPiece, index: number): number {
+    return Math.min(CHUNK_BYTES, partial.lengthBytes - index * CHUNK_BYTES)
+  }
+
+  /**
+   * Hashes the next complete chunks. Hashing incrementally keeps a large piece from blocking the event loop.
+   */
+  private hashAvailable(partial: PartialPiece): void {
+    while (partial.hashed < partial.chunks.length && this.isChunkComplete(partial, partial.hashed))
+      partial.digest.update(this.view(partial, partial.hashed++))
+  }
+
+  /** Finishes the hash. Chunks that were evicted before they could be hashed are read back from disk. */
+  private async hashRest(partial: PartialPiece): Promise<void> {
+    this.hashAvailable(partial)
+    if (partial.hashed === partial.chunks.length) return
+    await this.write(partial, partial.hashed, partial.chunks.length)
+    const scratch = Buffer.allocUnsafeSlow(RUN_CHUNKS * CHUNK_BYTES)
+    while (partial.hashed < partial.chunks.length) {
+      const begin = partial.hashed * CHUNK_BYTES
+      const run = scratch.subarray(0, Math.min(scratch.length, partial.lengthBytes - begin))
+      await this.backend.read(partial.piece, begin, [run])
+      for (let at = 0; at < run.length; at += CHUNK_BYTES)
+        partial.digest.update(run.subarray(at, at + CHUNK_BYTES))
+      partial.hashed += Math.ceil(run.length / CHUNK_BYTES)
+    }
+  }
+
+  /** Returns the concatenated hashes of all blocks, which identify the bad blocks after a hash failure. */
+  private async sums(partial: PartialPiece): Promise<Uint8Array> {
+    const sums = new Uint8Array(partial.blocks.length * BLOCK_HASH_BYTES)
+    const scratch = Buffer.allocUnsafeSlow(BLOCK_BYTES)
+    for (const [block, state] of partial.blocks.entries()) {
+      const begin = block * BLOCK_BYTES
+      const length = Math.min(BLOCK_BYTES, partial.lengthBytes - begin)
+      let bytes: Uint8Array = scratch.subarray(0, length)
+      if ((state & IN_MEMORY) !== 0) {
+        const from = begin % CHUNK_BYTES
+        bytes = this.view(partial, Math.floor(begin / CHUNK_BYTES)).subarray(from, from + length)
+      } else await this.backend.read(partial.piece, begin, [bytes])
+      sums.set(this.backend.sum(bytes), block * BLOCK_HASH_BYTES)
+    }
+    return sums
+  }
+
+  /** Writes the hashed chunks of a large piece in batches and releases their memory. */
+  private writeBehind(partial: PartialPiece): void {
+    const { hashed, written, chunks } = partial
+    if (hashed - written < RUN_CHUNKS && (hashed < chunks.length || hashed === written)) return
+    partial.written = hashed
+    this.write(partial, written, hashed).then(
+      () => this.freeWritten(partial),
+      () => {},
+    )
+  }
+
+  /**
+   * Frees memory by writing partial pieces to disk, oldest first. Does nothing if a pending verification will
+   * free memory anyway.
+   */
+  private async spill(): Promise<void> {
+    if (this.spilling || this.verifying.size > 0) return
+    this.spilling = true
+    try {
+      for (const partial of [...this.open.values()]) {
+        // The piece completed in the meantime and needs its memory for hashing.
+        if (partial.over) continue
+        await this.write(partial, 0, partial.chunks.length)
+        if (!partial.over && this.freeWritten(partial) > 0) return
+      }
+    } catch {
+      // The store is closing. The unwritten blocks will be downloaded again.
+    } finally {
+      this.spilling = false
+    }
+  }
+
+  /**
+   * Writes the received blocks of chunks `from` to `to` (exclusive), merging adjacent blocks. They also stay
+   * in memory.
+   */
+  private write(partial: PartialPiece, from: number, to: number): Promise<void> {
+    const next = partial.writing.then(async () => {
+      const end = Math.min(partial.blocks.length, to * BLOCKS_PER_CHUNK)
+      for (let block = from * BLOCKS_PER_CHUNK; block < end; ) {
+        const first = block
+        while (block < end && (partial.blocks[block]! & ~RECEIVING) === IN_MEMORY) block++
+        if (block > first) await this.writeRun(partial, first, block)
+        else block++
+      }
+    })
+    partial.writing = next
+    return next
+  }
+
+  /**
+   * Returns views of the blocks from `first` to `end` (exclusive). Chunks that are adjacent in memory share
+   * one view.
+   */
+  private views(partial: PartialPiece, first: number, end: number): Uint8Array[] {
+    const views: Uint8Array[] = []
+    const place = (block: number): number =>
+      partial.chunks[Math.floor(block / BLOCKS_PER_CHUNK)]! * CHUNK_BYTES +
+      (block % BLOCKS_PER_CHUNK) * BLOCK_BYTES
+    for (let block = first; block < end; ) {
+      const from = place(block)
+      const begin = block
+      do block = Math.min(end, (Math.floor(block / BLOCKS_PER_CHUNK) + 1) * BLOCKS_PER_CHUNK)
+      while (block < end && place(block) === from + (block - begin) * BLOCK_BYTES)
+      const bytes = Math.min(block * BLOCK_BYTES, partial.lengthBytes) - begin * BLOCK_BYTES
+      views.push(this.memory.bytes.subarray(from, from + bytes))
+    }
+    return views
+  }
+
+  private async writeRun(partial: PartialPiece, first: number, end: number): Promise<void> {
+    const { replaced } = partial
+    await this.backend.write(partial.piece, first * BLOCK_BYTES, this.views(partial, first, end))
+    // A block was replaced during the write. Leave the range unmarked so that it is written again.
+    if (partial.replaced !== replaced) return
+    for (let block = first; block < end; block++) partial.blocks[block]! |= ON_DISK
+  }
+
+  /**
+   * Releases each chunk whose blocks are all either on disk or not yet started. Returns the number released.
+   */
+  private freeWritten(partial: PartialPiece): number {
+    let count = 0
+    for (const [index, chunk] of partial.chunks.entries()) {
+      if (chunk === NONE) continue
+      const blocks = partial.blocks.subarray(index * BLOCKS_PER_CHUNK, (index + 1) * BLOCKS_PER_CHUNK)
+      if (blocks.some((state) => state !== 0 && (state & ~IN_MEMORY) !== ON_DISK)) continue
+      for (const [block, state] of blocks.entries()) blocks[block] = state & ON_DISK
+      this.memory.give(chunk)
+      partial.chunks[index] = NONE
+      count++
+    }
+    return count
+  }
+
+  /** Moves the complete chunks to the read cache, because peers are likely to request a new piece. */
+  private keep(partial: PartialPiece): void {
+    // Iterate backwards. The free list is LIFO, so the next piece gets adjacent chunks again.
+    for (let index = partial.chunks.length - 1; index >= 0; index--) {
+      const chunk = partial.chunks[index]!
+      if (chunk === NONE || !this.isChunkComplete(partial, index)) continue
+      partial.chunks[index] = NONE
+      this.backend.keep(partial.piece, index, chunk)
+    }
+  }
+
+  private free(partial: PartialPiece): void {
+    for (let index = partial.chunks.length - 1; index >= 0; index--)
+      if (partial.chunks[index] !== NONE) this.memory.give(partial.chunks[index]!)
+    partial.chunks.fill(NONE)
+  }
+}

@@ -1,0 +1,160 @@
+// A torrent's read cache for uploads. Chunks are read once for all peers, cached until they are evicted, and
+// lent to sockets without copying. Adjacent requests from the same event loop iteration are merged into one
+// read. There is no read-ahead beyond the requested chunks.
+
+import { CHUNK_BYTES, type ChunkOwner, type Memory } from '../fs/memory.ts'
+
+/** Maximum number of chunks in one read. */
+const RUN_CHUNKS = 16
+
+/** The operations that the read cache needs from a torrent's store. */
+export type ReadCacheBackend = {
+  pieceBytes(piece: number): number
+  read(piece: number, begin: number, views: readonly Uint8Array[]): Promise<void>
+  loaded(piece: number): void
+  unreadable(piece: number, error: Error): void
+}
+
+export class ReadCache implements ChunkOwner {
+  private readonly memory: Memory
+  private readonly backend: ReadCacheBackend
+  private readonly chunksPerPiece: number
+  /**
+   * Maps a chunk key (piece index times chunks per piece, plus the chunk's index in the piece) to a memory
+   * chunk.
+   */
+  private readonly cached = new Map<number, number>()
+  private readonly requested = new Set<number>()
+  private readonly reading = new Set<number>()
+
+  constructor(memory: Memory, backend: ReadCacheBackend, pieceLengthBytes: number) {
+    this.memory = memory
+    this.backend = backend
+    this.chunksPerPiece = Math.ceil(pieceLengthBytes / CHUNK_BYTES)
+  }
+
+  keep(piece: number, chunk: number, memoryChunk: number): void {
+    const key = piece * this.chunksPerPiece + chunk
+    this.drop(key)
+    this.cached.set(key, memoryChunk)
+    this.memory.keep(memoryChunk, this, key)
+  }
+
+  forget(key: number): void {
+    this.cached.delete(key)
+  }
+
+  /**
+   * Returns cached bytes, which the caller must release after writing them to a socket. Returns null if they
+   * need a `load` first.
+   */
+  lend(piece: number, begin: number, length: number): Uint8Array | null {
+    const key = piece * this.chunksPerPiece + Math.floor(begin / CHUNK_BYTES)
+    const from = begin % CHUNK_BYTES
+    const chunk = this.cached.get(key)
+    if (chunk === undefined) return null
+    if (from + length > CHUNK_BYTES) return this.copy(key, from, length)
+    this.memory.lend(chunk)
+    const at = chunk * CHUNK_BYTES + from
+    return this.memory.bytes.subarray(at, at + length)
+  }
+
+  /** Schedules a disk read. The backend's `loaded` or `unreadable` is called when it ends. */
+  load(piece: number, begin: number, length: number): void {
+    if (this.requested.size === 0) setImmediate(() => this.readAll())
+    const first = piece * this.chunksPerPiece
+    const last = first + Math.floor((begin + length - 1) / CHUNK_BYTES)
+    for (let key = first + Math.floor(begin / CHUNK_BYTES); key <= last; key++) this.requested.add(key)
+  }
+
+  /** Retries pending reads after memory has become available. */
+  retry(): void {
+    if (this.requested.size > 0) this.readAll()
+  }
+
+  /** Invalidates the cached chunks of a piece, or of all pieces if `piece` is null. */
+  clear(piece: number | null): void {
+    for (const key of [...this.cached.keys()])
+      if (piece === null || this.pieceOf(key) === piece) this.drop(key)
+    for (const key of [...this.reading])
+      if (piece === null || this.pieceOf(key) === piece) this.reading.delete(key)
+    if (piece === null) this.requested.clear()
+  }
+
+  /**
+   * Copies a range that crosses a chunk boundary. This is allowed, but requests for aligned blocks never need
+   * it.
+   */
+  private copy(key: number, from: number, length: number): Uint8Array | null {
+    const bytes = Buffer.allocUnsafeSlow(length)
+    for (let done = 0; done < length; key++) {
+      const chunk = this.cached.get(key)
+      if (chunk === undefined) return null
+      const at = chunk * CHUNK_BYTES + (done === 0 ? from : 0)
+      const end = Math.min((chunk + 1) * CHUNK_BYTES, at + length - done)
+      done += this.memory.bytes.copy(bytes, done, at, end)
+    }
+    return bytes
+  }
+
+  private drop(key: number): void {
+    const chunk = this.cached.get(key)
+    if (chunk === undefined) return
+    this.cached.delete(key)
+    this.memory.drop(chunk)
+  }
+
+  private readAll(): void {
+    const cachedPieces = new Set<number>()
+    let run: number[] = []
+    let first = 0
+    for (const key of [...this.requested].sort((a, b) => a - b)) {
+      if (this.cached.has(key)) cachedPieces.add(this.pieceOf(key))
+      else if (!this.reading.has(key)) {
+        const chunk = this.memory.takeToLend(this, key)
+        // Memory is full. `retry` continues with the remaining requests.
+        if (chunk === -1) break
+        this.reading.add(key)
+        const follows = key === first + run.length && this.pieceOf(key) === this.pieceOf(first)
+        if (run.length > 0 && (!follows || run.length === RUN_CHUNKS)) {
+          void this.read(first, run)
+          run = []
+        }
+        if (run.length === 0) first = key
+        run.push(chunk)
+      }
+      this.requested.delete(key)
+    }
+    if (run.length > 0) void this.read(first, run)
+    for (const piece of cachedPieces) this.backend.loaded(piece)
+  }
+
+  private async read(first: number, chunks: readonly number[]): Promise<void> {
+    const piece = this.pieceOf(first)
+    const begin = (first % this.chunksPerPiece) * CHUNK_BYTES
+    let left = this.backend.pieceBytes(piece) - begin
+    const views = chunks.map((chunk) => {
+      const at = chunk * CHUNK_BYTES
+      const length = Math.min(CHUNK_BYTES, left)
+      left -= length
+      return this.memory.bytes.subarray(at, at + length)
+    })
+    const error = await this.backend.read(piece, begin, views).then(
+      () => null,
+      (reason: Error) => reason,
+    )
+    for (const [i, chunk] of chunks.entries()) {
+      // The key is gone if the torrent was closed or the piece was invalidated during the read.
+      const wanted = this.reading.delete(first + i)
+      if (wanted && error === null) this.cached.set(first + i, chunk)
+      else this.memory.drop(chunk)
+      this.memory.release(chunk)
+    }
+    if (error === null) this.backend.loaded(piece)
+    else this.backend.unreadable(piece, error)
+  }
+
+  private pieceOf(key: number): number {
+    return Math.floor(key / this.chunksPerPiece)
+  }
+}

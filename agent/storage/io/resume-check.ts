@@ -1,0 +1,43 @@
+// Compares resume data with the current state of the files. Pieces of unchanged files are trusted, and all
+// other pieces that can be read must be hashed.
+
+import { hasBit } from '../../torrent/state/bitfield.ts'
+import { isUnchanged, type Mark } from '../fs/file-state.ts'
+import type { Layout } from '../fs/layout.ts'
+import type { Resume } from './resume.ts'
+
+export type Trust = {
+  readonly have: Uint8Array
+  readonly partial: Map<number, Uint8Array>
+  /** Pieces that must be hashed, in ascending order. */
+  readonly doubtful: readonly number[]
+}
+
+/**
+ * Determines which pieces can be trusted without hashing. `marks` is the current state of each file, indexed
+ * like `Resume.marks`.
+ */
+export function trust(layout: Layout, saved: Resume | null, marks: readonly (Mark | null)[]): Trust {
+  const { files, piecesCount } = layout.contents
+  const storageIndexOf = (file: number): number => (saved?.aside.has(file) ? files.length : file)
+  const have = saved === null ? new Uint8Array(Math.ceil(piecesCount / 8)) : Uint8Array.from(saved.have)
+  const doubtful: number[] = []
+  let last = -1
+  for (const file of files.keys()) {
+    const storageIndex = storageIndexOf(file)
+    const pieces = layout.piecesOf(file)
+    if (pieces === null || (saved !== null && isUnchanged(saved.marks[storageIndex]!, marks[storageIndex]!)))
+      continue
+    for (let piece = Math.max(pieces.first, last + 1); piece <= pieces.last; piece++) {
+      have[piece >> 3]! &= ~(0x80 >> (piece & 7))
+      if (layout.filesOf(piece).every((one) => marks[storageIndexOf(one)] !== null)) doubtful.push(piece)
+    }
+    last = Math.max(last, pieces.last)
+  }
+  const partial = new Map(saved?.partial)
+  for (const piece of partial.keys())
+    if (layout.filesOf(piece).some((one) => marks[storageIndexOf(one)] === null)) partial.delete(piece)
+  // Padding-only pieces are all zeros and need no download, but their hashes must still be checked.
+  const unseen = layout.emptyPieces().filter((piece) => !hasBit(have, piece))
+  return { have, partial, doubtful: [...doubtful, ...unseen].sort((a, b) => a - b) }
+}

@@ -1,0 +1,167 @@
+// Encodes a torrent's resume data: the pieces and blocks that are on disk, and the state of each file at that
+// time. Rejects data that is damaged or belongs to another torrent; the files are then hashed instead.
+//
+// offset  bytes
+//  0       8     "skepres1"
+//  8       4     CRC-32 of the rest
+// 12             bencoded dictionary: torrent, have, partial, marks, links, aside, names, unproven, extra
+
+import { crc32 } from 'node:zlib'
+import { type Bencode, decode, type Encodable, encode } from '../../../wire/bittorrent/bencode.ts'
+import { type Contents, pieceBytes } from '../../../wire/bittorrent/contents.ts'
+import { isValidBitfield } from '../../torrent/state/bitfield.ts'
+import type { Mark } from '../fs/file-state.ts'
+
+export type Resume = {
+  /** Bitfield of the verified pieces, high bit first (BEP 3). */
+  readonly have: Uint8Array
+  /** For each partial piece, a bitfield of its blocks on disk, high bit first. */
+  readonly partial: ReadonlyMap<number, Uint8Array>
+  /** One for each file and one for the parts file. Null if the file was missing or must be hashed. */
+  readonly marks: readonly (Mark | null)[]
+  /** Skipped files. Their bytes in pieces shared with wanted files are stored in the parts file. */
+  readonly aside: ReadonlySet<number>
+  /** Paths of renamed files, as versions up to 0.4.0 stored them. The ledger has replaced this field. */
+  readonly names: ReadonlyMap<number, string>
+  /** Complete files that have not yet been read back and verified. */
+  readonly unproven: ReadonlySet<number>
+  /** Arbitrary JSON that the store's owner saves with the resume data. */
+  readonly extra: unknown
+}
+
+const MAGIC = Buffer.from('skepres1')
+const HEAD_BYTES = MAGIC.length + 4
+/** Size, mtime, ctime and inode as big-endian 64-bit integers. All zeros stand for null. */
+const MARK_BYTES = 32
+/** The hard link count of each file is stored in one byte. */
+const MAX_LINKS = 255
+const BLOCK_BYTES = 16 * 1024
+/** Matches a path that is absolute or contains a `..` component. */
+const ESCAPING_PATH = /^[/\\]|(^|[/\\])\.\.([/\\]|$)/
+const LIMITS = { depth: 4, bytes: 64 * 1024 * 1024, values: 2_000_000 }
+
+export function writeResume(contents: Contents, state: Resume): Uint8Array {
+  const body = encode({
+    torrent: identity(contents),
+    have: state.have,
+    partial: [...state.partial].map(([piece, blocks]): Encodable => [piece, blocks]),
+    marks: marksToBytes(state.marks),
+    links: Uint8Array.from(state.marks, (mark) => Math.min(MAX_LINKS, Number(mark?.links ?? 1))),
+    aside: [...state.aside],
+    names: [...state.names].map(([file, path]): Encodable => [file, path]),
+    unproven: [...state.unproven],
+    extra: JSON.stringify(state.extra ?? null),
+  })
+  const bytes = Buffer.alloc(HEAD_BYTES + body.length)
+  bytes.set(MAGIC)
+  bytes.writeUInt32BE(crc32(body), MAGIC.length)
+  bytes.set(body, HEAD_BYTES)
+  return bytes
+}
+
+/** Decodes resume data. Returns null if it is invalid or belongs to another torrent. Never throws. */
+export function readResume(contents: Contents, bytes: Uint8Array): Resume | null {
+  const all = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
+  if (all.length < HEAD_BYTES || !all.subarray(0, MAGIC.length).equals(MAGIC)) return null
+  const body = all.subarray(HEAD_BYTES)
+  if (all.readUInt32BE(MAGIC.length) !== crc32(body)) return null
+  const decoded = decode(body, LIMITS)
+  if (!decoded.ok || !(decoded.value instanceof Map)) return null
+  return read(contents, decoded.value)
+}
+
+function read(contents: Contents, state: ReadonlyMap<string, Bencode>): Resume | null {
+  const [torrent, have, marks] = ['torrent', 'have', 'marks'].map((key) => state.get(key))
+  if (!(torrent instanceof Uint8Array) || !identity(contents).equals(torrent)) return null
+  if (!(have instanceof Uint8Array) || !isValidBitfield(have, contents.piecesCount)) return null
+  if (!(marks instanceof Uint8Array) || marks.length !== (contents.files.length + 1) * MARK_BYTES) return null
+  const filesCount = contents.files.length
+  const partial = pairs(state.get('partial'), contents.piecesCount, (piece, blocks) => {
+    const count = Math.ceil(pieceBytes(contents, piece) / BLOCK_BYTES)
+    return isValidBitfield(blocks, count) ? Uint8Array.from(blocks) : null
+  })
+  const names = pairs(state.get('names'), filesCount, (_, bytes) => {
+    const path = Buffer.from(bytes).toString()
+    return ESCAPING_PATH.test(path) ? null : path
+  })
+  const aside = numbers(state.get('aside'), filesCount)
+  const unproven = numbers(state.get('unproven'), filesCount)
+  const extra = json(state.get('extra'))
+  if (partial === null || names === null || aside === null || unproven === null || extra === undefined)
+    return null
+  return {
+    have: Uint8Array.from(have),
+    partial,
+    marks: marksOf(marks, state.get('links')),
+    aside,
+    names,
+    unproven,
+    extra,
+  }
+}
+
+/** Returns the torrent's info-hash, or the v1 and v2 hashes concatenated for a hybrid torrent. */
+const identity = (contents: Contents): Buffer =>
+  Buffer.concat([contents.infoHashV1 ?? Buffer.alloc(0), contents.infoHashV2 ?? Buffer.alloc(0)])
+
+/**
+ * Decodes a list of `[index, bytes]` pairs with indexes less than `below`. Returns null if any pair is
+ * invalid.
+ */
+function pairs<T>(
+  list: Bencode | undefined,
+  below: number,
+  read: (key: number, bytes: Uint8Array) => T | null,
+): Map<number, T> | null {
+  if (!Array.isArray(list)) return null
+  const found = new Map<number, T>()
+  for (const pair of list as readonly Bencode[]) {
+    if (!Array.isArray(pair) || pair.length !== 2) return null
+    const [key, bytes] = pair as [Bencode, Bencode]
+    if (!isBelow(key, below) || !(bytes instanceof Uint8Array)) return null
+    const value = read(key, bytes)
+    if (value === null) return null
+    found.set(key, value)
+  }
+  return found
+}
+
+function numbers(list: Bencode | undefined, below: number): Set<number> | null {
+  if (!Array.isArray(list)) return null
+  const all = list as readonly Bencode[]
+  return all.every((one) => isBelow(one, below)) ? new Set(all as number[]) : null
+}
+
+const isBelow = (value: Bencode, below: number): value is number =>
+  typeof value === 'number' && value >= 0 && value < below
+
+/** Parses JSON. Returns undefined if it is invalid. */
+function json(text: Bencode | undefined): unknown {
+  if (!(text instanceof Uint8Array)) return undefined
+  try {
+    return JSON.parse(Buffer.from(text).toString())
+  } catch {
+    return undefined
+  }
+}
+
+function marksToBytes(marks: readonly (Mark | null)[]): Uint8Array {
+  const bytes = Buffer.alloc(marks.length * MARK_BYTES)
+  for (const [i, mark] of marks.entries())
+    if (mark !== null)
+      [mark.sizeBytes, mark.mtimeNs, mark.ctimeNs, mark.inode].forEach((word, j) => {
+        bytes.writeBigUInt64BE(BigInt.asUintN(64, word), i * MARK_BYTES + j * 8)
+      })
+  return bytes
+}
+
+function marksOf(bytes: Uint8Array, linkCounts: Bencode | undefined): (Mark | null)[] {
+  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
+  return Array.from({ length: bytes.length / MARK_BYTES }, (_, i) => {
+    const [sizeBytes, mtimeNs, ctimeNs, inode] = [0, 8, 16, 24].map((at) =>
+      view.getBigUint64(i * MARK_BYTES + at),
+    ) as [bigint, bigint, bigint, bigint]
+    const links = BigInt((linkCounts instanceof Uint8Array && linkCounts[i]) || 1)
+    return ctimeNs === 0n ? null : { sizeBytes, mtimeNs, ctimeNs, inode, links }
+  })
+}

@@ -1,0 +1,78 @@
+// Allowed fast and suggest messages of the fast extension (BEP 6). A new peer may download a few pieces while
+// choked, so that it has something to trade. The set is derived from its address and is therefore the same at
+// every peer.
+
+import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
+import { hasBit } from '../state/bitfield.ts'
+import type { Effects } from '../state/events.ts'
+import type { Peer } from '../state/peer.ts'
+import type { Torrent } from '../state/torrent.ts'
+
+/** Size of the allowed fast set. A peer that already has this many pieces gets none (BEP 6). */
+const ALLOWED_FAST_COUNT = 10
+/** Maximum number of allowed fast pieces, and of suggested pieces, remembered per peer. */
+const MAX_HINTS = 32
+
+/**
+ * Returns the allowed fast set for an address, as specified in BEP 6. It uses the first 3 bytes of an IPv4
+ * address. BEP 6 does not cover IPv6, for which the first 8 bytes are used.
+ */
+export function allowedFastSet(
+  address: string,
+  infoHash: Uint8Array,
+  piecesCount: number,
+  sha1: (bytes: Uint8Array) => Uint8Array,
+): number[] {
+  const four = parseIPv4(address)
+  const network =
+    four === null ? parseIPv6(address)?.subarray(0, 8) : Uint8Array.of(...four.subarray(0, 3), 0)
+  if (network === undefined) return []
+  const allowed = new Set<number>()
+  const count = Math.min(ALLOWED_FAST_COUNT, piecesCount)
+  let x = Uint8Array.of(...network, ...infoHash)
+  while (allowed.size < count) {
+    x = Uint8Array.from(sha1(x))
+    const words = new DataView(x.buffer)
+    for (let i = 0; i < 5 && allowed.size < count; i++) allowed.add(words.getUint32(4 * i) % piecesCount)
+  }
+  return [...allowed]
+}
+
+/** Sends the allowed fast set when a peer with few pieces first becomes interested. */
+export function sendAllowedFast(t: Torrent, peer: Peer, effects: Effects): void {
+  const { sha1 } = t.settings
+  const infoHash = t.contents.infoHashV1 ?? t.contents.infoHashV2?.subarray(0, 20)
+  if (peer.gifts !== null || !peer.fast || sha1 === null || infoHash === undefined) return
+  peer.gifts = []
+  if (peer.pieces >= ALLOWED_FAST_COUNT) return
+  for (const piece of allowedFastSet(peer.address, infoHash, t.contents.piecesCount, sha1))
+    if (hasBit(t.have, piece)) {
+      peer.gifts.push(piece)
+      effects.allowedFast(peer.number, piece)
+    }
+}
+
+/**
+ * Records an allowed fast or suggest message. Returns false if it is invalid, redundant or over the limit.
+ */
+export function recordHint(t: Torrent, peer: Peer, kind: 'suggest' | 'allowed-fast', piece: number): boolean {
+  const hints = kind === 'suggest' ? peer.suggested : peer.allowed
+  if (!peer.fast || piece >= t.contents.piecesCount || hints.includes(piece)) return false
+  if (hints.length >= MAX_HINTS) {
+    if (kind === 'allowed-fast') return false
+    hints.shift()
+  }
+  hints.push(piece)
+  return true
+}
+
+/**
+ * Returns a piece that the peer suggested and that can be started, or -1. Unusable suggestions are dropped.
+ */
+export function suggestedBy(t: Torrent, peer: Peer): number {
+  while (peer.suggested.length > 0) {
+    const piece = peer.suggested.shift()!
+    if (t.picker.isOpen(piece) && (peer.bits === null || hasBit(peer.bits, piece))) return piece
+  }
+  return -1
+}

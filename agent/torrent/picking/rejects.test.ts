@@ -1,0 +1,157 @@
+// Tests the handling of reject messages (BEP 6). A reject must never strand an available piece, get an honest
+// peer banned or cause an endless request loop.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { contentsOf } from '../../sim/world.ts'
+import type { Effects, PeerNumber } from '../state/events.ts'
+import type { Peer } from '../state/peer.ts'
+import { step } from '../step.ts'
+import { newTorrent, type Torrent } from '../state/torrent.ts'
+
+const PIECES = 400
+const PIECE_BYTES = 128 * 1024
+const BLOCKS = PIECE_BYTES / 16_384
+
+type Request = readonly [peer: PeerNumber, piece: number, begin: number, length: number]
+
+/**
+ * A torrent with seeders that respond instantly. `gives` decides whether a seeder sends or rejects a block.
+ */
+class Fixture {
+  readonly torrent: Torrent
+  /** The interested and not-interested messages sent, in order. */
+  readonly interest: string[] = []
+  gives: (peer: PeerNumber, piece: number) => boolean = () => true
+  /** Number of requests that the seeders have received. */
+  heard = 0
+  private nowMs = 1000
+  private pending: Request[] = []
+  private readonly effects: Effects
+  private later: (() => void)[] = []
+
+  constructor(seeders: number) {
+    const known: Partial<Effects> = {
+      request: (...request) => this.pending.push(request),
+      cancel: (peer, piece, begin) => {
+        this.pending = this.pending.filter((one) => one[0] !== peer || one[1] !== piece || one[2] !== begin)
+      },
+      interested: () => this.interest.push('interested'),
+      notInterested: () => this.interest.push('not interested'),
+      verify: (piece) => this.later.push(() => this.hear({ kind: 'verified', piece, ok: true, sums: null })),
+    }
+    this.effects = new Proxy(known as Effects, {
+      get: (target, name) => target[name as keyof Effects] ?? (() => {}),
+    })
+    this.torrent = newTorrent(contentsOf(PIECES, PIECE_BYTES), null, () => 0.5)
+    this.hear({ kind: 'buffers', pieces: 64 })
+    for (let peer = 1; peer <= seeders; peer++) this.join(peer)
+  }
+
+  hear(event: Parameters<typeof step>[1]): void {
+    step(this.torrent, event, this.nowMs, this.effects)
+  }
+
+  join(peer: PeerNumber): void {
+    const endpoint = { address: `10.0.0.${peer}`, port: 6881, incoming: false }
+    const peerId = new Uint8Array(20).fill(peer)
+    this.hear({ kind: 'connected', peer, ...endpoint, peerId, fast: true, extended: true })
+    this.hear({ kind: 'have-all', peer })
+    this.hear({ kind: 'unchoke', peer })
+  }
+
+  /** Rejects all pending requests, chokes and then unchokes, in the order that Transmission uses. */
+  serveAgain(peer: PeerNumber, meanwhile: (peer: Peer) => void = () => {}): void {
+    const mine = this.pending.filter((one) => one[0] === peer)
+    this.pending = this.pending.filter((one) => one[0] !== peer)
+    for (const [, piece, begin, length] of mine) this.hear({ kind: 'reject', peer, piece, begin, length })
+    this.hear({ kind: 'choke', peer })
+    meanwhile(this.torrent.peers.get(peer)!)
+    this.hear({ kind: 'unchoke', peer })
+  }
+
+  /** Simulates `count` seconds. In each, the seeders respond until no requests are left. */
+  seconds(count: number): void {
+    for (; count > 0; count--) {
+      for (let next = this.pending.shift(); next !== undefined; next = this.pending.shift()) {
+        const [peer, piece, begin, length] = next
+        this.heard++
+        this.hear({ kind: this.gives(peer, piece) ? 'block' : 'reject', peer, piece, begin, length })
+        for (const run of this.later.splice(0)) run()
+        assert.ok(this.heard < 1e5, 'a peer that refuses is asked without end')
+      }
+      this.nowMs += 1000
+      this.hear({ kind: 'tick' })
+    }
+  }
+
+  get missing(): number {
+    return PIECES - this.torrent.havePieces
+  }
+}
+
+test('retries a piece that the only seeder rejected, and stays interested meanwhile', () => {
+  const fixture = new Fixture(1)
+  // Reject the piece that is requested first.
+  fixture.gives = (_, piece) => piece !== PIECES / 2
+  fixture.seconds(5)
+  assert.equal(fixture.missing, 1)
+  fixture.gives = () => true
+  fixture.seconds(9)
+  assert.equal(fixture.missing, 0)
+  assert.deepEqual(fixture.interest, ['interested', 'not interested'])
+})
+
+test('downloads the remaining pieces from a peer that lost half of them, without a ban or a request loop', () => {
+  const fixture = new Fixture(1)
+  fixture.gives = (_, piece) => piece % 2 === 0
+  fixture.seconds(60)
+  assert.equal(fixture.missing, PIECES / 2)
+  assert.equal(fixture.torrent.counts.banned, 0)
+  const requestsBefore = fixture.heard
+  fixture.seconds(1)
+  assert.ok(
+    fixture.heard - requestsBefore <= (PIECES / 2) * BLOCKS,
+    `${fixture.heard - requestsBefore} requests in a second`,
+  )
+})
+
+test('gets a rejected piece from another peer even if it was reserved for the first', () => {
+  for (const leaves of [false, true]) {
+    const fixture = new Fixture(1)
+    fixture.serveAgain(1, (peer) => {
+      // A peer on parole gets exclusive pieces.
+      peer.parole = true
+    })
+    fixture.gives = (peer) => peer !== 1
+    fixture.seconds(1)
+    if (leaves) fixture.hear({ kind: 'disconnected', peer: 1 })
+    fixture.join(2)
+    fixture.seconds(5)
+    assert.equal(fixture.missing, 0, `leaves: ${leaves}`)
+  }
+})
+
+test('frees the buffers of partial pieces that no peer has any more', () => {
+  const fixture = new Fixture(1)
+  // The first peer sends one block of each odd piece and then leaves.
+  const seen = new Set<number>()
+  fixture.gives = (_, piece) => piece % 2 === 1 && !seen.has(piece) && seen.add(piece).size > 0
+  fixture.seconds(30)
+  fixture.hear({ kind: 'disconnected', peer: 1 })
+  fixture.join(2)
+  fixture.gives = (_, piece) => piece % 2 === 0
+  fixture.seconds(60)
+  assert.equal(fixture.missing, PIECES / 2)
+})
+
+test('restores the full pipeline after a peer rejects all requests, chokes and unchokes', () => {
+  const fixture = new Fixture(1)
+  fixture.serveAgain(1, (peer) => {
+    peer.proven = true
+    peer.depth = 200
+  })
+  assert.equal(fixture.torrent.peers.get(1)!.asked, 200)
+  fixture.serveAgain(1)
+  assert.equal(fixture.torrent.peers.get(1)!.asked, 200)
+})

@@ -1,0 +1,66 @@
+// Handles reject messages (BEP 6). A reject does not say whether the peer is about to choke us, is overloaded
+// or has lost the piece. The piece therefore counts as unavailable from that peer only briefly, since it may
+// have the only copy. Rejects are not penalized.
+
+import { BLOCK_BYTES } from '../state/partial-piece.ts'
+import { addPeerPiece, removePeerPiece } from './interest.ts'
+import type { Peer } from '../state/peer.ts'
+import type { Torrent } from '../state/torrent.ts'
+
+/**
+ * If a peer without `reqq` rejects while this many requests are outstanding, assume that its queue is full.
+ */
+const QUEUE_FULL_THRESHOLD = 64
+/** Initial delay before a rejected piece is requested again. It doubles on repeated rejects. */
+const MIN_BACKOFF_MS = 1000
+const MAX_BACKOFF_MS = 64_000
+
+/** Handles a reject. Returns false if there was no such outstanding request. */
+export function onReject(t: Torrent, peer: Peer, piece: number, begin: number): boolean {
+  const partial = t.inFlight.of(piece)
+  const block = begin / BLOCK_BYTES
+  if (partial === null || !partial.isAsked(peer.number, block)) return false
+  peer.asked--
+  peer.refusals++
+  peer.hungry = true
+  partial.giveBack(peer.number, block)
+  // Release the piece if it was reserved for this peer.
+  if (partial.only === peer.number) partial.only = 0
+  t.inFlight.list(partial)
+  if (peer.choking) forgetHint(peer.allowed, piece)
+  else if (!peer.saysMost && peer.asked >= QUEUE_FULL_THRESHOLD) peer.requestsMost = peer.asked
+  else if (removePeerPiece(t, peer, piece)) backOff(t, peer, piece)
+  return true
+}
+
+function backOff(t: Torrent, peer: Peer, piece: number): void {
+  if (peer.refused.push(piece) > 1) return
+  peer.doubtMs = Math.min(Math.max(MIN_BACKOFF_MS, 2 * peer.doubtMs), MAX_BACKOFF_MS)
+  peer.doubtedMs = t.nowMs + peer.doubtMs
+}
+
+function forgetHint(hints: number[], piece: number): void {
+  const at = hints.indexOf(piece)
+  if (at >= 0) hints.splice(at, 1)
+}
+
+/** Counts the peer's rejected pieces as available again. */
+export function restoreRejected(t: Torrent, peer: Peer): void {
+  for (const piece of peer.refused.splice(0)) addPeerPiece(t, peer, piece)
+}
+
+/**
+ * Restores rejected pieces once their backoff has expired. Call it on every tick. Returns true if the peer
+ * may be worth new requests.
+ */
+export function restoreRejectedIfDue(t: Torrent, peer: Peer): boolean {
+  const waits = peer.refusals > 0
+  peer.refusals = 0
+  if (t.nowMs < peer.doubtedMs) return waits
+  if (peer.refused.length === 0) {
+    if (t.nowMs >= peer.doubtedMs + peer.doubtMs) peer.doubtMs = 0
+    return waits
+  }
+  restoreRejected(t, peer)
+  return true
+}

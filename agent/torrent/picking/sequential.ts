@@ -1,0 +1,50 @@
+// In-order piece selection for streaming readers and sequential mode. Nothing is reserved: a peer that has
+// none of these pieces falls back to rarest-first.
+
+import { hasBit } from '../state/bitfield.ts'
+import type { Peer } from '../state/peer.ts'
+import type { Torrent } from '../state/torrent.ts'
+
+/** Read-ahead window, in pieces after the first missing one. */
+const READ_AHEAD_PIECES = 64
+/** Maximum number of readers. A new one evicts the oldest. */
+const MAX_READERS = 16
+
+/** The inclusive range of pieces that a reader wants. */
+export type Reader = { first: number; last: number }
+
+/** Sets a reader's range. `last < first` removes the reader. */
+export function read(t: Torrent, reader: number, first: number, last: number): void {
+  t.readers.delete(reader)
+  if (last < first) return
+  if (t.readers.size >= MAX_READERS) t.readers.delete(t.readers.keys().next().value!)
+  t.readers.set(reader, { first: Math.max(0, first), last: Math.min(last, t.contents.piecesCount - 1) })
+}
+
+/** Returns the next in-order piece to start with this peer, or -1. */
+export function nextAhead(t: Torrent, peer: Peer): number {
+  for (const reader of t.readers.values()) {
+    const piece = firstOpen(t, peer, reader)
+    if (piece >= 0) return piece
+  }
+  return t.sequential === null ? -1 : firstOpen(t, peer, t.sequential)
+}
+
+function firstOpen(t: Torrent, peer: Peer, reader: Reader): number {
+  advance(t, reader)
+  const last = Math.min(reader.last, reader.first + READ_AHEAD_PIECES)
+  for (let piece = reader.first; piece <= last; piece++)
+    if (t.picker.isOpen(piece) && (peer.bits === null || hasBit(peer.bits, piece))) return piece
+  return -1
+}
+
+/** Skips pieces that are complete or unwanted. A piece lost behind this position is picked normally. */
+function advance(t: Torrent, reader: Reader): void {
+  while (reader.first <= reader.last && !t.picker.wants(reader.first)) reader.first++
+}
+
+/** Returns the piece that a reader is blocked on, or -1. */
+export function awaited(t: Torrent, reader: Reader): number {
+  advance(t, reader)
+  return reader.first <= reader.last ? reader.first : -1
+}

@@ -1,0 +1,39 @@
+// Evicts stalled partial pieces, whose peers have left, choked us or rejected them. Without eviction they
+// could occupy all buffers and block peers that have other pieces. A piece with outstanding requests is never
+// evicted.
+
+import type { PartialPiece } from '../state/partial-piece.ts'
+import type { Effects } from '../state/events.ts'
+import { mayJoin, reopen } from './interest.ts'
+import type { Peer } from '../state/peer.ts'
+import type { Torrent } from '../state/torrent.ts'
+
+/** A piece that has received blocks is kept for this long after its last progress. */
+const STALE_MS = 10_000
+
+/** The peer that was sending this piece cannot finish it: its buffer may be taken without the usual wait. */
+export function expire(t: Torrent, piece: number): void {
+  const partial = t.inFlight.of(piece)
+  if (partial !== null) partial.movedMs = t.nowMs - STALE_MS
+}
+
+/**
+ * Frees a buffer for this peer by evicting the stalled piece with the fewest blocks. Returns false if there
+ * is none.
+ */
+export function evictStalledPiece(t: Torrent, peer: Peer, effects: Effects): boolean {
+  let victim: PartialPiece | null = null
+  for (const partial of t.inFlight.open) {
+    if (partial.freeCount + partial.got < partial.blocks || mayJoin(peer, partial)) continue
+    if (partial.got > 0 && t.nowMs - partial.movedMs < STALE_MS) continue
+    if (victim === null || partial.got < victim.got) victim = partial
+  }
+  if (victim === null) return false
+  const { piece } = victim
+  for (let block = 0; block < victim.blocks; block++)
+    if (victim.from[block] !== 0) t.wastedBytes += victim.lengthOf(block)
+  t.inFlight.end(victim)
+  effects.discard(piece)
+  reopen(t, piece)
+  return true
+}

@@ -1,0 +1,57 @@
+// Piece selection for web seeds (BEP 19). They get runs of consecutive pieces instead of the rarest ones, so
+// that one HTTP response covers many pieces.
+
+import type { PartialPiece } from '../state/partial-piece.ts'
+import { canBegin, has } from './interest.ts'
+import type { Peer } from '../state/peer.ts'
+import type { Torrent } from '../state/torrent.ts'
+
+/** The next piece of the web seed's run, or the start of a new run. `best` is the picker's own choice. */
+export function nextInRun(t: Torrent, peer: Peer, best: number): number {
+  const priority = t.priorities?.[best]
+  const fits = (piece: number): boolean =>
+    piece >= 0 &&
+    piece < t.contents.piecesCount &&
+    t.picker.isOpen(piece) &&
+    has(peer, piece) &&
+    t.priorities?.[piece] === priority
+  if (peer.lastPiece >= 0 && fits(peer.lastPiece + 1)) return peer.lastPiece + 1
+  let first = best
+  while (fits(first - 1)) first--
+  // Starting right behind another web seed would cut its run short.
+  const before = first > 0 ? t.inFlight.of(first - 1) : null
+  return before !== null && before.by !== peer.number && t.peers.get(before.by)?.webSeed ? best : first
+}
+
+/** No block of this partial piece is requested from any peer. */
+const isAbandoned = (begun: PartialPiece): boolean => begun.freeCount + begun.got === begun.blocks
+
+/**
+ * Whether the web seed must get its pieces from `nextInOrder`. A new one also does while there are abandoned
+ * pieces: if it turns out to ignore `Range`, leaving them behind would cost a second pass.
+ */
+export const needsOrder = (t: Torrent, peer: Peer): boolean =>
+  peer.ignoresRange || (peer.lastPiece < 0 && t.inFlight.open.some(isAbandoned))
+
+/**
+ * For a server that ignores `Range`: the next piece in the torrent's order that needs requests, or -1. Going
+ * back means reading the file again from its start, so it happens only after the last piece.
+ */
+export function nextInOrder(t: Torrent, peer: Peer): number {
+  const { piecesCount } = t.contents
+  const start = Math.max(0, peer.lastPiece)
+  const distance = (piece: number): number => (piece - start + piecesCount) % piecesCount
+  let nearest = piecesCount
+  for (const begun of t.inFlight.open) {
+    const mayContinue = begun.by === peer.number || isAbandoned(begun)
+    if (mayContinue && has(peer, begun.piece) && (begun.only === 0 || begun.only === peer.number))
+      nearest = Math.min(nearest, distance(begun.piece))
+  }
+  // With all buffers in use, an idle web seed must finish an abandoned piece instead.
+  const mayBegin = canBegin(t, peer) && !(t.inFlight.full && peer.asked === 0 && nearest < piecesCount)
+  for (let step = 0; mayBegin && step < nearest; step++) {
+    const piece = (start + step) % piecesCount
+    if (t.picker.isOpen(piece) && has(peer, piece)) return piece
+  }
+  return nearest < piecesCount ? (start + nearest) % piecesCount : -1
+}

@@ -1,0 +1,13 @@
+// Defines which peer sources a private torrent (BEP 27) may use. All code that discovers, shares or accepts
+// peers checks here.
+
+import type { Source } from './events.ts'
+
+/** `other-trackers` are the trackers that the user has configured for all torrents. */
+type PeerSource = Source | 'other-trackers'
+
+/** A private torrent gets peers only from its own trackers, the user and incoming connections. */
+const PRIVATE_SOURCES: readonly PeerSource[] = ['tracker', 'manual', 'incoming']
+
+export const mayUse = (source: PeerSource, isPrivate: boolean): boolean =>
+  !isPrivate || PRIVATE_SOURCES.includes(source)

@@ -1,0 +1,105 @@
+// Client side of multicast tracker discovery (wire/tracker/discovery.ts). It uses node:dgram, so it works on any
+// platform. Responses are matched by transaction ID but are not authenticated.
+
+import { randomInt } from 'node:crypto'
+import { createSocket, type Socket } from 'node:dgram'
+import { once } from 'node:events'
+import { setTimeout as wait } from 'node:timers/promises'
+import type { Endpoint } from '@skep/cli/options/values.ts'
+import { type Discovered, decodeDiscovered, encodeDiscoveryQuery } from '@skep/wire/tracker/discovery.ts'
+import { groupsOn, type Link } from './links.ts'
+
+/** Retransmission interval for queries. */
+const RETRANSMIT_MS = 500
+/** How long to wait for other clusters after the first response. */
+const OTHERS_MS = 300
+/** Maximum number of results, since any host on the network can send responses. */
+const MAX_RESULTS = 64
+
+/** A discovered cluster. `from` lists the addresses that responded. */
+export type Found = Discovered & { readonly from: readonly string[] }
+
+type Groups = { readonly group: Endpoint | null; readonly group6: Endpoint | null }
+
+/**
+ * Queries all links and returns one result per cluster, possibly none. Stops shortly after the first
+ * response, at `timeoutMs`, or when `enough` aborts. Rejects if no link can send.
+ */
+export async function queryLinks(
+  links: readonly Link[],
+  groups: Groups,
+  timeoutMs: number,
+  enough = new AbortController().signal,
+): Promise<Found[]> {
+  const query = encodeDiscoveryQuery(randomInt(2 ** 32))
+  const found = new Map<string, Found>()
+  const first = new AbortController()
+  const stop = AbortSignal.any([first.signal, enough])
+  const heard = (bytes: Uint8Array, from: string): void => {
+    const response = decodeDiscovered(bytes)
+    if (response === null || response.transaction !== new DataView(query.buffer).getUint32(8)) return
+    const known = found.get(response.found.cluster)
+    if (known === undefined && found.size >= MAX_RESULTS) return
+    found.set(
+      response.found.cluster,
+      known === undefined ? { ...response.found, from: [from] } : merge(known, response.found, from),
+    )
+    first.abort()
+  }
+  const targets = links.flatMap((link) => groupsOn(link, groups).map((group) => ({ link, group })))
+  const opened = await Promise.allSettled(
+    targets.map(({ link, group }) => openQuerySocket(link, group, heard)),
+  )
+  const sockets = opened.flatMap((one) => (one.status === 'fulfilled' ? [one.value] : []))
+  try {
+    const refused = opened.find((one) => one.status === 'rejected')
+    if (sockets.length === 0) throw refused?.reason ?? new Error('no interface has an address')
+    const until = performance.now() + timeoutMs
+    for (let left = timeoutMs; left > 0 && !stop.aborted; left = until - performance.now()) {
+      for (const { socket, group } of sockets) socket.send(query, group.port, group.host, () => {})
+      await wait(Math.min(RETRANSMIT_MS, left), undefined, { signal: stop }).catch(() => {})
+    }
+    if (found.size > 0) await wait(OTHERS_MS)
+  } finally {
+    for (const { socket } of sockets) socket.close()
+  }
+  return [...found.values()]
+}
+
+/** Opens a socket for querying a group on one link. `heard` receives the responses. */
+export async function openQuerySocket(
+  { name, addresses }: Link,
+  group: Endpoint,
+  heard: (bytes: Uint8Array, from: string) => void,
+): Promise<{ readonly socket: Socket; readonly group: Endpoint }> {
+  const v6 = group.host.includes(':')
+  const socket = createSocket(v6 ? 'udp6' : 'udp4')
+  socket.on('message', (bytes, { address }) => heard(bytes, address))
+  try {
+    socket.bind(0)
+    await once(socket, 'listening')
+    socket.setMulticastInterface(
+      v6 ? `::%${name}` : addresses.find(({ address }) => !address.includes(':'))!.address,
+    )
+    socket.setMulticastTTL(1)
+    // Later errors affect single datagrams, which are retransmitted.
+    socket.on('error', () => {})
+    return { socket, group }
+  } catch (error) {
+    socket.close()
+    throw error
+  }
+}
+
+/** Merges a response for the same cluster from another address or IP family. */
+function merge(known: Found, { announceList }: Discovered, from: string): Found {
+  const urls = new Set(known.announceList.flat())
+  return {
+    ...known,
+    announceList: [
+      ...known.announceList,
+      ...announceList.filter((tier) => tier.some((url) => !urls.has(url))),
+    ],
+    from: [...new Set([...known.from, from])],
+  }
+}

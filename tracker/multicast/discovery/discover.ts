@@ -1,0 +1,36 @@
+// Runs both discovery methods in parallel: the cluster's own multicast group, and multicast DNS, which also
+// works where switches block other groups and finds third-party trackers. If both find a cluster, the
+// leader's response is used.
+
+import type { Endpoint } from '@skep/cli/options/values.ts'
+import { type Found, queryLinks } from '../common/discovery-client.ts'
+import { browseLinks } from '../dns-sd/browsing.ts'
+import type { Link } from '../common/links.ts'
+
+/** Time given to the other method after one has found a tracker. */
+const OTHER_MS = 500
+
+/** Returns the trackers found within `timeoutMs`, possibly none. Rejects if no link can send. */
+export async function discoverTrackers(
+  links: readonly Link[],
+  groups: { readonly group: Endpoint | null; readonly group6: Endpoint | null },
+  timeoutMs: number,
+): Promise<Found[]> {
+  const enough = new AbortController()
+  let timer: NodeJS.Timeout | undefined
+  const then = (found: Found[]): Found[] => {
+    if (found.length > 0) timer ??= setTimeout(() => enough.abort(), OTHER_MS)
+    return found
+  }
+  const methods = [
+    queryLinks(links, groups, timeoutMs, enough.signal),
+    browseLinks(links, timeoutMs, enough.signal),
+  ]
+  const [queried, browsed] = await Promise.allSettled(methods.map((method) => method.then(then)))
+  clearTimeout(timer)
+  if (queried!.status === 'rejected' && browsed!.status === 'rejected') throw queried!.reason
+  const fromGroup = queried!.status === 'fulfilled' ? queried!.value : []
+  const fromDns = browsed!.status === 'fulfilled' ? browsed!.value : []
+  const known = new Set(fromGroup.map(({ cluster }) => cluster))
+  return [...fromGroup, ...fromDns.filter(({ cluster }) => !known.has(cluster))]
+}

@@ -1,0 +1,253 @@
+// Derives each component's options from the configuration, and produces warnings where the effective setup
+// differs from it.
+
+import { closeSync } from 'node:fs'
+import { networkInterfaces, totalmem } from 'node:os'
+import type { Source } from '@skep/cli/options/layers.ts'
+import { showBytes } from '@skep/cli/options/values.ts'
+import { hasPeers, replicaAddressOf } from '../config/validation.ts'
+import { OPTIONS } from '../config/options.ts'
+import type { ConfigKey, TrackerConfig } from '../config/types.ts'
+import { addressOf } from '../replica/directory/directory.ts'
+import type { Pem } from '../replica/transport/auth/certificates.ts'
+import type { ClusterOptions } from '../replica/thread/common/messages.ts'
+import { WINDOW_MS } from '../swarm/credentials/connection-id.ts'
+import type { Settings } from '../swarm/table/settings.ts'
+import type { Store } from '../swarm/table/store.ts'
+import { type ProducerBuffers, producerBuffers } from '../threads/producer.ts'
+import { Control, controlBuffer } from '../threads/state.ts'
+import { createEventFd, nativeUdp, type UdpWorkers } from '../frontend/udp/start.ts'
+
+/** Maximum number of uncommitted changes per front end. Must be a power of two. */
+const MAX_PENDING_COMMITS = 32_768
+/** Maximum number of refreshes that a front end can queue for the replica thread. Must be a power of two. */
+const MAX_QUEUED_REFRESHES = 65_536
+/** Maximum number of HTTP requests that may wait for a leader. */
+const MAX_HTTP_WAITING = 4096
+
+/** Thrown if `--udp-engine mmsg` is requested but not available. */
+export class UdpEngineUnavailable extends Error {}
+
+/**
+ * Limits on uncommitted changes and queued refreshes for the WebSocket front end. Both must be powers of two.
+ */
+const MAX_WEB_PENDING_COMMITS = 8192
+const MAX_WEB_QUEUED_REFRESHES = 16_384
+
+/**
+ * Allocates what the threads share: the control words, three ring buffers per front end, and a message
+ * channel for WebRTC signaling.
+ */
+export async function sharedMemoryOf(config: TrackerConfig) {
+  if (config.udpEngine === 'mmsg' && !(await nativeUdp()))
+    throw new UdpEngineUnavailable(
+      'batched system calls are not to be had on this machine: use --udp-engine auto',
+    )
+  const useDgram = config.udpEngine === 'dgram'
+  const buffer = controlBuffer()
+  const control = new Control(buffer)
+  control.setIntervalSeconds(config.intervalSeconds)
+  control.setIdGraceWindows(Math.ceil((config.idGraceSeconds * 1000) / WINDOW_MS))
+  const workers: ProducerBuffers[] = []
+  while (workers.length < config.udpWorkers)
+    workers.push(producerBuffers(MAX_PENDING_COMMITS, MAX_QUEUED_REFRESHES, await createEventFd(useDgram)))
+  const producer = producerBuffers(MAX_PENDING_COMMITS, MAX_QUEUED_REFRESHES)
+  const web = producerBuffers(MAX_WEB_PENDING_COMMITS, MAX_WEB_QUEUED_REFRESHES)
+  const { port1, port2 } = new MessageChannel()
+  const close = (): void => {
+    for (const { eventFd } of workers) if (eventFd >= 0) closeSync(eventFd)
+  }
+  return { buffer, control, workers, main: { producer, web, relays: port1 }, relays: port2, useDgram, close }
+}
+
+/** Returns the addresses to listen on. The default `::` is omitted if the machine has no IPv6 address. */
+export function hostsOf(config: TrackerConfig, sources: ReadonlyMap<ConfigKey, Source>): readonly string[] {
+  if (sources.get('hosts') !== 'default') return config.hosts
+  const hasIpv6 = Object.values(networkInterfaces()).some((list) =>
+    list?.some(({ family }) => family === 'IPv6'),
+  )
+  return config.hosts.filter((host) => hasIpv6 || !host.includes(':'))
+}
+
+export const udpOptionsOf = (
+  config: TrackerConfig,
+  sources: ReadonlyMap<ConfigKey, Source>,
+  producers: readonly ProducerBuffers[],
+) => ({
+  producers,
+  port: config.udpPort,
+  proxied: proxiedEndpointOf(config, sources),
+  limits: {
+    parkForMs: config.parkForMs,
+    answerBytes: config.udpAnswerBytes,
+    receiveBufferBytes: config.udpReceiveBufferBytes,
+    gatherMicroseconds: config.udpGatherMicroseconds,
+    changesPerSecond: config.floodThreshold / producers.length,
+  },
+})
+
+/**
+ * Returns the UDP endpoint for proxies, or null if it is disabled. It is optional unless it was configured
+ * explicitly.
+ */
+const proxiedEndpointOf = (config: TrackerConfig, sources: ReadonlyMap<ConfigKey, Source>) =>
+  config.proxiedUdpPort === 0
+    ? null
+    : {
+        host: config.proxiedUdpHost,
+        port: config.proxiedUdpPort,
+        trusted: config.trustedProxies,
+        optional: sources.get('proxiedUdpPort') === 'default' && sources.get('proxiedUdpHost') === 'default',
+      }
+
+export const udpWarnings = (
+  config: TrackerConfig,
+  udp: Pick<UdpWorkers, 'receiveBufferBytes' | 'xdp'> & { readonly ports: { readonly proxiedUdp: number } },
+  noXdp = '',
+): string[] => [
+  ...xdpWarnings(config, udp.xdp, noXdp),
+  ...bufferWarnings(config, udp.receiveBufferBytes),
+  ...proxiedWarnings(config, udp.ports.proxiedUdp),
+]
+
+/** Returns warnings about AF_XDP, including that it bypasses the firewall. */
+const xdpWarnings = (config: TrackerConfig, { queues, faults }: UdpWorkers['xdp'], why: string): string[] =>
+  config.udpEngine !== 'xdp'
+    ? []
+    : queues === 0
+      ? [
+          `--udp-engine xdp is not in force, ordinary sockets answer: ${[...faults, why].find((fault) => fault !== '')}`,
+        ]
+      : [
+          `announces to UDP port ${config.udpPort} at ${config.udpInterface} do not pass this machine's firewall, ` +
+            'connection tracking or NetworkPolicies (--udp-engine xdp), only the connects before them do; --deny-networks holds for all',
+          ...(queues < config.udpWorkers
+            ? [
+                `${config.udpInterface} has ${queues} queues for ${config.udpWorkers} workers: the others answer what comes by sockets`,
+              ]
+            : []),
+          ...faults.map((fault) => `an ordinary socket has ${fault}`),
+        ]
+
+const proxiedWarnings = (config: TrackerConfig, port: number): string[] =>
+  config.proxiedUdpPort === port
+    ? []
+    : [
+        `UDP port ${config.proxiedUdpPort}, that of proxies, is taken; until it is free and this replica starts anew ` +
+          'none is served, nor the multicast sidecar; --proxied-udp-port gives them another one',
+      ]
+
+/** Returns the cluster options, or null for a standalone replica, which opens no replica port. */
+export const clusterOptionsOf = (
+  config: TrackerConfig,
+  networkKeys: readonly string[],
+  introducers: readonly string[] | null,
+  pem: Pem | null,
+): ClusterOptions | null =>
+  !hasPeers(config)
+    ? null
+    : {
+        ...config,
+        address: replicaAddressOf(config)!,
+        host: config.replicaHost,
+        join: config.join.length > 0 ? config.join : null,
+        ...{ networkKeys, introducers },
+        certificates:
+          pem === null
+            ? null
+            : { pem, port: config.replicaTlsPort, required: config.replicaTls === 'required' },
+        promotes: true,
+      }
+
+/** Returns the host names that the control API accepts in addition to the machine's own. */
+export const controlNamesOf = (config: TrackerConfig): string[] => {
+  const address = addressOf(replicaAddressOf(config) ?? '')
+  return [config.name, ...(address === null ? [] : [address.host])]
+}
+
+const isLoopback = (host: string): boolean => /^(localhost|::1|127\..*)$/.test(host)
+
+/**
+ * Returns the control API's advertised host:port. Returns '' if the host is unknown, or if the API listens on
+ * loopback while the replica address is not loopback.
+ */
+export function controlAddressOf(config: TrackerConfig, port: number): string {
+  const { controlHost } = config
+  const known = addressOf(replicaAddressOf(config) ?? '')?.host ?? ''
+  const host = controlHost === '0.0.0.0' || controlHost === '::' ? known : controlHost
+  if (host === '' || (isLoopback(host) && !isLoopback(known))) return ''
+  return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
+}
+
+/**
+ * Calls `open` with a signal that follows `signal` only until `open` settles. A later stop is then graceful
+ * instead of an abort.
+ */
+export async function whileOpening<T>(
+  signal: AbortSignal,
+  open: (until: AbortSignal) => Promise<T>,
+): Promise<T> {
+  const opening = new AbortController()
+  const abort = (): void => opening.abort()
+  signal.addEventListener('abort', abort)
+  try {
+    const opened = open(opening.signal)
+    if (signal.aborted) abort()
+    return await opened
+  } finally {
+    signal.removeEventListener('abort', abort)
+  }
+}
+
+export const httpLimitsOf = (config: TrackerConfig) => ({
+  maxWaiting: MAX_HTTP_WAITING,
+  maxConnections: config.maxHttpConnections,
+  minIntervalSeconds: config.intervalMinSeconds,
+})
+
+/** Returns the initial cluster settings, which the options supply at bootstrap. */
+export const bootstrapSettingsOf = (config: TrackerConfig): Settings => ({
+  intervalSeconds: config.intervalSeconds,
+  intervalMaxSeconds: config.intervalMaxSeconds,
+  numwantDefault: config.numwantDefault,
+  numwantMax: config.numwantMax,
+  allowPrivate: config.allowPrivate,
+  publish: config.publish,
+  lsd: config.lsd,
+  passkeys: config.passkeys,
+})
+
+/**
+ * Returns warnings about options that differ from the replicated settings, which take precedence, and about a
+ * memory limit above the machine's RAM.
+ */
+export function bootstrapWarnings(
+  config: TrackerConfig,
+  sources: ReadonlyMap<ConfigKey, Source>,
+  store: Store,
+): string[] {
+  const warnings: string[] = []
+  const active = store.settings
+  const wanted = bootstrapSettingsOf(config)
+  for (const key of Object.keys(wanted) as (keyof Settings)[])
+    if (sources.get(key) !== 'default' && wanted[key] !== active[key] && active.intervalSeconds > 0)
+      warnings.push(
+        `--${OPTIONS[key].flag} says ${wanted[key]}, the cluster's log ${active[key]}: the log wins; change it with skep ctl settings set`,
+      )
+  if (sources.get('peerDetails') !== 'default' && config.peerDetails !== store.buffers.limits.details)
+    warnings.push('--peer-details differs from what this cluster was born with; what it was born with stays')
+  if (config.memoryBytes > totalmem())
+    warnings.push(
+      `--memory ${showBytes(config.memoryBytes)} is more than the machine has (${showBytes(totalmem())})`,
+    )
+  return warnings
+}
+
+function bufferWarnings(config: TrackerConfig, granted: readonly number[]): string[] {
+  const smallest = Math.min(...granted)
+  if (smallest >= config.udpReceiveBufferBytes) return []
+  return [
+    `the UDP receive buffer is ${showBytes(smallest)}, ${showBytes(config.udpReceiveBufferBytes)} were asked for: ` +
+      `datagrams are lost in bursts. Raise it with: sysctl -w net.core.rmem_max=${config.udpReceiveBufferBytes}`,
+  ]
+}

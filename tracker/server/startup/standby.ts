@@ -1,0 +1,107 @@
+// Standby mode: the HTTP port of a replica that was stopped and can be started again. It serves the web UI,
+// relayed control API calls and health probes, and responds to announces with an error. The swarm table is
+// replaced by an empty placeholder.
+
+import type { LifecycleRequest } from '../../admin/control/cluster.ts'
+import { type HttpFrontEnd, startHttp } from '../../frontend/http/server.ts'
+import { errorCallResponse } from '../../frontend/http/service.ts'
+import { allocate, limitsFor } from '../../swarm/table/layout.ts'
+import { producerBuffers } from '../../threads/producer.ts'
+import { Control, controlBuffer, STOPPING } from '../../threads/state.ts'
+import { webUiFile } from '../listeners/web-ui.ts'
+import type { BaseServices, RunOptions } from './base-services.ts'
+import { createControlRelay, type Member } from '../listeners/http.ts'
+import { httpLimitsOf } from '../components.ts'
+
+/** Size of the placeholder table, which is never accessed. */
+const TABLE_BYTES = 1024 * 1024
+/** Capacity of the placeholder ring buffers, which stay empty. */
+const RING = 64
+
+/** The replica's state at the time it stopped. */
+type LastRunState = {
+  readonly members: readonly Member[]
+  /** The bound UDP and HTTP ports. A port that was configured as 0 keeps its number across the restart. */
+  readonly udp: number
+  readonly http: number
+  /**
+   * The addresses that the HTTP port was bound to. Other configured addresses may not exist on this machine.
+   */
+  readonly hosts: readonly string[]
+}
+
+/** A replica in standby. `T` is the type of a running replica. */
+export type StandbyReplica<T> = {
+  readonly asked: Promise<LifecycleRequest>
+  /** Resolves if one of the remaining listeners fails. */
+  readonly failed: Promise<Error>
+  /** Starts the replica with the current configuration. On failure, rejects and stays in standby. */
+  start(): Promise<T>
+  stop(): Promise<void>
+}
+
+export async function enterStandby<T>(
+  baseServices: BaseServices,
+  options: RunOptions,
+  lastRun: LastRunState,
+  start: () => Promise<T>,
+): Promise<StandbyReplica<T>> {
+  const { door, health } = baseServices
+  door.rest('')
+  let standbyHttp = await openStandbyHttp(baseServices, options, lastRun)
+  return {
+    get asked() {
+      return door.asked
+    },
+    get failed() {
+      return Promise.race([standbyHttp.failed, health.failed])
+    },
+    async start() {
+      await standbyHttp.stop()
+      options.setup.settle(lastRun)
+      try {
+        return await start()
+      } catch (error) {
+        door.rest((error as Error).message)
+        standbyHttp = await openStandbyHttp(baseServices, options, lastRun)
+        throw error
+      }
+    },
+    async stop() {
+      await standbyHttp.stop()
+      await baseServices.close()
+    },
+  }
+}
+
+/** Starts the standby HTTP server. Rejects with HttpOpenError. */
+async function openStandbyHttp(
+  { door, tls }: BaseServices,
+  { setup, version, log }: RunOptions,
+  { members, http: port, hosts }: LastRunState,
+): Promise<Pick<HttpFrontEnd, 'failed' | 'stop'>> {
+  const { config } = setup
+  const control = controlBuffer()
+  new Control(control).setState(STOPPING)
+  const { relay, rightOf } = createControlRelay({ ...config, tls }, door, async () => members)
+  const http = await startHttp({
+    ...{ ...config, ...httpLimitsOf(config), hosts, port, udpPort: 0 },
+    ...{ version, tls, control, rightOf },
+    store: allocate(limitsFor(TABLE_BYTES, false), true),
+    producer: producerBuffers(RING, RING),
+    publish: async () => 'refused',
+    list: async () => errorCallResponse(503, 'unavailable', door.awaits()),
+    app: webUiFile,
+    cluster: (request) => relay.call(request),
+    stats: () => ({}),
+    metricsText: async () => '',
+    ready: () => door.ready(),
+    live: () => door.live(),
+    onError: (err) => log.error({ err }, 'an HTTP request failed'),
+  })
+  const stop = async (): Promise<void> => {
+    await http.stop()
+    relay.stop()
+  }
+  return { failed: http.failed, stop }
+}

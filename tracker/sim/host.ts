@@ -1,0 +1,160 @@
+// The interface between the simulator and one incarnation of a member: the environment that the member gets,
+// and what it must expose.
+
+import type { Core } from '@skep/raft'
+import type { MemberClock } from '@skep/testing/sim/clock.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
+import type { LogDisk } from '../replica/log/disk.ts'
+import type { MembershipRequest } from '../replica/membership/requests.ts'
+import type { BootstrapRecord } from '../swarm/entries/entry.ts'
+import type { Store } from '../swarm/table/store.ts'
+import type { ProducerBuffers } from '../threads/producer.ts'
+import type { Control } from '../threads/state.ts'
+import type { SimulatedPasskey } from './passkeys.ts'
+import type { Restores } from './restores.ts'
+import type { EventKind } from './env/trace.ts'
+
+export const KEEPALIVE_MS = 1000
+/** Number of missed keepalives after which the leader is considered dead. */
+export const MISSED = 2
+
+/** Canaries: bugs that can be injected to verify that the simulator detects them. */
+export const CANARIES = {
+  'answers-before-commit': 'a change counts as applied once it is proposed',
+  'lease-not-checked': 'a leader answers as long as it takes itself for one',
+  'follower-needs-no-lease': 'a follower answers from its table, however old',
+  'sends-old-changes': 'now and then a batch carries the changes of the one before it',
+  'keeps-incarnation': 'a restarted process goes on under its old incarnation',
+  'repeats-ids': 'every newcomer draws the same member ID',
+  'skip-fsync': 'batches count as written before they are on disk',
+  'apply-out-of-order': 'now and then two committed entries are applied in the wrong order',
+  'snapshot-moves': 'a snapshot holds what was written while it was taken',
+  'votes-after-restart': 'a restarted voter votes at once, whatever it promised before',
+  'forgets-votes': 'a vote is not written down',
+  'skips-entries': 'now and then a committed entry is not applied, by all members alike',
+  'sends-no-snapshots': 'a member that lags is never sent a snapshot',
+  'turns-members-away': 'now and then a member is told that it was removed',
+  'believes-its-table': 'an event that changes nothing in the table here is answered at once',
+  'follows-copies': 'where a start says that it is, its member is, whatever becomes of it',
+  'welcomes-copies': 'a member that comes back with an older disk, or twice, is let in',
+} as const
+export type Canary = keyof typeof CANARIES
+
+/** A message between members. The simulator reads only these fields. */
+export interface Frame {
+  /** The channel of the connection that delivers it once and in order, or null for a datagram. */
+  readonly channel: number | null
+  /** True for a response, which goes to the node that dialed even if another has taken its address. */
+  readonly reply?: boolean
+  /** Trace fields: type, term, index and number of entries. */
+  readonly label: readonly [number, number, number, number]
+}
+
+/** Observer through which a member reports events to the checkers. */
+export interface Witness {
+  /** The table was reset to a snapshot at `index`, or to the empty state for 0. */
+  restored(index: number): void
+  /** The process uses this incarnation number for its batches. */
+  incarnation(incarnation: number): void
+  applied(index: number, term: number, data: Uint8Array): void
+  /** Entry `index` removed a member, and the table has dropped its batch numbers. */
+  forgot(id: number, index: number): void
+  role(role: string, term: number, leader: number): void
+  /** Another member has told this one that it was removed. */
+  dismissed(): void
+}
+
+export type NodeEnvironment = {
+  /** Node number, starting at 1. */
+  readonly number: number
+  /** Number of starts of this node, including this one. */
+  readonly life: number
+  readonly name: string
+  readonly address: string
+  /** The initial members. Empty for a joining replica, which uses `join`. */
+  readonly initialMembers: readonly { readonly name: string; readonly address: string }[]
+  readonly join: readonly string[] | null
+  readonly maxVoters: number
+  /** The highest cluster version that this process supports. */
+  readonly level: number
+  readonly birth: (clusterId: string, level: number) => BootstrapRecord
+  readonly core: Core
+  readonly clock: MemberClock
+  readonly random: Random
+  readonly disk: LogDisk
+  readonly store: Store
+  readonly control: Control
+  readonly producers: readonly ProducerBuffers[]
+  readonly snapshotLogBytes: number
+  /** If true, the caught-up member with the highest number should lead. */
+  readonly preferHighest: boolean
+  readonly witness: Witness
+  /** Shared by all nodes. The current leader performs the restores. */
+  readonly restores: Restores
+  readonly passkeys: SimulatedPasskey
+  readonly canary: Canary | null
+  /** Reports the member's Raft ID. */
+  identified(id: number): void
+  note(kind: EventKind, ...numbers: number[]): void
+  /** Sends a message to node `to`. */
+  send(to: number, frame: Frame): void
+  /** Returns true if the connection to `to` is down and the sender knows it. */
+  isDown(to: number, channel: number): boolean
+  /** Breaks the connection that `from` has dialed to this member. */
+  breaks(from: number, channel: number): void
+  wakeFrontEnd(): void
+  /** Signals that asynchronous work is pending, which must run before time advances. */
+  stir(): void
+  /**
+   * Reports that the process has exited on its own. `bug` is false for a disk failure, after which it is
+   * restarted.
+   */
+  ended(error: unknown, bug: boolean): void
+  /** Reports that a requested stop has finished. */
+  stopped(): void
+}
+
+/** One incarnation of a simulated member. */
+export interface Member {
+  receive(from: number, frame: Frame): void
+  /** The connection to or from `member` broke, and messages on it may have been lost. */
+  broken(member: number, channel: number): void
+  /** The connection was reestablished. */
+  connected(member: number, channel: number): void
+  /** The process on node `member` has ended, and its connections are closed. */
+  left(member: number): void
+  /** Submits a membership or leadership request. */
+  change(request: MembershipRequest): void
+  /** Signals that changes or refreshes are waiting in the rings. */
+  wake(): void
+  /** Requests a graceful stop. The member calls `stopped` when it is done. */
+  finish(): void
+  /** Kills the process. None of its callbacks may act afterwards. */
+  stop(): void
+  /** True if it accepts connections. */
+  readonly serving: boolean
+  /** Node numbers of all members in its applied configuration. */
+  readonly others: readonly number[]
+  /** Node numbers of the voters, with one list per half of a joint configuration. */
+  readonly sets: readonly (readonly number[])[]
+  /** True while it is in a joint configuration. */
+  readonly joint: boolean
+  /** True if its whole log is applied, so that no membership change is pending. */
+  readonly level: boolean
+  /** True if Raft has elected it. `leads` also requires an applied entry of its term. */
+  readonly elected: boolean
+  /** True if it was the leader as of its last loop iteration. */
+  readonly leads: boolean
+  readonly term: number
+  readonly applied: number
+  /** Number of its log batches that are durable. */
+  readonly synced: number
+  /**
+   * Returns the number of synced batches recorded for that member, or -1 if that incarnation is not the
+   * recorded one.
+   */
+  remembered(of: Member): number
+  /** The unique nonce of this incarnation. */
+  readonly nonce: string
+}
+export type StartMember = (environment: NodeEnvironment) => Member

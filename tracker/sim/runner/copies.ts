@@ -1,0 +1,280 @@
+// Injects copied-disk faults: a member restarts from an older copy of its disk, or a copy is started
+// alongside it. The copy must be rejected permanently without affecting other members. These faults run only
+// while the cluster is otherwise healthy, because detection requires reaching members that remember the
+// original.
+
+import type { VirtualDisk } from '@skep/testing/sim/disk.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
+import type { Cluster } from '../cluster.ts'
+import type { SimulatedNode } from '../node.ts'
+
+/** Mean interval between disk copies, and the number of copies kept per node. */
+const COPY_MS = 1500
+const COPIES_KEPT = 3
+/** Maximum number of unsynced batches that a copy may contain. */
+const MAX_UNSYNCED_BATCHES = 8
+/** Polling interval. */
+const POLL_MS = 20
+/**
+ * Timeouts for the cluster to become healthy, for a copy to be rejected, and for the original to be
+ * readmitted.
+ */
+const HEALTHY_TIMEOUT_MS = 8000
+const REJECTION_TIMEOUT_MS = 8000
+const READMISSION_TIMEOUT_MS = 15_000
+/** Maximum time for which a copy and a follower are partitioned together. It exceeds the election timeout. */
+const MAX_PARTITION_MS = 4000
+/**
+ * Minimum number of voters for that partition. With fewer, the copy and the follower could form a majority.
+ */
+const MIN_VOTERS = 4
+/**
+ * Time for which the cluster must be healthy, so that previously partitioned members are known to be alive
+ * again.
+ */
+const MIN_HEALTHY_MS = 600
+/** Maximum downtime of a rolled-back member. It exceeds the duration of an election. */
+const MAX_DOWN_MS = 3000
+
+type Copy = { readonly disk: VirtualDisk; readonly batch: number; readonly nonce: string }
+
+export type CopiesOptions = {
+  readonly cluster: Cluster
+  readonly random: Random
+  /** Returns true if no other fault is active. */
+  readonly calm: () => boolean
+  readonly stopped: () => boolean
+  /** Returns true if the cluster can afford to lose this member. */
+  readonly spares: (number: number) => boolean
+}
+
+export class Copies {
+  private readonly o: CopiesOptions
+  /** Disk copies by node number, oldest first. */
+  private readonly kept = new Map<number, Copy[]>()
+
+  constructor(options: CopiesOptions) {
+    this.o = options
+    this.collect()
+  }
+
+  private collect(): void {
+    const { cluster, random, stopped } = this.o
+    cluster.clock.after(random.exponential(COPY_MS), () => {
+      if (stopped()) return
+      for (const number of cluster.living()) this.keep(number)
+      this.collect()
+    })
+  }
+
+  private keep(number: number): void {
+    const { disk, member } = this.o.cluster.seat(number)
+    // Skip members whose copies could not be detected: a new member without state knows no peers, and a sole
+    // voter needs none.
+    if (member?.serving !== true || member.others.length === 0) return
+    if (member.sets.some((voters) => voters.length === 1)) return
+    const copies = this.kept.get(number) ?? []
+    copies.push({ disk: disk.copy(), batch: member.synced, nonce: member.nonce })
+    if (copies.length > COPIES_KEPT) copies.shift()
+    this.kept.set(number, copies)
+  }
+
+  /** Restarts a member from an older copy of its disk. Calls `done` whatever the outcome. */
+  rollBack(number: number, done: () => void): void {
+    const { cluster, random, stopped, spares } = this.o
+    this.when(
+      () => this.settled(number) && this.oldest(number) !== null && spares(number),
+      HEALTHY_TIMEOUT_MS,
+      (found) => {
+        const copy = this.oldest(number)
+        if (!found || copy === null) return done()
+        const own = this.setBack(number, copy)
+        const returns = random.chance(0.5)
+        const downMs = random.below(MAX_DOWN_MS)
+        cluster.clock.after(downMs, () => {
+          if (stopped()) return
+          this.when(
+            () => cluster.leader() !== 0,
+            HEALTHY_TIMEOUT_MS,
+            () => {
+              if (stopped()) return
+              cluster.start(number)
+              const over = (): void => (returns ? this.putBack(number, own, done) : done())
+              this.expectRejected(number, 'came back with an older copy of its disk', over)
+            },
+          )
+        })
+      },
+    )
+  }
+
+  double(number: number, done: () => void): void {
+    const { cluster, random, spares } = this.o
+    this.when(
+      () => this.settled(number) && spares(number),
+      HEALTHY_TIMEOUT_MS,
+      (found) => {
+        if (!found) return done()
+        const older = this.kept.get(number)?.at(0)?.disk
+        const disk = older !== undefined && random.chance(0.3) ? older : cluster.seat(number).disk
+        const where = random.pick(['elsewhere', 'aside', 'same address'])
+        const copy = this.copyBeside(number, disk, where === 'same address')
+        if (copy === null) return done()
+        if (where === 'aside') this.partitionWithFollower(copy.number, number)
+        this.expectRejected(copy.number, `was started from a copy of m${number}'s disk`, done)
+      },
+      MIN_HEALTHY_MS,
+    )
+  }
+
+  /** Replaces a node's disk with an older copy. Returns the original disk. */
+  private setBack(number: number, { disk, batch }: Copy): VirtualDisk {
+    const { cluster } = this.o
+    const seat = cluster.seat(number)
+    cluster.trace.note(number, 'setBack', batch)
+    cluster.down(seat, 'process')
+    const own = seat.disk
+    seat.disk = disk.copy()
+    seat.copied = true
+    return own
+  }
+
+  /** Restores the original disk after the copy was rejected, and restarts the member. */
+  private putBack(number: number, own: VirtualDisk, done: () => void): void {
+    const { cluster } = this.o
+    const seat = cluster.seat(number)
+    if (!seat.lost) {
+      done()
+      return
+    }
+    cluster.trace.note(number, 'putBack')
+    Object.assign(seat, { disk: own, copied: false, lost: false })
+    cluster.start(number)
+    this.expectReadmitted(number, 'came back after a copy of it', done)
+  }
+
+  /** Checks that the member is readmitted and known to the leader. */
+  private expectReadmitted(number: number, what: string, done: () => void): void {
+    const { cluster } = this.o
+    const isIn = (): boolean => {
+      const { member } = cluster.seat(number)
+      const leader = cluster.leader()
+      if (member === null || leader === 0 || !member.level || member.others.length === 0) return false
+      return leader === number || cluster.seat(leader).member!.remembered(member) >= 0
+    }
+    this.when(isIn, READMISSION_TIMEOUT_MS, (is) => {
+      if (!is) cluster.checkers.fail(`m${number} ${what} and was not let in`)
+      done()
+    })
+  }
+
+  /**
+   * Starts a copy of a node's disk, at a new address or, with `takes`, at the original's. Returns null if the
+   * node limit is reached.
+   */
+  private copyBeside(number: number, disk: VirtualDisk, takes: boolean): SimulatedNode | null {
+    const { cluster } = this.o
+    const original = cluster.seat(number)
+    const seat = cluster.addSeat(original.name, original.joins, disk)
+    if (seat === null) return null
+    seat.copied = true
+    seat.copyOf = number
+    cluster.trace.note(seat.number, 'doubles', number)
+    if (takes) {
+      cluster.trace.note(seat.number, 'takes', number)
+      cluster.connections.take(number, seat.number)
+    }
+    cluster.start(seat.number)
+    return seat
+  }
+
+  /**
+   * Partitions a copy and a follower from all other nodes for a while. The follower may admit the copy, but
+   * together they are not a majority.
+   */
+  private partitionWithFollower(copy: number, original: number): void {
+    const { cluster, random, stopped } = this.o
+    const { sets } = cluster.seat(cluster.leader()).member!
+    const others = cluster.members().filter((n) => n !== original && n !== cluster.leader())
+    if (others.length === 0 || sets.some((voters) => voters.length < MIN_VOTERS)) return
+    const pair = [copy, random.pick(others)]
+    const links = pair.flatMap((one) =>
+      cluster.seats.filter((s) => !pair.includes(s.number)).map((s) => [one, s.number] as const),
+    )
+    for (const [a, b] of links) {
+      cluster.cut(a, b)
+      cluster.cut(b, a)
+    }
+    cluster.clock.after(random.below(MAX_PARTITION_MS), () => {
+      if (stopped()) return
+      for (const [a, b] of links) {
+        cluster.mend(a, b)
+        cluster.mend(b, a)
+      }
+    })
+  }
+
+  private expectRejected(number: number, what: string, done: () => void): void {
+    const { cluster } = this.o
+    this.when(
+      () => cluster.seat(number).lost,
+      REJECTION_TIMEOUT_MS,
+      (refused) => {
+        if (!refused) cluster.checkers.fail(`m${number} ${what} and was not turned away`)
+        done()
+      },
+    )
+  }
+
+  /** Returns true if all members are up and known to the leader, and no membership change is in progress. */
+  private settled(number: number): boolean {
+    const { cluster, calm } = this.o
+    const leader = cluster.leader()
+    if (!calm() || leader === 0 || !cluster.members().includes(number)) return false
+    const up = (n: number): boolean => {
+      const { member, clock, ending } = cluster.seat(n)
+      return member?.serving === true && !clock.standing && !ending
+    }
+    // A member that has not seen the end of a joint configuration still needs votes from both halves.
+    const level = (n: number): boolean => {
+      const { member } = cluster.seat(n)
+      return member?.level === true && !member.joint && member.others.length > 0
+    }
+    // A member that is on hold because its previous incarnation may still be connected is not admitted yet.
+    const lead = cluster.seat(leader).member!
+    const counts = (n: number): boolean => n === leader || lead.remembered(cluster.seat(n).member!) >= 0
+    return cluster.living().every(up) && cluster.members().every(level) && cluster.members().every(counts)
+  }
+
+  /** Returns the oldest copy that every other member can detect as stale, or null if there is none. */
+  private oldest(number: number): Copy | null {
+    const { cluster } = this.o
+    const { member } = cluster.seat(number)
+    if (member === null) return null
+    const others = cluster.members().filter((n) => n !== number)
+    const minRemembered = Math.min(...others.map((n) => cluster.seat(n).member?.remembered(member) ?? -1))
+    return this.kept.get(number)?.find((c) => c.batch + MAX_UNSYNCED_BATCHES < minRemembered) ?? null
+  }
+
+  /**
+   * Polls until the condition has held for `forMs` or the timeout expires, then calls `then` with the result.
+   */
+  private when(
+    condition: () => boolean,
+    timeoutMs: number,
+    then: (condition: boolean) => void,
+    forMs = 0,
+  ): void {
+    const { cluster, stopped } = this.o
+    const untilMs = cluster.clock.now() + timeoutMs
+    let sinceMs = Number.POSITIVE_INFINITY
+    const poll = (): void => {
+      if (stopped()) return
+      sinceMs = condition() ? Math.min(sinceMs, cluster.clock.now()) : Number.POSITIVE_INFINITY
+      if (cluster.clock.now() - sinceMs >= forMs) then(true)
+      else if (cluster.clock.now() >= untilMs) then(false)
+      else cluster.clock.after(POLL_MS, poll)
+    }
+    poll()
+  }
+}

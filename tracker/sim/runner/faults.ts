@@ -1,0 +1,496 @@
+// Fault injection for the simulator. The seed determines which faults occur, when and for how long. Each run
+// enables a different subset, so that rare combinations are covered. Faults stay within Skep's guarantees: a
+// lost disk never leaves less than a majority.
+
+import type { Random } from '@skep/testing/sim/random.ts'
+import type { Cluster } from '../cluster.ts'
+import { Copies } from './copies.ts'
+
+/** The kinds of fault, with their relative weights. */
+const FAULTS = {
+  kill: 3,
+  restart: 3,
+  powerCut: 3,
+  killLeader: 3,
+  powerCutAll: 1,
+  standStill: 2,
+  isolate: 2,
+  isolateLeader: 5,
+  partition: 2,
+  oneWay: 3,
+  clog: 2,
+  storm: 2,
+  slowDisk: 2,
+  fullDisk: 1,
+  failingDisk: 1,
+  landingDisk: 1,
+  jump: 1,
+  loseDisk: 2,
+  members: 2,
+  transfer: 2,
+  ambush: 2,
+  interrupt: 3,
+  midChange: 3,
+  twice: 2,
+  restore: 2,
+  rollBack: 2,
+  double: 2,
+} as const
+export type Fault = keyof typeof FAULTS
+export const FAULT_KINDS = Object.keys(FAULTS) as Fault[]
+
+export type Plan = {
+  readonly kinds: readonly Fault[]
+  /** Mean interval between the starts of two faults. */
+  readonly gapMs: number
+  /** Mean durations. Each fault picks one at random. */
+  readonly lastsMs: readonly number[]
+  /** Maximum number of concurrent faults. */
+  readonly most: number
+  readonly weather: { loss: number; repeat: number; reorder: number; jitterMs: number }
+}
+
+/**
+ * Maximum forward clock jump. It is less than a tick, because a larger one could let a member vote before
+ * another's lease ends.
+ */
+const JUMP_MS = 90
+
+/** Polling interval and maximum number of polls when waiting for a trigger condition. */
+const POLL_MS = 0.2
+const MAX_POLLS = 5000
+
+/** Time for which a lost member may go unnoticed, on any member's clock. */
+const UNNOTICED_MS = 4000
+/** Longer than an election timeout. */
+const USURPED_MS = 2400
+/** Long enough for two elections, and for the restarted voters' waiting period between them. */
+const TWICE_MS = 6500
+
+/** Between half an election timeout and a whole one. */
+const AMBUSH_MS = 1000
+
+/**
+ * Draws a run's fault plan. It enables a random subset of faults, because mixing all of them hides some bugs.
+ * `only`, if set, fixes the subset.
+ */
+export const drawPlan = (random: Random, only: readonly Fault[] | null): Plan => {
+  const drawn = FAULT_KINDS.filter(() => random.chance(0.4))
+  return {
+    kinds: only ?? (drawn.length === 0 ? [random.pick(FAULT_KINDS)] : drawn),
+    gapMs: random.pick([500, 1000, 2500]),
+    lastsMs: random.pick([[300], [1500], [4000], [300, 4000]]),
+    most: random.pick([1, 2, 2, 3]),
+    weather: {
+      loss: random.pick([0, 0, 0.01, 0.05, 0.2]),
+      repeat: random.pick([0, 0.02, 0.2]),
+      reorder: random.pick([0, 0.1, 1]),
+      jitterMs: random.pick([0.3, 0.3, 3, 30]),
+    },
+  }
+}
+
+export const describePlan = (plan: Plan): string =>
+  `faults: ${plan.kinds.join(' ')}; one every ${plan.gapMs} ms for ${plan.lastsMs.join(' or ')} ms, ${plan.most} at once`
+
+/** Starts and ends faults according to a plan, until `stop` is called. */
+export class Faults {
+  private readonly cluster: Cluster
+  private readonly plan: Plan
+  private readonly random: Random
+  private readonly weights: readonly Fault[]
+  private active = 0
+  private stopped = false
+  private readonly copies: Copies | null
+  /** True while no other fault may start. */
+  private exclusive = false
+  /** Time at which the last disk was lost. */
+  private lostMs = Number.NEGATIVE_INFINITY
+  /** Number of faults started. */
+  begun = 0
+
+  constructor(cluster: Cluster, plan: Plan, random: Random) {
+    this.cluster = cluster
+    this.plan = plan
+    this.random = random
+    this.weights = plan.kinds.flatMap((kind) => new Array<Fault>(FAULTS[kind]).fill(kind))
+    this.copies = plan.kinds.some((k) => k === 'rollBack' || k === 'double')
+      ? new Copies({
+          ...{ cluster, random },
+          calm: () => this.active === 0,
+          stopped: () => this.stopped,
+          spares: (number) => this.spares(number),
+        })
+      : null
+    this.setWeather(plan.weather)
+    this.next()
+  }
+
+  /** Stops injecting faults. Active ones remain until the caller heals the cluster. */
+  stop(): void {
+    this.stopped = true
+  }
+
+  private next(): void {
+    this.cluster.clock.after(this.random.exponential(this.plan.gapMs), () => {
+      if (this.stopped) return
+      if (this.active < this.plan.most && !this.exclusive) this.begin(this.random.pick(this.weights))
+      this.next()
+    })
+  }
+
+  private begin(kind: Fault): void {
+    if (kind === 'restore') this.cluster.restores.ask()
+    const end =
+      kind === 'restore'
+        ? null
+        : kind === 'rollBack' || kind === 'double'
+          ? this.copy(kind)
+          : this.cause(kind)
+    this.begun++
+    if (end === null) return
+    this.active++
+    // Isolate the leader long enough for another to be elected while it still considers itself the leader.
+    const usurped = kind === 'isolateLeader' && this.random.chance(0.5)
+    const lasts = usurped ? USURPED_MS + this.random.below(USURPED_MS) : this.lasts()
+    // Two-phase faults must last long enough for their second phase to be undone too.
+    const ms = kind === 'twice' ? TWICE_MS : kind === 'ambush' ? 2 * AMBUSH_MS + lasts : lasts
+    this.cluster.clock.after(ms, () => {
+      this.active--
+      if (!this.stopped) end()
+    })
+  }
+
+  private lasts(): number {
+    return this.random.exponential(this.random.pick(this.plan.lastsMs))
+  }
+
+  /** Starts a fault. Returns the function that ends it, or null if none is needed. */
+  private cause(kind: Exclude<Fault, 'rollBack' | 'double' | 'restore'>): (() => void) | null {
+    const { cluster, random } = this
+    const living = cluster.living()
+    const one = random.pick(living)
+    const leader = cluster.leader() === 0 ? one : cluster.leader()
+    switch (kind) {
+      case 'kill':
+        return this.crash([one], 'process')
+      case 'restart':
+        cluster.finish(random.chance(0.5) ? leader : one)
+        return null
+      case 'powerCut':
+        return this.crash([one], 'power')
+      case 'killLeader':
+        return this.crash([leader], random.pick(['process', 'power']))
+      case 'powerCutAll':
+        return this.crash(living, 'power')
+      case 'standStill':
+        cluster.stand(one)
+        return () => cluster.goOn(one)
+      case 'isolate':
+        return this.separate([one])
+      case 'isolateLeader':
+        return this.separate([leader])
+      case 'partition':
+        return this.separate(random.shuffle([...living]).slice(0, 1 + random.below(living.length - 1)))
+      case 'oneWay':
+        return this.oneWay(random.chance(0.5) ? leader : one)
+      case 'clog':
+        return this.clog(one)
+      case 'storm':
+        return this.storm()
+      case 'slowDisk':
+        cluster.setPace(one, random.pick([10, 50, 200]))
+        return () => cluster.setPace(one, 1)
+      case 'fullDisk':
+        return this.breakDisk(one, 'full')
+      case 'failingDisk':
+        return this.breakDisk(one, 'fails')
+      case 'landingDisk':
+        return this.breakDisk(one, 'fails-but-lands')
+      case 'jump':
+        cluster.jump(one, random.below(JUMP_MS))
+        return null
+      case 'loseDisk':
+        return this.loseDisk(one)
+      case 'transfer':
+        cluster.change({ kind: 'transfer', to: '' })
+        return null
+      case 'members':
+        this.changeMembers()
+        return null
+      case 'ambush':
+        return this.ambush(leader)
+      case 'twice':
+        return this.twice(leader)
+      case 'interrupt':
+        return this.when(
+          () => cluster.parked() > 0,
+          () => this.forceLeaderChange(),
+        )
+      case 'midChange':
+        this.changeMembers()
+        return this.when(
+          () => cluster.leader() !== 0 && cluster.seat(cluster.leader()).member!.joint,
+          () => (random.chance(0.3) ? this.crash(cluster.living(), 'power') : this.forceLeaderChange()),
+        )
+    }
+  }
+
+  private copy(kind: 'rollBack' | 'double'): null {
+    const { cluster, copies, random } = this
+    const leader = cluster.leader()
+    const one = leader !== 0 && random.chance(0.3) ? leader : random.pick(cluster.living())
+    const { name } = cluster.seat(one)
+    this.exclusive = true
+    cluster.quiet = true
+    const over = (): void => {
+      this.exclusive = false
+      cluster.quiet = false
+    }
+    if (kind === 'double') copies!.double(one, over)
+    else
+      copies!.rollBack(one, () => {
+        over()
+        if (!cluster.seat(one).lost) return
+        this.lostMs = cluster.clock.now()
+        if (random.chance(0.8)) this.replace(name)
+      })
+    return null
+  }
+
+  /** Starts a replacement for a lost replica after a short delay. */
+  private replace(name: string): void {
+    const { cluster, random } = this
+    cluster.clock.after(500 + random.below(4000), () => {
+      if (!this.stopped) cluster.join(name)
+    })
+  }
+
+  /**
+   * Isolates the leader, then isolates its successor as soon as that is elected. The other voters restart and
+   * rejoin the first leader.
+   */
+  private twice(leader: number): () => void {
+    const { cluster } = this
+    const heal = this.separate([leader])
+    let healed = false
+    const end = this.when(
+      () => cluster.seats.some((s) => s.number !== leader && s.member?.elected === true),
+      () => {
+        const next = cluster.seats.find((s) => s.number !== leader && s.member?.elected === true)!.number
+        const healNext = this.separate([next])
+        heal()
+        healed = true
+        for (const number of cluster.living().filter((n) => n !== leader && n !== next)) {
+          cluster.crash(number, 'process')
+          cluster.start(number)
+        }
+        cluster.cut(leader, next)
+        cluster.cut(next, leader)
+        return healNext
+      },
+      10 * MAX_POLLS,
+    )
+    return () => {
+      if (!healed) heal()
+      end()
+    }
+  }
+
+  /** Forces a leader change, by a transfer, a partition or a crash. */
+  private forceLeaderChange(): () => void {
+    const { cluster, random } = this
+    const leader = cluster.leader()
+    if (leader === 0) return () => {}
+    switch (random.below(4)) {
+      case 0:
+        cluster.change({ kind: 'transfer', to: '' })
+        return () => {}
+      case 1:
+        return this.separate([leader])
+      default:
+        return this.crash([leader], random.pick(['process', 'power']))
+    }
+  }
+
+  /**
+   * Polls until the condition holds, then calls `act`. Returns a function that cancels the polling and undoes
+   * `act`.
+   */
+  private when(condition: () => boolean, act: () => () => void, polls = MAX_POLLS): () => void {
+    let end = (): void => {}
+    let over = false
+    const poll = (left: number): void => {
+      if (this.stopped || over) return
+      if (condition()) end = act()
+      else if (left > 0) this.cluster.clock.after(POLL_MS, () => poll(left - 1))
+    }
+    poll(polls)
+    return () => {
+      over = true
+      end()
+    }
+  }
+
+  private crash(members: readonly number[], how: 'process' | 'power'): () => void {
+    for (const number of members) this.cluster.crash(number, how)
+    return () => {
+      for (const number of members) this.cluster.start(number)
+    }
+  }
+
+  /** Partitions `some` from all other nodes, in both directions. */
+  private separate(some: readonly number[]): () => void {
+    const { cluster } = this
+    const rest = cluster.seats.map((s) => s.number).filter((n) => !some.includes(n))
+    const links = some.flatMap((a) =>
+      rest.flatMap((b) => [
+        [a, b],
+        [b, a],
+      ]),
+    ) as [number, number][]
+    for (const [a, b] of links) cluster.cut(a, b)
+    return () => {
+      for (const [a, b] of links) cluster.mend(a, b)
+    }
+  }
+
+  /** Cuts a node's links in one direction, to or from either all other nodes or a single one. */
+  private oneWay(one: number): () => void {
+    const { cluster, random } = this
+    const others = cluster.seats.map((s) => s.number).filter((n) => n !== one)
+    const targets = random.chance(0.5) ? others : [random.pick(others)]
+    const links = (random.chance(0.5) ? targets.map((n) => [one, n]) : targets.map((n) => [n, one])) as [
+      number,
+      number,
+    ][]
+    for (const [a, b] of links) cluster.cut(a, b)
+    return () => {
+      for (const [a, b] of links) cluster.mend(a, b)
+    }
+  }
+
+  /**
+   * Tests the voters' wait after a restart. First cuts candidates off from the leader, then cuts off and
+   * restarts the voters while the leader still holds its lease.
+   */
+  private ambush(leader: number): () => void {
+    const { cluster, random } = this
+    const others = random.shuffle(cluster.living().filter((n) => n !== leader))
+    const voters = others.slice(0, Math.floor(cluster.seats.length / 2))
+    const candidates = others.slice(voters.length)
+    const ends = [this.separateFrom(leader, candidates)]
+    cluster.clock.after(AMBUSH_MS + random.below(AMBUSH_MS), () => {
+      if (this.stopped) return
+      ends.push(this.separateFrom(leader, voters))
+      for (const number of voters) {
+        cluster.crash(number, 'process')
+        cluster.start(number)
+      }
+    })
+    return () => {
+      for (const end of ends) end()
+    }
+  }
+
+  private separateFrom(one: number, others: readonly number[]): () => void {
+    const { cluster } = this
+    for (const n of others) {
+      cluster.cut(one, n)
+      cluster.cut(n, one)
+    }
+    return () => {
+      for (const n of others) {
+        cluster.mend(one, n)
+        cluster.mend(n, one)
+      }
+    }
+  }
+
+  private clog(one: number): null {
+    const { cluster, random } = this
+    for (const { number } of cluster.seats)
+      if (number !== one && random.chance(0.7)) {
+        const ms = Math.ceil(this.lasts())
+        if (random.chance(0.5)) cluster.clog(one, number, ms)
+        else cluster.clog(number, one, ms)
+        // The delay ends on its own.
+        this.active++
+        cluster.clock.after(ms, () => this.active--)
+      }
+    return null
+  }
+
+  private storm(): () => void {
+    const { random } = this
+    this.setWeather({
+      loss: random.pick([0.1, 0.3, 0.6]),
+      repeat: random.pick([0, 0.3]),
+      reorder: random.pick([0, 0.5]),
+      jitterMs: random.pick([1, 20, 200]),
+    })
+    return () => this.setWeather(this.plan.weather)
+  }
+
+  private setWeather({ loss, repeat, reorder, jitterMs }: Plan['weather']): void {
+    const { cluster } = this
+    cluster.connections.network.weather = { delayMs: 0.2, jitterMs, loss, repeat, reorder }
+    cluster.trace.note(0, 'weather', 100 * loss, 100 * repeat, 100 * reorder, jitterMs)
+  }
+
+  private breakDisk(one: number, fault: 'full' | 'fails' | 'fails-but-lands'): (() => void) | null {
+    if (this.cluster.leader() === 0) return null
+    this.cluster.setDiskFault(one, fault)
+    return () => this.cluster.setDiskFault(one, 'none')
+  }
+
+  /**
+   * Destroys a node's disk if the cluster can afford it, and usually starts a replacement. A majority must
+   * remain of both halves of a joint configuration, and of all members, because a lost learner may be
+   * promoted before its loss is noticed.
+   */
+  private loseDisk(one: number): null {
+    const { cluster, random } = this
+    if (!this.spares(one)) return null
+    cluster.loseDisk(one)
+    this.lostMs = cluster.clock.now()
+    if (random.chance(0.8)) this.replace(cluster.seat(one).name)
+    return null
+  }
+
+  /** Returns true if the cluster keeps a majority without this node. */
+  private spares(one: number): boolean {
+    const { cluster } = this
+    const leader = cluster.leader()
+    if (leader === 0) return false
+    const { sets, others, level } = cluster.seat(leader).member!
+    // An unapplied entry may be removing a member, which would leave fewer.
+    if (!level) return false
+    const isLeft = (n: number): boolean => n !== one && !cluster.seat(n).lost
+    return ![...sets, others].some((all) => 2 * all.filter(isLeft).length <= all.length)
+  }
+
+  /**
+   * Requests a random membership change. Demotions and removals wait until a disk loss has been noticed,
+   * because too few voters might remain.
+   */
+  private changeMembers(): void {
+    const { cluster, random } = this
+    const names = random.shuffle(cluster.members().map((n) => cluster.seat(n).name))
+    const what = random.below(4)
+    if ((what === 0 || what === 2) && cluster.clock.now() < this.lostMs + UNNOTICED_MS) return
+    switch (what) {
+      case 0:
+        cluster.change({ kind: 'demote', who: names.slice(0, 2) })
+        break
+      case 1:
+        cluster.change({ kind: 'promote', who: names.slice(0, 2) })
+        break
+      case 2:
+        cluster.change({ kind: 'remove', who: names[0]! })
+        break
+      default:
+        cluster.join(`x${cluster.seats.length}`)
+    }
+  }
+}

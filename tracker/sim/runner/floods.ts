@@ -1,0 +1,198 @@
+// Flood scenarios for a simulated cluster with rate limiting. A flood announces far faster than all other
+// clients together, alongside 500 legitimate peers behind one address and the regular clients. The leader
+// crashes during the flood. The checkers verify that every acknowledged announce outside the flood is in the
+// table.
+
+import type { VirtualClock } from '@skep/testing/sim/clock.ts'
+import { Random } from '@skep/testing/sim/random.ts'
+import {
+  decodeUdpResponse,
+  EVENT_COMPLETED,
+  EVENT_NONE,
+  EVENT_STARTED,
+  encodeRequest,
+  type Request,
+} from '@skep/wire/tracker/udp-tracker.ts'
+import { Cluster } from '../cluster.ts'
+import type { Endpoint } from '../front-end.ts'
+import { peerName } from '../history.ts'
+import { startMember } from '../member.ts'
+import { coreFor, heal, until } from './run.ts'
+import { firstWord, type SimulatedClient, transactionOf, type WorkloadWorld } from '../workload.ts'
+
+/** Flood sources. Each returns the n-th IPv4 address as a raw 32-bit word. */
+export const SOURCES = {
+  'one address': () => 0x01010128,
+  'one network': (n: number) => 0x00010129 | ((1 + (n % 254)) << 24),
+  'everywhere, at one torrent': (n: number) => 0x2a | (n << 8),
+} as const
+
+/**
+ * Changes per second at which a front end starts rate limiting. The next constant is the flood's announces
+ * per second.
+ */
+const THRESHOLD = 100
+const FLOOD_RATE = 1000
+const FLOOD_MS = 6000
+const NEIGHBOURS = 500
+/** Time over which the peers behind one address arrive, and the idle time that follows. */
+const ARRIVAL_MS = 10_000
+const QUIET_MS = 30_000
+/**
+ * Interval between those peers' announces during the flood. One in so many announces (next constant) changes
+ * the peer's state.
+ */
+const NEIGHBOUR_MS = 50
+const CHANGE_EVERY = 16
+/** Delay before an unanswered request is retried. */
+const RETRY_MS = 1500
+
+type AnnounceFields = {
+  readonly address: number
+  readonly port: number
+  readonly infoHash: Uint8Array
+  readonly peerId: Uint8Array
+  readonly event: number
+  readonly left: bigint
+}
+
+/** One client that sends announces on behalf of many peers. */
+class Crowd implements SimulatedClient {
+  asked = 0
+  answered = 0
+  private readonly world: WorkloadWorld
+  private readonly number: number
+  private readonly floods: boolean
+  private readonly ids = new Map<number, bigint>()
+  private readonly waiting = new Map<number, { from: Endpoint; request: Request }>()
+
+  constructor(cluster: Cluster, number: number, floods: boolean) {
+    this.world = cluster.world
+    this.number = number
+    this.floods = floods
+    cluster.crowds.set(number, this)
+  }
+
+  say(member: number, { address, port, infoHash, peerId, event, left }: AnnounceFields): void {
+    const transactionId = transactionOf(this.number, ++this.asked)
+    const peer = peerName(false, [address], 0, port)
+    const of = { swarms: [firstWord(infoHash)], peer, v6: false, leave: false, seeder: left === 0n }
+    this.world.checkers.asks({ transaction: transactionId, kind: 'announce', ...of, floods: this.floods })
+    const from = { family: 4, address: [address], port } as const
+    const request: Request = {
+      ...{ kind: 'announce', connectionId: 0n, transactionId, infoHash, peerId, event, left },
+      ...{ downloaded: 0n, uploaded: 0n, ip: 0, numWant: 200 },
+      // Key 0 skips the lookup for a moved peer, which makes the flood faster to simulate.
+      key: this.floods ? 0 : address ^ port,
+      // Swap the bytes, because the checkers read ports in memory order.
+      port: ((port & 0xff) << 8) | (port >>> 8),
+      urlData: new Uint8Array(0),
+    }
+    this.waiting.set(transactionId, { from, request })
+    this.send(member, transactionId)
+  }
+
+  private send(member: number, transactionId: number): void {
+    const { world, number, ids } = this
+    const waiting = this.waiting.get(transactionId)
+    if (waiting === undefined) return
+    const { from, request } = waiting
+    const connectionId = ids.get(from.address[0]!)
+    const bytes =
+      connectionId === undefined
+        ? encodeRequest({ kind: 'connect', transactionId })
+        : encodeRequest({ ...request, connectionId } as Request)
+    world.send(number, member, from, bytes)
+    const others = world.members()
+    const next = others[(others.indexOf(member) + 1) % others.length]!
+    if (!this.floods) world.clock.after(RETRY_MS, () => this.send(next, transactionId))
+  }
+
+  receive(member: number, to: Endpoint, bytes: Uint8Array): void {
+    const response = decodeUdpResponse(bytes, to.family)
+    if (response.kind === 'refused' || !this.waiting.has(response.transactionId)) return
+    if (response.kind === 'connect') {
+      this.ids.set(to.address[0]!, response.connectionId)
+      this.send(member, response.transactionId)
+      return
+    }
+    this.waiting.delete(response.transactionId)
+    if (response.kind === 'announce') this.answered++
+  }
+}
+
+/** Calls `turn` every `ms` until the returned function is called. */
+const every = (clock: VirtualClock, ms: number, turn: (n: number) => void): (() => void) => {
+  let ended = false
+  const next = (n: number): void => {
+    if (ended) return
+    turn(n)
+    clock.after(ms, () => next(n + 1))
+  }
+  next(0)
+  return () => {
+    ended = true
+  }
+}
+
+export type Flooded = {
+  /** The first violated invariant, or null. */
+  readonly violation: string | null
+  readonly neighbours: { readonly asked: number; readonly answered: number }
+  /** Number of flood announces that got a response, and how many of those were not stored. */
+  readonly flood: { readonly answered: number; readonly held: number }
+}
+
+export const flood = async (seed: number, source: keyof typeof SOURCES): Promise<Flooded> => {
+  const random = new Random(seed)
+  const cluster = new Cluster({
+    ...{ seed: random.word(), members: 3, maxVoters: 3, clients: 10, swarms: 4, pauseMs: 2000 },
+    ...{ expires: false, upgrades: false, preferHighest: false, canary: null, print: null },
+    ...{ snapshotLogBytes: 64 * 1024, pace: { syncMs: 1, syncJitterMs: 0.1 }, drift: 0.005 },
+    ...{ changesPerSecond: THRESHOLD, start: startMember, core: await coreFor(random.fork()) },
+  })
+  const { clock, checkers, infoHashes } = cluster
+  const pass = (ms: number): Promise<void> => {
+    const ends = clock.now() + ms
+    return until(cluster, () => clock.next() > ends)
+  }
+  cluster.begin()
+  await until(cluster, () => cluster.leader() !== 0)
+
+  const neighbours = new Crowd(cluster, 1001, false)
+  const peers = Array.from({ length: NEIGHBOURS }, (_, i) => ({
+    ...{ address: 0x01010132, port: 1000 + i, peerId: random.bytes(20), left: 1000n },
+    infoHash: infoHashes[i % infoHashes.length]!,
+  }))
+  const coming = every(clock, ARRIVAL_MS / NEIGHBOURS, (n) => {
+    if (n < NEIGHBOURS) neighbours.say(1 + (n % 3), { ...peers[n]!, event: EVENT_STARTED })
+  })
+  await pass(ARRIVAL_MS + QUIET_MS)
+  coming()
+
+  const flooding = new Crowd(cluster, 1002, true)
+  const torrent = random.bytes(20)
+  const target = random.pick(cluster.members().filter((n) => n !== cluster.leader()))
+  const ends = [
+    every(clock, NEIGHBOUR_MS, (n) => {
+      const one = peers[n % NEIGHBOURS]!
+      if (n % CHANGE_EVERY === 0) one.left = 0n
+      neighbours.say(target, { ...one, event: n % CHANGE_EVERY === 0 ? EVENT_COMPLETED : EVENT_NONE })
+    }),
+    every(clock, 1000 / FLOOD_RATE, (n) => {
+      const of = { address: SOURCES[source](n), port: 1000 + (n % 60_000), peerId: random.bytes(20) }
+      flooding.say(target, { ...of, infoHash: torrent, event: EVENT_STARTED, left: 1000n })
+    }),
+  ]
+  await pass(FLOOD_MS / 2)
+  cluster.crash(cluster.leader(), 'process')
+  await pass(FLOOD_MS / 2)
+  for (const end of ends) end()
+  if (checkers.violation === null) await heal(cluster)
+  cluster.end()
+  return {
+    violation: checkers.violation,
+    neighbours: { asked: neighbours.asked, answered: neighbours.answered },
+    flood: { answered: flooding.answered, held: checkers.held },
+  }
+}

@@ -1,0 +1,178 @@
+// Runs one simulation: a period with faults, then healing, after which the cluster must serve again within a
+// time limit and have lost nothing. The checkers are consulted after every event.
+
+import { type Core, loadCore, RaftPanic } from '@skep/raft'
+import { Random } from '@skep/testing/sim/random.ts'
+import { Cluster } from '../cluster.ts'
+import { describePlan, drawPlan, type Fault, Faults } from './faults.ts'
+import { startMember } from '../member.ts'
+import type { Canary } from '../host.ts'
+import type { EventKind } from '../env/trace.ts'
+
+export type RunOptions = {
+  readonly seed: number
+  readonly members: number
+  /** Duration of the fault period in Raft ticks (100 ms). */
+  readonly ticks: number
+  readonly canary: Canary | null
+  /** The faults to inject, or null to draw them from the seed. */
+  readonly faults: readonly Fault[] | null
+  readonly print: ((line: string) => void) | null
+}
+
+export type Outcome = {
+  /** The first violated invariant, or null. */
+  readonly violation: string | null
+  /** Description of the fault plan drawn for this seed. */
+  readonly plan: string
+  readonly trace: readonly string[]
+  readonly hash: number
+  readonly events: number
+  readonly answers: number
+  readonly changes: number
+  readonly faults: number
+  /** Number of events of each kind. */
+  readonly counts: ReadonlyMap<EventKind, number>
+  /** Total simulated time. `healedMs` is the part from healing to full recovery. */
+  readonly ms: number
+  readonly healedMs: number
+}
+
+const TICK_MS = 100
+/** Time limit after healing for all clients to get a response and all members to converge. */
+export const PROGRESS_MS = 30_000
+/** Time limit for an undisturbed cluster to bootstrap. */
+const BOOTSTRAP_TIMEOUT_MS = 10_000
+const QUIET_MS = 500
+/** Event limit that detects a livelock. */
+const MAX_EVENTS = 2_000_000
+
+let shared: { core: Core; chance: { unit(): number } } | null = null
+
+/**
+ * Returns the core that all runs of a process share, after pointing its random source at this run's
+ * generator.
+ */
+export const coreFor = async (random: Random): Promise<Core> => {
+  if (shared === null) {
+    const chance = { unit: () => 0.5 }
+    let now = 0
+    const core = await loadCore({
+      random: () => chance.unit(),
+      now: () => (now += 0.001),
+      reserveBytes: 16 * 1024 * 1024,
+    })
+    shared = { core, chance }
+  }
+  shared.chance.unit = () => random.unit()
+  return shared.core
+}
+
+export const runSeed = async (options: RunOptions): Promise<Outcome> => {
+  const random = new Random(options.seed)
+  const plan = drawPlan(random, options.faults)
+  const expires = random.chance(0.2)
+  const jumps = plan.kinds.includes('jump')
+  const cluster = new Cluster({
+    seed: random.word(),
+    members: options.members,
+    clients: random.pick([4, 8, 14]),
+    swarms: random.between(2, 4),
+    pauseMs: random.pick([150, 400, 1000]),
+    expires,
+    snapshotLogBytes: random.pick([1, 2, 4, 16, 1000]) * 1024,
+    preferHighest: random.chance(0.3),
+    upgrades: random.chance(0.6),
+    maxVoters: options.members + random.pick([0, 0, 2]),
+    pace: { syncMs: random.pick([0.2, 1, 8]), syncJitterMs: random.pick([0.1, 4]) },
+    // Clock jumps use up the tolerated clock error, so add no drift to them.
+    drift: jumps ? 0 : random.pick([0, 0.005, 0.04]),
+    canary: options.canary,
+    changesPerSecond: 0,
+    start: startMember,
+    core: await coreFor(random.fork()),
+    print: options.print,
+  })
+  const { checkers, trace, clock } = cluster
+  // Use a separate generator, so that existing seeds keep their behavior.
+  cluster.passkeys.on = new Random(~options.seed).chance(0.6)
+  cluster.begin()
+  // Most runs bootstrap before the faults start.
+  if (random.chance(0.8))
+    await until(cluster, () => cluster.leader() !== 0 || clock.now() > BOOTSTRAP_TIMEOUT_MS)
+  const faults = new Faults(cluster, plan, random.fork())
+  const ends = clock.now() + options.ticks * TICK_MS
+  await until(cluster, () => clock.next() > ends)
+  faults.stop()
+  const healedMs = checkers.violation === null ? await heal(cluster) : 0
+  cluster.end()
+  if (checkers.violation?.includes(RaftPanic.name)) shared = null
+  return {
+    violation: checkers.violation,
+    plan: `${describePlan(plan)}${expires ? '; peers expire' : ''}`,
+    trace: trace.last(),
+    hash: trace.hash,
+    events: trace.events,
+    answers: checkers.answers,
+    changes: checkers.changes,
+    faults: faults.begun,
+    counts: trace.counts,
+    ms: clock.now(),
+    healedMs,
+  }
+}
+
+/** Runs the simulation until `done` returns true or a violation is found. */
+export const until = async (cluster: Cluster, done: () => boolean): Promise<void> => {
+  for (let n = 0; cluster.checkers.violation === null && !done(); n++) {
+    if (n === MAX_EVENTS) return cluster.checkers.fail(`more than ${MAX_EVENTS} events: it turns in circles`)
+    try {
+      if (!(await cluster.step())) return
+    } catch (error) {
+      // Thrown by a front end, a client or the simulator. Members report their own failures.
+      const text = error instanceof Error ? (error.stack ?? error.message) : String(error)
+      return cluster.checkers.fail(`the world ended: ${text}`)
+    }
+  }
+}
+
+/**
+ * Heals the cluster, and checks that all clients get responses and all members converge. Returns the
+ * simulated time that this took.
+ */
+export const heal = async (cluster: Cluster): Promise<number> => {
+  const { clock, checkers, clients } = cluster
+  cluster.heal()
+  const from = clock.now()
+  const before = clients.map((c) => c.answered)
+  const clearMs = Math.max(from, cluster.connections.network.arrivedMs)
+  const timedOut = (): boolean => clock.next() > clearMs + PROGRESS_MS
+  await until(cluster, () => timedOut() || clients.every((c, i) => c.answered > before[i]!))
+  clients.forEach((c, i) => {
+    if (c.answered === before[i]! && checkers.violation === null)
+      checkers.fail(`no progress: client ${c.number} got no answer within ${PROGRESS_MS} ms after healing`)
+  })
+  for (const client of clients) client.rest()
+  // Compare applied indexes too, because membership changes are not in the history but do affect the table.
+  const converged = (): boolean =>
+    cluster.leader() !== 0 &&
+    cluster.members().every((n) => checkers.appliedBy(n) === checkers.length) &&
+    new Set(cluster.members().map((n) => cluster.seat(n).member?.applied)).size === 1 &&
+    clients.every((c) => !c.busy)
+  // Check twice, with a pause in between for messages in flight.
+  for (let round = 0; round < 2; round++) {
+    const pause = clock.now() + round * QUIET_MS
+    await until(cluster, () => clock.next() > pause)
+    await until(cluster, () => timedOut() || converged())
+    if (converged() || checkers.violation !== null) continue
+    const applied = cluster.members().map((n) => `m${n} ${checkers.appliedBy(n)}`)
+    checkers.fail(
+      `no progress: of ${checkers.length} entries ${applied.join(', ')} applied ${PROGRESS_MS} ms after healing`,
+    )
+  }
+  for (const { number, copied, lost } of cluster.seats)
+    if (copied && !lost) checkers.fail(`m${number} came back with an older copy of its disk and was let in`)
+  if (checkers.violation === null) checkers.final(cluster.members(), cluster.passkeys.told)
+  cluster.trace.note(0, 'calm')
+  return clock.now() - from
+}

@@ -1,0 +1,113 @@
+// Log entries that add or revoke a credential, or rotate the passkey signing key. They are rare, so they use
+// JSON. The proposer generates the secrets, so that every member applies the same ones. Rejects names that
+// are empty, too long or not printable.
+
+import { type CredentialKind, MAX_CREDENTIAL_NAME_BYTES, type Role } from '../credentials/credentials.ts'
+import { CREDENTIAL, jsonEntry } from './entry.ts'
+
+/**
+ * Upper bound on a passkey's peer limit. Admitting a new peer scans all of the passkey's peers in the
+ * torrent.
+ */
+const MAX_PEER_LIMIT = 1000
+
+/** The log stores the kind of a passkey as `ticket`, which every release reads. */
+type StoredKind = 'ticket' | 'key' | 'token'
+
+const toStoredKind = (kind: CredentialKind): StoredKind => (kind === 'passkey' ? 'ticket' : kind)
+export const fromStoredKind = (kind: StoredKind): CredentialKind => (kind === 'ticket' ? 'passkey' : kind)
+
+/** The JSON payload of a credential entry. Its keys are a stored format. Byte strings are in hex. */
+export type CredentialChange =
+  | {
+      readonly do: 'add'
+      readonly kind: StoredKind
+      readonly name: string
+      readonly infoHash: string
+      readonly role: Role | ''
+      readonly tokenHash: string
+      readonly expirySeconds: number
+      readonly peersMost: number
+      readonly madeSeconds: number
+      readonly mark: number
+      readonly spare: string
+    }
+  | { readonly do: 'revoke'; readonly kind: StoredKind; readonly name: string }
+  | { readonly do: 'rotate'; readonly key: string }
+
+export type NewCredential = {
+  readonly kind: CredentialKind
+  readonly name: string
+  /** Restricts a passkey to the torrent with this 20-byte info_hash. */
+  readonly infoHash?: Uint8Array | null
+  /** The role of a token. `tokenHash` is the token's SHA-256. */
+  readonly role?: Role
+  readonly tokenHash?: Uint8Array
+  /** Unix time of expiry, or 0 for never. */
+  readonly expirySeconds?: number
+  /** Maximum number of concurrent clients per torrent, or 0 for no limit. */
+  readonly maxPeers?: number
+  readonly madeSeconds: number
+  /** A random 32-bit number by which the proposer recognizes its own credential. */
+  readonly mark: number
+  /** 64 random bytes, which become the cluster's signing keys if it has none yet. */
+  readonly spare: Uint8Array
+}
+
+const hex = (bytes: Uint8Array | null | undefined): string => Buffer.from(bytes ?? []).toString('hex')
+
+/** Validates a new credential. Returns an error message, or null if it is valid. */
+export function validateCredential(
+  credential: Omit<NewCredential, 'madeSeconds' | 'mark' | 'spare'>,
+): string | null {
+  const { name, kind } = credential
+  const bytes = new TextEncoder().encode(name).length
+  if (bytes === 0) return `a ${kind} needs a name`
+  if (bytes > MAX_CREDENTIAL_NAME_BYTES)
+    return `the name '${name}' has ${bytes} bytes: the longest has ${MAX_CREDENTIAL_NAME_BYTES}`
+  if (/[\p{C}\p{Zl}\p{Zp}]|^\s|\s$/u.test(name))
+    return `the name ${JSON.stringify(name)} has control characters, or spaces at its ends`
+  if (kind === 'token' && (credential.role === undefined || credential.tokenHash?.length !== 32))
+    return 'a token needs a role'
+  if (credential.infoHash != null && (kind !== 'passkey' || credential.infoHash.length !== 20))
+    return 'only a passkey is for one torrent, and by an info_hash of 20 bytes'
+  if (!isCount(credential.expirySeconds ?? 0))
+    return `a ${kind} ends before 2106-02-07, or never: say no time of expiry for that`
+  if (!isCount(credential.maxPeers ?? 0) || (credential.maxPeers ?? 0) > MAX_PEER_LIMIT)
+    return `${credential.maxPeers} peers at once: at most ${MAX_PEER_LIMIT}, or 0 for any number`
+  return null
+}
+
+const isCount = (n: number): boolean => Number.isInteger(n) && n >= 0 && n <= 0xffffffff
+
+/** Returns the entry that adds a credential. Throws a RangeError if the credential is invalid. */
+export function addEntry(credential: NewCredential): Uint8Array {
+  const error = validateCredential(credential)
+  if (error !== null) throw new RangeError(error)
+  const { kind, name, role = '' as const, expirySeconds = 0, maxPeers = 0, madeSeconds, mark } = credential
+  return entryOf({
+    do: 'add',
+    kind: toStoredKind(kind),
+    name,
+    infoHash: hex(credential.infoHash),
+    role,
+    tokenHash: hex(credential.tokenHash),
+    expirySeconds,
+    peersMost: maxPeers,
+    madeSeconds,
+    mark,
+    spare: hex(credential.spare),
+  })
+}
+
+export const revokeEntry = (credential: { kind: CredentialKind; name: string }): Uint8Array =>
+  entryOf({ do: 'revoke', kind: toStoredKind(credential.kind), name: credential.name })
+
+/**
+ * Returns the entry that rotates the passkey signing key to `key` (32 random bytes). Passkeys signed with the
+ * previous key stay valid until the next rotation.
+ */
+export const rotateEntry = ({ key }: { key: Uint8Array }): Uint8Array =>
+  entryOf({ do: 'rotate', key: hex(key) })
+
+const entryOf = (change: CredentialChange): Uint8Array => jsonEntry(CREDENTIAL, 0, change)

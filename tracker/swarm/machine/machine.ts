@@ -1,0 +1,74 @@
+// Exposes the swarm table as a Raft state machine with apply, snapshot and restore. It matches the interface
+// that replica/ expects structurally, so neither imports the other.
+
+import { Apply, type ApplyEvents } from './apply.ts'
+import { isStaged, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
+import { type ReadLog, Staging } from '../snapshot/staging.ts'
+import type { Store } from '../table/store.ts'
+
+export class SwarmMachine {
+  private readonly store: Store
+  private readonly log: Apply
+  private readonly staging: Staging
+  private readonly onApplied: (index: number) => void
+
+  /**
+   * `onApplied` is called after the committed entries of one Ready have been applied, and publishes their
+   * outcomes. `readLog` reads staged restore chunks back from the log.
+   */
+  constructor(store: Store, events: ApplyEvents, onApplied: (index: number) => void, readLog: ReadLog) {
+    this.store = store
+    this.staging = new Staging(readLog)
+    this.log = new Apply(store, events, this.staging)
+    this.onApplied = onApplied
+  }
+
+  apply(index: number, _term: number, data: Uint8Array): void {
+    this.log.apply(data, index)
+  }
+
+  /** The first log index that must not be compacted, or Infinity if there is no restriction. */
+  get keeps(): number {
+    return this.staging.keeps
+  }
+
+  applied(index: number): void {
+    this.staging.settled()
+    this.onApplied(index)
+  }
+
+  snapshot(): { bytes: number; chunks(): AsyncIterable<Uint8Array>; release(): void } {
+    const taken = takeSnapshot(this.store)
+    const staged = this.staging.chunks()
+    return {
+      bytes: taken.bytes,
+      release: taken.release,
+      async *chunks() {
+        yield* taken.chunks()
+        yield* staged
+      },
+    }
+  }
+
+  async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    const restorer = new Restorer(this.store)
+    this.staging.clear()
+    for await (const chunk of chunks)
+      if (isStaged(chunk)) this.staging.restore(chunk)
+      else restorer.add(chunk)
+    restorer.finish()
+  }
+
+  /** Cluster time in milliseconds. */
+  get timeMs(): number {
+    return this.store.timeMs
+  }
+
+  lastBatch(member: number): { incarnation: number; number: number } {
+    return this.log.lastBatch(member)
+  }
+
+  forgetMember(member: number): void {
+    this.log.forgetMember(member)
+  }
+}

@@ -1,0 +1,105 @@
+// Prefetching and the bulk copy of peers are pure optimizations. Tests that both give the same results as the
+// slow paths.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Announcer } from '../queries/announce.ts'
+import { bootstrappedTable } from '../bootstrap.case.ts'
+import { compact, PUT, SEEDER, WORD_ADDRESS, WORD_HASH, WORD_TAG } from '../table/change.ts'
+import { C_INDEX_OLD, limitsFor, T_SEEDERS } from '../table/layout.ts'
+import { MAX_PREFETCH_BATCH, ReadAhead } from './prefetch.ts'
+
+/**
+ * Builds a record. Peers share addresses, and those with the same port differ only in the first address byte.
+ */
+function record(torrent: number, peer: number): Int32Array {
+  const words = new Int32Array(24)
+  words[0] = PUT | (peer % 3 === 0 ? 0 : SEEDER) | ((1 + (peer >> 2)) << 16)
+  words[WORD_ADDRESS] = 11 + (peer & 3)
+  words[WORD_HASH] = torrent
+  words[WORD_TAG] = peer + 1
+  return words
+}
+
+/** Builds a table in which torrent n has n peers. */
+function tableOf(sizes: readonly number[]): ReturnType<typeof bootstrappedTable> {
+  const table = bootstrappedTable(limitsFor(16 << 20, false))
+  const logged = new Int32Array(24)
+  for (const size of sizes)
+    for (let peer = 0; peer < size; peer++) {
+      compact(record(size, peer), 0, logged, 0)
+      table.apply.table.put(logged, 0)
+    }
+  return table
+}
+
+test('prefetching finds the same torrent records as individual lookups', () => {
+  const { store } = tableOf(Array.from({ length: 100 }, (_, n) => n + 1))
+  const ahead = new ReadAhead(store)
+  const requests = Array.from({ length: MAX_PREFETCH_BATCH }, (_, n) => record(n, 0))
+  for (const [position, words] of requests.entries()) ahead.note(position, words, WORD_HASH, 11, words[0]!, 1)
+  ahead.forChanges()
+  assert.deepEqual(
+    [...ahead.guesses],
+    requests.map((words) => store.torrent(words, WORD_HASH)),
+  )
+})
+
+test('prefetching finds torrents while the index is being resized', () => {
+  const { store, apply } = tableOf([])
+  let count = 0
+  while (store.control[C_INDEX_OLD] === 0) apply.table.create(record(++count, 0), WORD_HASH)
+  const ahead = new ReadAhead(store)
+  const requests = Array.from({ length: MAX_PREFETCH_BATCH }, (_, n) => record(count + 1 - n, 0))
+  for (const [position, words] of requests.entries()) ahead.note(position, words, WORD_HASH, 11, words[0]!, 1)
+  ahead.forAnswers()
+  const records = requests.map((words) => store.torrent(words, WORD_HASH))
+  assert.ok(ahead.guesses.every((k, position) => k === -1 || k === records[position]))
+  // The old index is nearly full, so a few entries lie beyond the probe limit.
+  assert.ok(ahead.guesses.filter((k) => k >= 0).length > MAX_PREFETCH_BATCH * 0.9)
+})
+
+test('ignores a hint that points to another torrent or to a free record', () => {
+  const { store, apply } = tableOf([1, 2])
+  const [one, two] = [1, 2].map((n) => store.torrent(record(n, 0), WORD_HASH))
+  assert.equal(store.torrent(record(2, 0), WORD_HASH, one), two)
+  apply.table.drop(one!)
+  // A free record has an all-zero info_hash, which a client could announce.
+  for (const n of [0, 1]) assert.equal(store.torrent(record(n, 0), WORD_HASH, one), -1)
+})
+
+test('the bulk copy returns the same peers as the per-peer path', () => {
+  const sizes = [1, 2, 3, 7, 31, 96, 97, 150, 600]
+  const { store } = tableOf(sizes)
+  const [quick, slow] = [new Announcer(store, 5), new Announcer(store, 5)]
+  // The last client is not in the swarm.
+  for (const size of sizes)
+    for (const want of [1, 2, 30, 200])
+      for (let peer = 0; peer <= size; peer++) {
+        const count = Math.min(want, peer < size ? size - 1 : size)
+        const peersOf = (announcer: Announcer, handles: Int32Array | null): string[] => {
+          // Size the buffer exactly, to catch overruns.
+          const out = new Uint16Array(count * 3)
+          assert.ok(announcer.answer(record(size, peer), 0, want, 1, out, 0, handles))
+          assert.equal(announcer.count4, count)
+          return Array.from({ length: count }, (_, i) => `${out[i * 3]}:${out[i * 3 + 2]}`).sort()
+        }
+        const peers = peersOf(quick, null)
+        assert.deepEqual(peers, peersOf(slow, new Int32Array(want)))
+        assert.equal(new Set(peers).size, count)
+      }
+})
+
+test('does not throw when it reads a partly written set', () => {
+  const { store } = tableOf([20])
+  const words = record(20, 1)
+  const at = store.torrent(words, WORD_HASH) + T_SEEDERS
+  const [announcer, ahead] = [new Announcer(store, 1), new ReadAhead(store)]
+  for (const root of [-1, store.peers4.words.length / 3 - 2, 2 ** 31 - 1])
+    for (const form of [12, 32, 56]) {
+      store.torrents.set([root, 40 | (form << 26)], at)
+      ahead.note(0, words, WORD_HASH, 11, words[0]!, 1)
+      ahead.forAnswers()
+      assert.ok(announcer.answer(words, 0, 30, 1, new Uint16Array(90), 0))
+    }
+})

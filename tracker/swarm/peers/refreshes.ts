@@ -1,0 +1,108 @@
+// Encodes peer refreshes in a log entry. They are sorted by unit and stored as deltas in LEB128 (DWARF 5,
+// section 7.6). That takes two or three bytes per refresh instead of four, and lets the state machine walk
+// the table in one direction. table.ts applies them.
+
+import type { Family } from '../table/family.ts'
+
+export const REFRESH_IPV6 = 1 << 25
+
+/**
+ * Returns the refresh word of a unit: its number (bits 0-24), its family (bit 25), and a 6-bit hash of its
+ * endpoint that detects when another peer has taken the unit. In a family with more than 2^25 units, the
+ * lowest of those six bits hold the rest of the number.
+ */
+export function refreshWordOf(family: Family, unit: number): number {
+  const u = family.units
+  const q = unit * family.stride
+  const n = family.keyLength
+  const check = Math.imul(u[q]! ^ (u[q + n - 2]! << 3) ^ (u[q + n - 1]! << 1), 0x9e3779b1) >>> 26
+  const high = (check & ~family.highUnits) | (unit >>> 25)
+  return (unit & (REFRESH_IPV6 - 1)) | (n === 3 ? 0 : REFRESH_IPV6) | (high << 26)
+}
+
+export const refreshedUnit = (family: Family, word: number): number =>
+  (word & (REFRESH_IPV6 - 1)) | (((word >>> 26) & family.highUnits) << 25)
+
+/**
+ * Maximum size of one packed refresh in bytes. In a part with thousands of them, the average is at most 3.
+ */
+export const MAX_REFRESH_BYTES = 5
+
+const MORE = 0x80
+/** Pads the last word. It is a continuation byte, so it cannot be read as a complete refresh. */
+export const PADDING = MORE
+
+/**
+ * Rotates a refresh word so that family and unit are the high bits, which makes neighbors in the table
+ * numerically close.
+ */
+const keyOf = (word: number): number => (word << 6) | (word >>> 26)
+const wordOf = (key: number): number => (key >>> 6) | (key << 26)
+
+/**
+ * Packs words[0..count) into `bytes` at `at` and returns the end offset. `bytes` needs MAX_REFRESH_BYTES per
+ * word, and `keys` is scratch space for `count` numbers.
+ */
+export function packRefreshes(
+  words: Int32Array,
+  count: number,
+  keys: Uint32Array,
+  bytes: Uint8Array,
+  at: number,
+): number {
+  const sorted = keys.subarray(0, count)
+  for (let i = 0; i < count; i++) sorted[i] = keyOf(words[i]!)
+  sorted.sort()
+  let to = at
+  let last = 0
+  for (let i = 0; i < count; i++) {
+    const key = sorted[i]!
+    let rest = key - last
+    last = key
+    for (; rest >= MORE; rest >>>= 7) bytes[to++] = (rest & 0x7f) | MORE
+    bytes[to++] = rest
+  }
+  return to
+}
+
+const unpacked = new Int32Array(256)
+
+/** Unpacks `count` refreshes from bytes[from..to) and passes them to `take` in batches, as words[0..n). */
+export function unpackRefreshes(
+  bytes: Uint8Array,
+  from: number,
+  to: number,
+  count: number,
+  take: (words: Int32Array, n: number) => void,
+): void {
+  let at = from
+  let key = 0
+  let n = 0
+  for (let i = 0; i < count && at < to; i++) {
+    let byte = bytes[at++]!
+    let distance = byte & 0x7f
+    for (let shift = 7; byte >= MORE && at < to; shift += 7) {
+      byte = bytes[at++]!
+      distance |= (byte & 0x7f) << shift
+    }
+    key = (key + distance) | 0
+    unpacked[n++] = wordOf(key)
+    if (n < unpacked.length) continue
+    take(unpacked, n)
+    n = 0
+  }
+  take(unpacked, n)
+}
+
+/** True if `bytes` holds exactly `count` packed refreshes, followed only by padding. */
+export function areValidRefreshes(bytes: Uint8Array, count: number): boolean {
+  let at = 0
+  for (let i = 0; i < count; i++) {
+    const from = at
+    while (at < bytes.length && bytes[at]! >= MORE) at++
+    at++
+    if (at > bytes.length || at - from > MAX_REFRESH_BYTES) return false
+  }
+  if (count < 0 || bytes.length - at >= 4) return false
+  return bytes.subarray(at).every((byte) => byte === PADDING)
+}

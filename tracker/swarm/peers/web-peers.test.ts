@@ -1,0 +1,136 @@
+// Compares WebSocket peers in the swarm table with the reference model. Random joins, completions and leaves
+// arrive at several members that restart occasionally. Covers small and large swarms, and snapshots.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Random } from '@skep/testing/sim/random.ts'
+import { Apply } from '../machine/apply.ts'
+import { COMPLETED, LEAVE, PUT, SEEDER } from '../table/change.ts'
+import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
+import { memberAt } from './socket-owners.ts'
+import { allocate, limitsFor } from '../table/layout.ts'
+import { Model } from '../reference-model.ts'
+import { DEFAULT_SETTINGS } from '../table/settings.ts'
+import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
+import { Store } from '../table/store.ts'
+import { MAX_OFFER_PEERS, WebAnnouncer, webRecord } from '../queries/web-announce.ts'
+
+const LIMITS = limitsFor(32 << 20, false)
+const RING = 24
+const MEMBERS = [11, 2 ** 40 + 12, 13]
+
+const hashOf = (n: number): Uint8Array => new Uint8Array(Int32Array.from([n + 1, 2, 3, 4, 5]).buffer)
+const idOf = (n: number): Uint8Array => Buffer.from(`-WW0210-${String(n).padStart(12, '0')}`)
+
+class World {
+  readonly store = new Store(allocate(LIMITS, true))
+  readonly apply = new Apply(this.store, { part: () => {}, batch: () => {} })
+  readonly model = new Model()
+  readonly lives = MEMBERS.map(() => 1)
+  private readonly numbers = MEMBERS.map(() => 0)
+  private readonly writer = new BatchWriter(1 << 20)
+  private timeMs = 0
+
+  constructor() {
+    const bootstrap = { clusterId: '0123456789abcdef0123456789abcdef', hashSeed: 5, idKey: [1, 2] as const }
+    this.apply.apply(
+      bootstrapEntry({
+        ...bootstrap,
+        hashKey: [1, 2, 3, 4],
+        limits: LIMITS,
+        settings: DEFAULT_SETTINGS,
+        level: 3,
+      }),
+    )
+  }
+
+  restart(member: number): void {
+    this.lives[member]!++
+    this.numbers[member] = 0
+  }
+
+  /** Applies a member's batch of random changes to both the table and the model. */
+  batch(r: Random, member: number, browsers: number, swarms: number, leaves: number): void {
+    const owner = `${member}/${this.lives[member]}`
+    if (this.numbers[member] === 0) this.model.endHome(`${member}/${this.lives[member]! - 1}`)
+    const words = new Int32Array(RING * 64)
+    for (let i = 0; i < 64; i++) {
+      const [hash, id] = [r.below(swarms), r.below(browsers)]
+      const [leave, seeder, event] = [r.chance(leaves), r.chance(0.5), r.chance(0.2)]
+      const flags = (seeder ? SEEDER : 0) | (event ? COMPLETED : 0)
+      webRecord(words.subarray(i * RING), leave ? LEAVE : PUT, leave ? 0 : flags, idOf(id), hashOf(hash))
+      if (leave) this.model.leaveBrowser(String(hash), String(id), owner)
+      else this.model.putBrowser(String(hash), String(id), seeder, event, owner)
+    }
+    this.writer.begin(MEMBERS[member]!, this.lives[member]!, ++this.numbers[member]!)
+    assert.equal(this.writer.addChanges(0, { words, at: (n) => n * RING }, 0, 64), 64)
+    this.timeMs += 100
+    this.apply.apply(batchEntry(this.timeMs, [this.writer.bytes()]))
+  }
+
+  /** Advances time far enough for a full sweep, but not so far that an owner times out. */
+  sweep(): void {
+    for (let i = 0; i < 2; i++) this.apply.apply(batchEntry((this.timeMs += 1000), []))
+  }
+
+  agree(swarms: number, context: string): void {
+    const a = new WebAnnouncer(this.store, 3, { id: MEMBERS[0]!, incarnation: this.lives[0]! })
+    const record = new Int32Array(RING)
+    for (let hash = 0; hash < swarms; hash++) {
+      webRecord(record, PUT, 0, idOf(999_999), hashOf(hash))
+      assert.equal(a.tell(record, 0, MAX_OFFER_PEERS), true)
+      const swarm = this.model.swarms.get(String(hash))
+      const { seeders, leechers } = this.model.counts(String(hash))
+      assert.deepEqual([a.seeders, a.leechers], [seeders, leechers], `${context}: swarm ${hash}`)
+      assert.equal(a.found, Math.min(MAX_OFFER_PEERS, swarm?.browsers.size ?? 0), context)
+      for (let i = 0; i < a.found; i++) {
+        const id = Number(Buffer.from(a.peerIds.subarray(i * 20 + 8, i * 20 + 20)).toString())
+        const homes = [...Array(16).keys()].map((bit) => a.homes[i]! & (1 << bit)).filter((bit) => bit !== 0)
+        const expected = [...swarm!.browsers.get(String(id))!.homes].map((h) => MEMBERS[Number(h[0])]!)
+        assert.deepEqual(homes.map((bit) => memberAt(this.store, bit)).sort(), expected.sort(), context)
+      }
+    }
+  }
+}
+
+function churn(seed: number, browsers: number, swarms: number, rounds: number): World {
+  const r = new Random(seed)
+  const w = new World()
+  for (let round = 0; round < rounds; round++) {
+    const member = r.below(MEMBERS.length)
+    if (r.chance(0.03)) w.restart(member)
+    w.batch(r, member, browsers, swarms, round > rounds * 0.7 ? 0.9 : 0.3)
+    if (round % 40 !== 39) continue
+    w.sweep()
+    w.agree(swarms, `seed ${seed} round ${round}`)
+  }
+  return w
+}
+
+test('counts and finds WebSocket peers and their owning members as the model does', () => {
+  for (let seed = 1; seed <= 6; seed++) churn(seed, 50, 12, 400)
+  churn(7, 900, 2, 600)
+})
+
+test('a snapshot contains WebSocket peers and their owners, and both tables then evolve identically', () => {
+  const w = churn(8, 60, 5, 200)
+  const copy = new Store(allocate(LIMITS, true))
+  const restorer = new Restorer(copy)
+  for (const chunk of takeSnapshot(w.store).chunks()) restorer.add(chunk)
+  restorer.finish()
+  assert.equal(digest(copy), digest(w.store))
+  const further = new Apply(copy, { part: () => {}, batch: () => {} })
+  for (const store of [w.apply, further]) {
+    store.forgetMember(MEMBERS[1]!)
+    for (let i = 1; i < 5; i++) store.apply(batchEntry(10_000_000 + i * 2000, []))
+  }
+  assert.equal(digest(copy), digest(w.store))
+})
+
+test('frees all memory when the last replica with WebSocket peers is removed', () => {
+  const w = churn(9, 700, 3, 300)
+  assert(w.store.webPeerCount > 0)
+  for (const member of MEMBERS) w.apply.forgetMember(member)
+  w.sweep()
+  assert.deepEqual([w.store.webPeerCount, w.store.peers6.inUse], [0, 0])
+})

@@ -1,0 +1,218 @@
+// Selects the peers of a response, without allocating. It copies runs of units from a random position and
+// never includes the requesting client. A seeder gets leechers first, and a leecher gets both in the swarm's
+// proportion. The table may change during the read, so every loop is bounded, and the caller discards the
+// result if the swarm's sequence number has changed.
+
+import { addressClass4, addressClass6, PUBLIC } from '../table/address.ts'
+import type { Family } from '../table/family.ts'
+import * as sets from '../table/family.ts'
+import * as layout from '../table/layout.ts'
+import * as pages from '../table/pages.ts'
+import { tagOf } from '../peers/dual-stack.ts'
+
+const { formOf, sizeOf, slotOf } = sets
+const { PAGE } = layout
+const { WHOLE } = pages
+
+/** Maximum number of leaves visited per set for one response. */
+const MAX_LEAVES = 256
+
+export class PeerSelector {
+  /**
+   * The requesting client. `seeder` is its state, `me` is its unit in the family being written (-1 for none),
+   * and `meOther` is true if it is stored in the opposite state.
+   */
+  seeder = false
+  me = -1
+  meOther = false
+  /** If true, private addresses are omitted. */
+  hidden = false
+  /** Tag to omit, which is the client's own entry in the other family. 0 omits none. */
+  tag = 0
+  /** If not null, receives one handle per peer, for `Announcer.peerId`. */
+  handles: Int32Array | null = null
+  handle = 0
+  /**
+   * A random number drawn in advance for the next `write`. Its top bits select the first leaf. 0 if none has
+   * been drawn.
+   */
+  lot = 0
+  declare private random: number
+  /** The most recent output buffer, and a DataView of it. */
+  private out: Uint16Array = new Uint16Array(0)
+  private view: DataView = new DataView(this.out.buffer)
+  /** True if the bulk copy applies: the family is IPv4, and only the client itself is omitted. */
+  private bulkCopy = false
+
+  constructor(seed: number) {
+    this.random = seed | 0 || 88172645
+  }
+
+  /** xorshift32 (Marsaglia). */
+  draw(): number {
+    let r = this.random
+    r ^= r << 13
+    r ^= r >>> 17
+    r ^= r << 5
+    this.random = r
+    return r
+  }
+
+  /**
+   * Writes up to `want` peers of one family to `out` and returns the new offset. The leecher set is at `at`
+   * and the seeder set at `at + 2`.
+   */
+  write(f: Family, set: Int32Array, at: number, want: number, out: Uint16Array, o: number): number {
+    const lot = this.lot === 0 ? this.draw() : this.lot
+    this.lot = 0
+    const mine = this.me < 0 ? 0 : 1
+    const inLeechers = this.seeder === this.meOther ? mine : 0
+    const ofLeechers = set[at + 1]!
+    const ofSeeders = set[at + 3]!
+    const l = sizeOf(ofLeechers) - inLeechers
+    const s = sizeOf(ofSeeders) - (mine - inLeechers)
+    // Round randomly, so that the proportion holds on average.
+    const share = this.seeder ? want : ((want * l) / (l + s || 1) + (lot & 0xff) / 256) | 0
+    const leechers = Math.min(l, Math.max(share, want - s))
+    const seeders = Math.min(s, want - leechers)
+    if (out !== this.out) this.setOutput(out)
+    this.bulkCopy = f.stride === 6 && !this.hidden && this.tag === 0 && this.handles === null
+    const starts = this.draw()
+    let d = o
+    if (leechers > 0) d = this.window(f, set[at]!, ofLeechers, leechers, lot, starts & 0xffff, d)
+    if (seeders > 0) d = this.window(f, set[at + 2]!, ofSeeders, seeders, lot, starts >>> 16, d)
+    return d
+  }
+
+  private setOutput(out: Uint16Array): void {
+    this.out = out
+    this.view = new DataView(out.buffer, out.byteOffset, out.byteLength)
+  }
+
+  /**
+   * Copies `count` peers of one set. `start` is the position in the first block or leaf, in units of
+   * 1/65,536.
+   */
+  private window(
+    f: Family,
+    root: number,
+    word: number,
+    count: number,
+    lot: number,
+    start: number,
+    o: number,
+  ): number {
+    if (formOf(word) > WHOLE) return this.leaves(f, root, formOf(word) - 32, count, lot, start, o)
+    const n = Math.min(sizeOf(word), PAGE)
+    const from = n <= count ? 0 : Math.imul(start, n) >> 16
+    return this.bulkCopy ? this.run4(f, root, n, from, count, o) : this.run(f, root, n, from, count, o)
+  }
+
+  private leaves(
+    f: Family,
+    root: number,
+    depth: number,
+    count: number,
+    lot: number,
+    start: number,
+    o: number,
+  ): number {
+    const slots = 1 << depth
+    const end = o + count * f.keyLength
+    let slot = slotOf(lot, depth)
+    let d = o
+    for (let leaves = 0, walked = 0, left = count; leaves < MAX_LEAVES && walked < slots; leaves++) {
+      const page = f.directory.words[root + slot]!
+      const n = Math.min(f.pages.count(page), PAGE)
+      const from = leaves === 0 ? Math.imul(start, n) >> 16 : 0
+      d = this.bulkCopy
+        ? this.run4(f, page * PAGE, n, from, left, d)
+        : this.run(f, page * PAGE, n, from, left, d)
+      if (d === end) break
+      left = (end - d) / f.keyLength
+      const span = 1 << Math.max(0, depth - f.pages.depth(page))
+      walked += span
+      slot = ((slot | (span - 1)) + 1) & (slots - 1)
+    }
+    return d
+  }
+
+  /**
+   * Copies up to `count` IPv4 peers of 6 bytes each from a run of `n` units, starting at `start` and wrapping
+   * around. The loop moves 8 bytes at a time without inspecting them. If it copied the client itself, that
+   * entry is overwritten afterwards.
+   */
+  private run4(f: Family, first: number, n: number, start: number, count: number, o: number): number {
+    const { view: units } = f
+    const { view: out } = this
+    const me = this.me - first
+    const mine = ((me - n) & ~me) >>> 31
+    const taken = Math.min(count, n - mine)
+    const bytes = Math.imul(n, 12)
+    const end = Math.imul(first + n, 12)
+    // A set that is being modified may appear to be out of bounds.
+    if (taken <= 0 || first < 0 || (first + n) * 3 > f.words.length) return o
+    let q = Math.imul(first + start, 12)
+    let d = o << 1
+    for (const last = (d + Math.imul(taken, 6) - 6) | 0; d < last; d = (d + 6) | 0) {
+      out.setBigInt64(d, units.getBigInt64(q, true), true)
+      q = nextUnit(q, end, bytes)
+    }
+    copy4(units, q, out, d)
+    const selfIndex = me - start + (n & ((me - start) >> 31))
+    if (mine === 1 && selfIndex < taken) copy4(units, nextUnit(q, end, bytes), out, (o << 1) + selfIndex * 6)
+    return (d >> 1) + 3
+  }
+
+  /** Like `run4`, but for either family and with a check of each peer. */
+  private run(f: Family, first: number, n: number, start: number, count: number, o: number): number {
+    const { out } = this
+    const u = f.units
+    const stride = f.stride
+    const keyLength = f.keyLength
+    let d = o
+    let left = count
+    for (let i = 0; i < n && left > 0; i++) {
+      const unit = first + (start + i < n ? start + i : start + i - n)
+      if (unit === this.me || this.skipped(f, unit)) continue
+      const q = unit * stride
+      for (let j = 0; j < keyLength; j++) out[d + j] = u[q + j]!
+      d += keyLength
+      left--
+      if (this.handles !== null) this.handles[this.handle++] = keyLength === 9 ? unit | (1 << 31) : unit
+    }
+    return d
+  }
+
+  /**
+   * True for peers that this client must not get: private ones if it is public, and its own entry in the
+   * other family.
+   */
+  private skipped(f: Family, unit: number): boolean {
+    if (this.tag !== 0 && tagOf(f, unit) === this.tag) return true
+    if (!this.hidden) return false
+    const u = f.units
+    const q = unit * f.stride
+    if (f.keyLength === 3) return addressClass4(u[q]! | (u[q + 1]! << 16)) !== PUBLIC
+    return (
+      addressClass6(
+        u[q]! | (u[q + 1]! << 16),
+        u[q + 2]! | (u[q + 3]! << 16),
+        u[q + 4]! | (u[q + 5]! << 16),
+        u[q + 6]! | (u[q + 7]! << 16),
+      ) !== PUBLIC
+    )
+  }
+}
+
+/**
+ * Returns the byte offset of the IPv4 unit after the one at `q`, wrapping around in a run of `bytes` that
+ * ends at `end`.
+ */
+const nextUnit = (q: number, end: number, bytes: number): number =>
+  (q + 12 - (bytes & ((end - q - 13) >> 31))) | 0
+
+const copy4 = (units: DataView, q: number, out: DataView, d: number): void => {
+  out.setInt32(d, units.getInt32(q, true), true)
+  out.setInt16(d + 4, units.getInt16(q + 4, true), true)
+}

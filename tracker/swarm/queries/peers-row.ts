@@ -1,0 +1,99 @@
+// Reads a torrent and its peers consistently, concurrently with the writer. It returns each peer's address,
+// and its details if the cluster stores them. Peers beyond a limit are only counted.
+
+import { DETAIL_WORDS } from '../table/change.ts'
+import { type Family, sizeOf } from '../table/family.ts'
+import { E_WEB_LEECHERS, T_LEECHERS } from '../table/layout.ts'
+import { SwarmRow } from './row.ts'
+import type { Store } from '../table/store.ts'
+import { firstBytesOf } from '../peers/web-peers.ts'
+import { PeerSelector } from './peer-selection.ts'
+
+/** Maximum number of peers read from a swarm. */
+const MAX_PEERS = 1000
+/** Size of an IPv6 address and port, in 16-bit elements. */
+const KEY = 9
+
+export type SwarmPeer = {
+  readonly kind: 'v4' | 'v6' | 'web'
+  /** Address (4 or 16 bytes) and port in network order, or the peer_id of a WebSocket peer. */
+  readonly bytes: Uint8Array<ArrayBuffer>
+  readonly seeder: boolean
+  /** The twelve detail words of a change record (tracker/swarm/table/change.ts). Null if the cluster stores no details. */
+  readonly details: Int32Array<ArrayBuffer> | null
+}
+
+export class PeersRow extends SwarmRow {
+  /** Number of peers that were left out. */
+  more = 0
+  /** Cumulative numbers of peers read: IPv4 only, IPv4 and IPv6, and all including WebSocket peers. */
+  private count4 = 0
+  private count6 = 0
+  private count = 0
+  private readonly windows = new PeerSelector(1)
+  private readonly found = new Uint16Array(MAX_PEERS * KEY)
+  private readonly units = new Int32Array(MAX_PEERS)
+  private readonly keys = new Uint16Array(MAX_PEERS * KEY)
+  /** The first two bytes of each WebSocket peer's ID. The other 18 are its key. */
+  private readonly firsts = new Uint16Array(MAX_PEERS)
+  private readonly seeds = new Uint8Array(MAX_PEERS)
+  private readonly details = new Int32Array(MAX_PEERS * DETAIL_WORDS)
+
+  constructor(store: Store) {
+    super(store)
+    // Read as a seeder would, which puts leechers first.
+    this.windows.seeder = true
+    this.windows.handles = this.units
+  }
+
+  protected override copy(k: number): boolean {
+    const { store } = this
+    this.count = 0
+    this.more = 0
+    if (!super.copy(k)) return false
+    this.take(store.peers4, store.torrents, k + T_LEECHERS)
+    this.count4 = this.count
+    const e = store.extension(k)
+    if (e >= 0) this.take(store.peers6, store.extensions, e)
+    this.count6 = this.count
+    if (e >= 0) this.take(store.peers6, store.extensions, e + E_WEB_LEECHERS)
+    return true
+  }
+
+  private take(family: Family, set: Int32Array, at: number): void {
+    const leechers = sizeOf(set[at + 1]!)
+    const all = leechers + sizeOf(set[at + 3]!)
+    const want = Math.min(all, MAX_PEERS - this.count)
+    this.more += all - want
+    this.windows.handle = 0
+    const { found, units } = this
+    const size = family.keyLength
+    const written = want === 0 ? 0 : this.windows.write(family, set, at, want, found, 0) / size
+    for (let i = 0; i < written; i++, this.count++) {
+      for (let j = 0; j < size; j++) this.keys[this.count * KEY + j] = found[i * size + j]!
+      this.seeds[this.count] = i < leechers ? 0 : 1
+      const unit = units[i]! & 0x7fffffff
+      if (size === KEY) this.firsts[this.count] = firstBytesOf(family, unit)
+      const from = unit * DETAIL_WORDS
+      if (family.details.length === 0) continue
+      for (let j = 0; j < DETAIL_WORDS; j++)
+        this.details[this.count * DETAIL_WORDS + j] = family.details[from + j]!
+    }
+  }
+
+  /** Returns the peers from the last `read`. */
+  peers(): SwarmPeer[] {
+    const hasDetails = this.store.buffers.limits.details
+    return Array.from({ length: this.count }, (_, i) => {
+      const kind = i < this.count4 ? 'v4' : i < this.count6 ? 'v6' : 'web'
+      const key = new Uint8Array(this.keys.buffer.slice(i * KEY * 2, i * KEY * 2 + (kind === 'v4' ? 6 : 18)))
+      const first = this.firsts[i]!
+      return {
+        kind,
+        bytes: kind === 'web' ? Uint8Array.of(first, first >>> 8, ...key) : key,
+        seeder: this.seeds[i] === 1,
+        details: hasDetails ? this.details.slice(i * DETAIL_WORDS, (i + 1) * DETAIL_WORDS) : null,
+      }
+    })
+  }
+}

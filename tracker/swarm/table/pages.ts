@@ -1,0 +1,180 @@
+// Allocator for one family of units (IPv4 peers, IPv6 peers or tags). Each page of 64 units is either divided
+// into blocks of one of twelve size classes, as in malloc, or used whole as a leaf. All free lists are in
+// shared memory, so equal logs give equal bytes.
+//
+// Metadata words of a page:
+//   0    kind | count << 8 | depth << 16; kind is 0 (free), 1-12 (blocks of CAPS[kind - 1]) or 31 (leaf)
+//   1-2  bit mask of free blocks
+//   3    next page + 1 in the list of partly used or free pages
+//   4    previous page + 1
+
+import type { CopyOnWrite } from './cow.ts'
+import * as layout from './layout.ts'
+
+const { C_FAMILIES, F_FREE, F_PARTIAL, F_TOP, FAMILY_WORDS, PAGE, PAGE_WORDS } = layout
+
+/** CAPS[k] is the number of units in a block of kind k + 1. */
+const CAPS = [1, 2, 3, 4, 6, 8, 10, 12, 16, 21, 32, 64] as const
+export const WHOLE = CAPS.length
+const LEAF = 31
+/** CAPS as a typed array, indexed by kind. */
+export const CAP_OF = Uint8Array.from([0, ...CAPS])
+const SLOTS_OF = Uint8Array.from([0, ...CAPS.map((c) => Math.floor(PAGE / c))])
+
+export class Pages {
+  declare readonly words: Int32Array<SharedArrayBuffer>
+  declare private readonly control: Int32Array<SharedArrayBuffer>
+  declare private readonly base: number
+  declare readonly limit: number
+  declare private readonly cow: CopyOnWrite
+  declare private readonly buffer: number
+
+  /** `buffer` is the number that identifies the metadata buffer for copy-on-write. */
+  constructor(
+    words: SharedArrayBuffer,
+    control: Int32Array<SharedArrayBuffer>,
+    family: number,
+    limit: number,
+    cow: CopyOnWrite,
+    buffer: number,
+  ) {
+    this.words = new Int32Array(words)
+    this.control = control
+    this.base = C_FAMILIES + family * FAMILY_WORDS
+    this.limit = limit
+    this.cow = cow
+    this.buffer = buffer
+  }
+
+  /** Returns the number of units in a leaf page. */
+  count(page: number): number {
+    return (this.words[page * PAGE_WORDS]! >>> 8) & 0xff
+  }
+
+  /** Returns a leaf's local depth: the number of leading hash bits that all its units share. */
+  depth(page: number): number {
+    return (this.words[page * PAGE_WORDS]! >>> 16) & 0xff
+  }
+
+  setLeaf(page: number, count: number, depth: number): void {
+    this.guard(page)
+    this.words[page * PAGE_WORDS] = LEAF | (count << 8) | (depth << 16)
+  }
+
+  /** High-water mark. Pages from this number on have never been used. */
+  get top(): number {
+    return this.control[this.base + F_TOP]!
+  }
+
+  /** Allocates a whole page as an empty leaf. Returns -1 if none is free. */
+  takeLeaf(depth: number): number {
+    const page = this.takePage()
+    if (page >= 0) this.setLeaf(page, 0, depth)
+    return page
+  }
+
+  freeLeaf(page: number): void {
+    this.freePage(page)
+  }
+
+  /** Allocates a block of `kind` and returns its first unit, or -1 if there is no space. */
+  take(kind: number): number {
+    let page = this.control[this.base + F_PARTIAL + kind - 1]! - 1
+    if (page < 0) {
+      page = this.takePage()
+      if (page < 0) return -1
+      const w = page * PAGE_WORDS
+      const slots = SLOTS_OF[kind]!
+      this.words[w] = kind
+      this.words[w + 1] = slots >= 32 ? -1 : (1 << slots) - 1
+      this.words[w + 2] = slots === 64 ? -1 : slots > 32 ? (1 << (slots - 32)) - 1 : 0
+      this.link(page, kind)
+    }
+    this.guard(page)
+    const w = page * PAGE_WORDS
+    const half = this.words[w + 1] !== 0 ? 1 : 2
+    const mask = this.words[w + half]!
+    const bit = 31 - Math.clz32(mask & -mask)
+    this.words[w + half] = mask & ~(1 << bit)
+    if (this.words[w + 1] === 0 && this.words[w + 2] === 0) this.unlink(page, kind)
+    return page * PAGE + (half === 1 ? bit : bit + 32) * CAP_OF[kind]!
+  }
+
+  /** Frees a block, and also its page if that becomes empty. */
+  free(unit: number, kind: number): void {
+    const page = Math.floor(unit / PAGE)
+    this.guard(page)
+    const w = page * PAGE_WORDS
+    const slot = (unit - page * PAGE) / CAP_OF[kind]!
+    const wasFull = this.words[w + 1] === 0 && this.words[w + 2] === 0
+    if (slot < 32) this.words[w + 1]! |= 1 << slot
+    else this.words[w + 2]! |= 1 << (slot - 32)
+    if (wasFull) this.link(page, kind)
+    const slots = SLOTS_OF[kind]!
+    const allLow = slots >= 32 ? -1 : (1 << slots) - 1
+    const allHigh = slots === 64 ? -1 : slots > 32 ? (1 << (slots - 32)) - 1 : 0
+    if (this.words[w + 1] === allLow && this.words[w + 2] === allHigh) {
+      this.unlink(page, kind)
+      this.freePage(page)
+    }
+  }
+
+  private takePage(): number {
+    const c = this.control
+    const free = c[this.base + F_FREE]! - 1
+    if (free >= 0) {
+      this.guard(free)
+      c[this.base + F_FREE] = this.words[free * PAGE_WORDS + 3]!
+      this.words[free * PAGE_WORDS + 3] = 0
+      return free
+    }
+    const top = c[this.base + F_TOP]!
+    if (top >= this.limit) return -1
+    c[this.base + F_TOP] = top + 1
+    this.guard(top)
+    return top
+  }
+
+  private freePage(page: number): void {
+    this.guard(page)
+    const w = page * PAGE_WORDS
+    this.words[w] = 0
+    this.words[w + 1] = 0
+    this.words[w + 2] = 0
+    this.words[w + 3] = this.control[this.base + F_FREE]!
+    this.words[w + 4] = 0
+    this.control[this.base + F_FREE] = page + 1
+  }
+
+  private link(page: number, kind: number): void {
+    const head = this.base + F_PARTIAL + kind - 1
+    const next = this.control[head]!
+    this.words[page * PAGE_WORDS + 3] = next
+    this.words[page * PAGE_WORDS + 4] = 0
+    if (next > 0) {
+      this.guard(next - 1)
+      this.words[(next - 1) * PAGE_WORDS + 4] = page + 1
+    }
+    this.control[head] = page + 1
+  }
+
+  private unlink(page: number, kind: number): void {
+    const w = page * PAGE_WORDS
+    const next = this.words[w + 3]!
+    const previous = this.words[w + 4]!
+    if (previous > 0) {
+      this.guard(previous - 1)
+      this.words[(previous - 1) * PAGE_WORDS + 3] = next
+    } else this.control[this.base + F_PARTIAL + kind - 1] = next
+    if (next > 0) {
+      this.guard(next - 1)
+      this.words[(next - 1) * PAGE_WORDS + 4] = previous
+    }
+    this.words[w + 3] = 0
+    this.words[w + 4] = 0
+  }
+
+  private guard(page: number): void {
+    if (this.cow.active) this.cow.before(this.buffer, page * PAGE_WORDS * 4, (page + 1) * PAGE_WORDS * 4)
+  }
+}

@@ -1,0 +1,244 @@
+// Published torrent metadata: name, size, piece length, file count and private flag. The first publication
+// wins, and only a token holder can replace it. The data is stored in a chain of 64-byte blocks that belongs
+// to the torrent's record and is freed with it. Names are validated by the RPC schema before they reach the
+// log.
+//
+// Publication record in the log, in words:
+//   0     name length in bytes (bits 0-7), PRIVATE, BY_TOKEN
+//   1-5   info_hash
+//   6-7   size in bytes (low, high)
+//   8     piece length in bytes, 0 if unknown
+//   9     number of files, 0 if unknown
+//   10-   name in UTF-8, zero-padded
+//
+// In every block, word 0 is the next block + 1. In the first block, word 1 is word 0 of the record, words 2-5
+// are its words 6-9, word 6 is the cluster time in seconds, and 36 bytes of the name follow. Each further
+// block holds 60 more bytes of the name.
+
+import {
+  C_PUBLICATION_FREE,
+  C_PUBLICATION_TOP,
+  C_PUBLICATIONS,
+  publicationBlocks,
+  RECORD,
+  T_PUBLICATION,
+} from './layout.ts'
+import { bufferNumber, type Store } from './store.ts'
+
+/** First cluster version that supports publications. */
+export const PUBLICATIONS_FROM = 3
+/** Maximum length of a name in UTF-8 bytes. The minimum is 1. */
+export const MAX_PUBLICATION_NAME_BYTES = 255
+
+const NAME_BYTES = 0xff
+const PRIVATE = 0x100
+const BY_TOKEN = 0x200
+
+const HEAD_WORDS = 10
+const FIRST_NAME = 7
+const NEXT_NAME = 1
+const P_BUFFER = bufferNumber('publications')
+
+export type Publication = {
+  readonly name: string
+  readonly sizeBytes: bigint
+  /** 0 if unknown. */
+  readonly pieceLengthBytes: number
+  readonly filesCount: number
+  /** The private flag (BEP 27), as stated by the publisher. */
+  readonly private: boolean
+  /** Time of publication, in seconds of cluster time. */
+  readonly publishedSeconds: number
+  /** True if the publisher presented a write token. */
+  readonly byToken: boolean
+}
+
+/** Returns the size of a log record in words, given its first word. */
+export const publicationWords = (word0: number): number => HEAD_WORDS + (((word0 & NAME_BYTES) + 3) >>> 2)
+
+/** Encodes a publication record for the log. Throws a RangeError if the name is empty or too long. */
+export function publicationRecord(
+  infoHash: Uint8Array,
+  metadata: Omit<Publication, 'publishedSeconds'>,
+): Int32Array<ArrayBuffer> {
+  const name = new TextEncoder().encode(metadata.name)
+  if (name.length === 0 || name.length > MAX_PUBLICATION_NAME_BYTES)
+    throw new RangeError(`a name of ${name.length} bytes instead of 1 to ${MAX_PUBLICATION_NAME_BYTES}`)
+  const words = new Int32Array(publicationWords(name.length))
+  const bytes = new Uint8Array(words.buffer)
+  words[0] = name.length | (metadata.private ? PRIVATE : 0) | (metadata.byToken ? BY_TOKEN : 0)
+  bytes.set(infoHash, 4)
+  words[6] = Number(metadata.sizeBytes & 0xffffffffn)
+  words[7] = Number((metadata.sizeBytes >> 32n) & 0xffffffffn)
+  words[8] = metadata.pieceLengthBytes
+  words[9] = metadata.filesCount
+  bytes.set(name, HEAD_WORDS * 4)
+  return words
+}
+
+/**
+ * True if the `publish` setting allows this publication. The state machine checks it again, because the
+ * setting may have changed since the proposal.
+ */
+export function mayPublish(store: Store, byToken: boolean): boolean {
+  const { publish } = store.settings
+  return publish === 'anyone' || (publish === 'token' && byToken)
+}
+
+export const isByToken = (words: Int32Array, at: number): boolean => (words[at]! & BY_TOKEN) !== 0
+
+/** Returns the number of blocks for a name. The first block holds 36 bytes of it and each further one 60. */
+const blocksOf = (nameBytes: number): number =>
+  1 + Math.ceil(Math.max(0, nameBytes - (RECORD - FIRST_NAME) * 4) / ((RECORD - NEXT_NAME) * 4))
+
+/**
+ * Stores the record at words[at..] as the publication of torrent `k`, replacing any previous one. Returns
+ * false and keeps the previous one if there is no space. The writer must hold the torrent's seqlock.
+ */
+export function writePublication(store: Store, k: number, words: Int32Array, at: number): boolean {
+  const nameBytes = words[at]! & NAME_BYTES
+  const blocks = takeBlocks(store, blocksOf(nameBytes))
+  if (blocks === null) return false
+  freePublication(store, k)
+  const P = store.publications
+  const nameWords = (nameBytes + 3) >>> 2
+  let done = 0
+  blocks.forEach((number, i) => {
+    const b = number * RECORD
+    P[b] = (blocks[i + 1] ?? -1) + 1
+    if (i === 0) {
+      P[b + 1] = words[at]!
+      for (let j = 0; j < 4; j++) P[b + 2 + j] = words[at + 6 + j]!
+      P[b + 6] = Math.floor(store.timeMs / 1000)
+    }
+    for (let to = i === 0 ? FIRST_NAME : NEXT_NAME; to < RECORD && done < nameWords; to++)
+      P[b + to] = words[at + HEAD_WORDS + done++]!
+  })
+  store.torrents[k + T_PUBLICATION] = blocks[0]! + 1
+  store.control[C_PUBLICATIONS]!++
+  return true
+}
+
+/** Allocates `count` zeroed blocks, or none and returns null. */
+function takeBlocks(store: Store, count: number): number[] | null {
+  const c = store.control
+  const P = store.publications
+  const taken: number[] = []
+  const maxBlocks = publicationBlocks(store.buffers.limits)
+  const [free, top] = [c[C_PUBLICATION_FREE]!, c[C_PUBLICATION_TOP]!]
+  while (taken.length < count) {
+    let number = c[C_PUBLICATION_FREE]! - 1
+    if (number >= 0) c[C_PUBLICATION_FREE] = P[number * RECORD]!
+    else {
+      number = c[C_PUBLICATION_TOP]!
+      if (number >= maxBlocks) {
+        c[C_PUBLICATION_FREE] = free
+        c[C_PUBLICATION_TOP] = top
+        return null
+      }
+      c[C_PUBLICATION_TOP] = number + 1
+    }
+    taken.push(number)
+  }
+  for (const number of taken) {
+    copyOnWrite(store, number)
+    P[number * RECORD] = 0
+  }
+  return taken
+}
+
+/** Removes a torrent's publication. The writer must hold the torrent's seqlock. */
+export function freePublication(store: Store, k: number): void {
+  let number = store.torrents[k + T_PUBLICATION]! - 1
+  if (number < 0) return
+  const c = store.control
+  const P = store.publications
+  while (number >= 0) {
+    const b = number * RECORD
+    const next = P[b]! - 1
+    copyOnWrite(store, number)
+    P.fill(0, b, b + RECORD)
+    P[b] = c[C_PUBLICATION_FREE]!
+    c[C_PUBLICATION_FREE] = number + 1
+    number = next
+  }
+  store.torrents[k + T_PUBLICATION] = 0
+  c[C_PUBLICATIONS]!--
+}
+
+function copyOnWrite(store: Store, number: number): void {
+  if (store.cow.active) store.cow.before(P_BUFFER, number * RECORD * 4, (number + 1) * RECORD * 4)
+}
+
+/** Publication states of a torrent. */
+export const UNPUBLISHED = 0
+export const OPEN = 1
+export const CLOSED = 2
+
+/**
+ * Returns OPEN, CLOSED (private, BEP 27) or UNPUBLISHED. The same consistency rule applies as for
+ * `readPublication`.
+ */
+export function publicationKind(store: Store, k: number): number {
+  const word = store.publications[(store.torrents[k + T_PUBLICATION]! - 1) * RECORD + 1]
+  return word === undefined ? UNPUBLISHED : (word & PRIVATE) === 0 ? OPEN : CLOSED
+}
+
+/** Copies a publication into a table that has no readers yet (tracker/swarm/machine/copy.ts). */
+export function copyPublication(from: Store, k: number, to: Store, at: number): void {
+  const read = readPublication(from, k)
+  if (read === null) return
+  const words = publicationRecord(new Uint8Array(20), read)
+  if (!writePublication(to, at, words, 0)) return
+  to.publications[(to.torrents[at + T_PUBLICATION]! - 1) * RECORD + 6] = read.publishedSeconds
+}
+
+/**
+ * Returns the publication of torrent `k`, or null if it has none. It is safe during a concurrent write, but
+ * the result is valid only if the torrent's sequence number did not change.
+ */
+export function readPublication(store: Store, k: number): Publication | null {
+  const words = new Int32Array(READ_WORDS)
+  return readWords(store, k, words) ? publicationOf(words) : null
+}
+
+/** Size of the output of `readWords`: a log record whose word 1 holds the publication time. */
+export const READ_WORDS = HEAD_WORDS + 64
+
+/**
+ * Like `readPublication`, but writes to `to` without allocating. Returns false if there is no publication.
+ */
+export function readWords(store: Store, k: number, to: Int32Array): boolean {
+  const P = store.publications
+  const first = (store.torrents[k + T_PUBLICATION]! - 1) * RECORD
+  if (first < 0 || first + RECORD > P.length) return false
+  to[0] = P[first + 1]!
+  to[1] = P[first + 6]!
+  for (let j = 0; j < 4; j++) to[6 + j] = P[first + 2 + j]!
+  const nameBytes = to[0]! & NAME_BYTES
+  const end = HEAD_WORDS + ((nameBytes + 3) >>> 2)
+  let done = HEAD_WORDS
+  let b = first
+  for (let i = blocksOf(nameBytes); i > 0 && b >= 0 && b + RECORD <= P.length; i--) {
+    for (let from = b === first ? FIRST_NAME : NEXT_NAME; from < RECORD && done < end; from++)
+      to[done++] = P[b + from]!
+    b = (P[b]! - 1) * RECORD
+  }
+  return true
+}
+
+/** Decodes the output of `readWords`. */
+export const publicationOf = (words: Int32Array<ArrayBuffer>): Publication => ({
+  name: nameOf(words),
+  sizeBytes: (BigInt(words[7]! >>> 0) << 32n) | BigInt(words[6]! >>> 0),
+  pieceLengthBytes: words[8]! >>> 0,
+  filesCount: words[9]! >>> 0,
+  private: (words[0]! & PRIVATE) !== 0,
+  publishedSeconds: words[1]! >>> 0,
+  byToken: (words[0]! & BY_TOKEN) !== 0,
+})
+
+export const nameOf = (words: Int32Array<ArrayBuffer>): string =>
+  decoder.decode(new Uint8Array(words.buffer, words.byteOffset + HEAD_WORDS * 4, words[0]! & NAME_BYTES))
+
+const decoder = new TextDecoder()
