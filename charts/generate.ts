@@ -5,7 +5,7 @@
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { VALUE_ALIASES } from '../operator/model/aliases.ts'
-import { kubeTools } from '../testing/tools/tools.ts'
+import { kubeTools } from '../testing/tools/kube.ts'
 import { definitions } from './crd.ts'
 import { crdReference } from './crd-reference.ts'
 import { dashboard } from './dashboard.ts'

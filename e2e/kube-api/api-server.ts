@@ -11,7 +11,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { freePorts, until } from '@skep/testing/harness/processes.ts'
-import { type KubeTools, needKubeTools } from '@skep/testing/tools/tools.ts'
+import { type KubeTools, needKubeTools } from '@skep/testing/tools/kube.ts'
 import { serversFolder } from '../kube/cluster/servers.ts'
 
 const run = promisify(execFile)

@@ -3,8 +3,11 @@
 
 import { createHash } from 'node:crypto'
 import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from 'node:fs'
+import { homedir } from 'node:os'
 import { join } from 'node:path'
-import { kubeCache } from './tools.ts'
+
+export const cacheFolder = (): string =>
+  join(process.env.XDG_CACHE_HOME ?? join(homedir(), '.cache'), 'skep-kube')
 
 /** Returns a short hash of `parts`, for use in an entry name. */
 export function keyOf(parts: readonly (string | Uint8Array)[]): string {
@@ -18,10 +21,10 @@ export function keyOf(parts: readonly (string | Uint8Array)[]): string {
  * safe.
  */
 export async function cached(name: string, make: (folder: string) => Promise<void>): Promise<string> {
-  const folder = join(kubeCache(), name)
+  const folder = join(cacheFolder(), name)
   if (existsSync(folder)) return folder
-  mkdirSync(kubeCache(), { recursive: true })
-  const staging = mkdtempSync(join(kubeCache(), '.half-'))
+  mkdirSync(cacheFolder(), { recursive: true })
+  const staging = mkdtempSync(join(cacheFolder(), '.half-'))
   try {
     await make(staging)
     renameSync(staging, folder)

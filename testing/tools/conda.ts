@@ -26,6 +26,6 @@ export function fetchPrograms(folder: string, packages: readonly string[]): stri
   const { error, status, stderr } = spawnSync('micromamba', args, options)
   if ((error as NodeJS.ErrnoException | undefined)?.code === 'ETIMEDOUT')
     return `micromamba did not fetch ${packages.join(', ')} within ${FETCH_MS / 60_000} minutes`
-  if (error !== undefined) return `micromamba does not run: ${error.message}`
-  return status === 0 ? undefined : `micromamba ended with ${status}: ${stderr.trim().slice(-500)}`
+  if (error !== undefined) return `cannot run micromamba: ${error.message}`
+  return status === 0 ? undefined : `micromamba exited with ${status}: ${stderr.trim().slice(-500)}`
 }

@@ -7,7 +7,7 @@ import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { buildImage } from '../image.ts'
+import { buildImage } from '../../../tools/image/image.ts'
 import { buildServers } from './servers.ts'
 
 const SCRIPT = join(import.meta.dirname, 'lab.sh')
@@ -179,7 +179,7 @@ async function main(): Promise<number> {
     return 0
   }
   const image = join(lab.state, 'skep.tar')
-  buildImage({ output: image, name: 'localhost/skep:dev' })
+  await buildImage({ output: image, name: 'localhost/skep:dev' })
   await lab.act('load', image)
   rmSync(image)
   say(`export BIN=${built.folder} STATE=${lab.state}`)

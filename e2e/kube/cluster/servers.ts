@@ -5,11 +5,11 @@
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, symlinkSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { cached, keyOf } from '@skep/testing/tools/cache.ts'
+import { cached, cacheFolder, keyOf } from '@skep/testing/tools/cache.ts'
 import { fetchPrograms } from '@skep/testing/tools/conda.ts'
-import { kubeCache, kubeTools } from '@skep/testing/tools/tools.ts'
-import { type Entry, fileEntry, type ImageConfig, writeImage } from '../archive.ts'
-import { librariesOf } from '../image.ts'
+import { KUBE_PACKAGES, kubeTools } from '@skep/testing/tools/kube.ts'
+import { type Entry, fileEntry, type ImageConfig, writeImage } from '../../../tools/image/archive.ts'
+import { librariesOf } from '../../../tools/image/image.ts'
 
 /** conda-forge packages, pinned to the newest versions available there. */
 const SERVERS = ['kubernetes-server=1.34.3', 'kubernetes-node=1.34.3', 'etcd=3.4.16', 'coredns=1.8.4']
@@ -45,7 +45,7 @@ export async function buildServers(print: (line: string) => void): Promise<Built
   if (process.getuid?.() !== 0) return missing('the nodes are namespaces, which only root may make')
   if (!canNamespace()) return missing('namespaces cannot be made here (unshare is refused)')
   const name = cacheKey()
-  if (!existsSync(join(kubeCache(), name)) && !runs('micromamba', ['--version']))
+  if (!existsSync(join(cacheFolder(), name)) && !runs('micromamba', ['--version']))
     return missing('micromamba is not installed, which fetches the servers: https://mamba.readthedocs.io')
   const tools = await kubeTools()
   if (tools.kind === 'missing') return missing(tools.reason)
@@ -56,17 +56,18 @@ export async function buildServers(print: (line: string) => void): Promise<Built
     print(`fetching ${SERVERS.join(', ')}, once`)
     const error = fetchPrograms(into, SERVERS)
     if (error !== undefined) throw new Error(`the servers cannot be fetched: ${error}`)
-    buildImages(join(into, 'bin'))
+    await buildImages(join(into, 'bin'))
     for (const [program, path] of Object.entries({ kubectl, helm }))
       symlinkSync(path, join(into, 'bin', program))
   })
   return { kind: 'built', folder: serversFolder(), kubectl, helm }
 }
 
-const cacheKey = (): string => `servers-${keyOf([FORMAT, process.arch, ...SERVERS])}`
+const cacheKey = (): string =>
+  `servers-${keyOf([FORMAT, process.arch, ...SERVERS, ...Object.values(KUBE_PACKAGES)])}`
 
 /** Returns the cache directory of the server binaries. */
-export const serversFolder = (): string => join(kubeCache(), cacheKey(), 'bin')
+export const serversFolder = (): string => join(cacheFolder(), cacheKey(), 'bin')
 
 const runs = (program: string, args: readonly string[]): boolean =>
   spawnSync(program, args, { stdio: 'ignore' }).status === 0
@@ -99,14 +100,19 @@ function installPackages(print: (line: string) => void): string | undefined {
  * Builds the pause and CoreDNS images. The pause container only has to hold a pod's namespaces open, so it
  * runs `sleep`. The file names sort in the order in which a node needs the images.
  */
-function buildImages(bin: string): void {
+async function buildImages(bin: string): Promise<void> {
   mkdirSync(join(bin, 'images'))
-  packProgram(join(bin, 'images/0-pause.tar'), 'localhost/pause:1', '/bin/sleep', 'infinity')
-  packProgram(join(bin, 'images/1-coredns.tar'), 'localhost/coredns:1', join(bin, 'coredns'))
+  await packProgram(join(bin, 'images/0-pause.tar'), 'localhost/pause:1', '/bin/sleep', 'infinity')
+  await packProgram(join(bin, 'images/1-coredns.tar'), 'localhost/coredns:1', join(bin, 'coredns'))
 }
 
 /** Builds an image that runs `program` from /usr/bin. The program may depend only on the C library. */
-export function packProgram(output: string, name: string, program: string, ...args: string[]): void {
+export async function packProgram(
+  output: string,
+  name: string,
+  program: string,
+  ...args: string[]
+): Promise<void> {
   const path = `usr/bin/${basename(program)}`
   const config: ImageConfig = {
     Entrypoint: [`/${path}`, ...args],
@@ -122,5 +128,5 @@ export function packProgram(output: string, name: string, program: string, ...ar
     return { kind: 'file', path: to.slice(1), from, mode: 0o755 }
   })
   const arch = process.arch === 'arm64' ? 'arm64' : 'amd64'
-  writeImage(output, name, config, [[fileEntry(path, program), ...libraries]], arch)
+  await writeImage(output, name, config, [[fileEntry(path, program), ...libraries]], arch)
 }

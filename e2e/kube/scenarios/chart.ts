@@ -74,7 +74,7 @@ export const k6: Scenario = {
     const { lab } = world.target
     const program = await must('k6', runProgram(['sh', '-c', `command -v ${findK6()}`]))
     const archive = join(lab!.state, 'k6.tar')
-    packProgram(archive, K6_IMAGE, program.trim())
+    await packProgram(archive, K6_IMAGE, program.trim())
     await lab!.act('load', archive)
     rmSync(archive)
     const job = { enabled: 'true', image: K6_IMAGE, seconds: '20', rate: '1000' }

@@ -1,33 +1,21 @@
 // Entry point of `npm run image`. Builds the container image from this checkout without a container engine or
 // registry. The image holds the running Node.js binary, its shared libraries, the workspaces and their
 // dependencies. Apart from the base distribution, it matches the Dockerfile's image, because both follow
-// image-paths.ts.
+// contents.ts.
 
-import { execFileSync } from 'node:child_process'
-import {
-  existsSync,
-  lstatSync,
-  readdirSync,
-  readFileSync,
-  realpathSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs'
+import { execFileSync, spawnSync } from 'node:child_process'
+import { existsSync, lstatSync, readdirSync, readFileSync, realpathSync, statSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { type Entry, fileEntry, type ImageConfig, writeImage } from './archive.ts'
-import { billOfMaterials } from './bill.ts'
-import { APP, DATA, ownFiles, packages, ROOT, USER, unused, workspaces } from './image-paths.ts'
-import { LOCAL_BUILDER, provenance, source } from './provenance.ts'
+import { APP, DATA, isUnusedPackageFile, ownFiles, packages, ROOT, USER, workspaces } from './contents.ts'
 
-const HELP = `npm run image -- --output FILE [--name localhost/skep:dev] [--as-version X.Y.Z] [--sbom]
+const HELP = `Usage: npm run image -- --output FILE [--name NAME:TAG] [--as-version X.Y.Z]
 
-  --output FILE       a docker-archive: docker load, podman load, ctr -n k8s.io images import, kind load image-archive
-  --name NAME:TAG     what it is called
-  --as-version X.Y.Z  the version that the image says it is, instead of package.json's: to try an upgrade
-  --sbom              beside it FILE.cdx.json, what is in it (CycloneDX), and FILE.provenance.json, what it was made
-                      from (in-toto, SLSA provenance); neither is signed: cosign attest does that
-  --builder URI       who builds, as the provenance says it; default ${LOCAL_BUILDER}`
+  --output FILE       Archive to write, or - for standard output. Load it with docker load, podman load,
+                      ctr -n k8s.io images import, or kind load image-archive.
+  --name NAME:TAG     Image name (default: localhost/skep:dev).
+  --as-version X.Y.Z  Version that the image reports instead of the one in package.json, to test upgrades.`
 
 /** Libraries that glibc loads dynamically for name resolution. ldd does not list them. */
 const RESOLVER_LIBRARIES = ['libnss_files.so.2', 'libnss_dns.so.2', 'libresolv.so.2']
@@ -111,7 +99,7 @@ function dependencyLayer(): Entry[] {
     for (const name of readdirSync(join(ROOT, folder)).sort()) {
       const path = join(folder, name)
       const state = lstatSync(join(ROOT, path))
-      if (name === 'node_modules' || unused(path)) continue
+      if (name === 'node_modules' || isUnusedPackageFile(path)) continue
       if (state.isDirectory()) walk(path)
       else if (state.isFile()) add(fileEntry(join(APP, path).slice(1), join(ROOT, path)))
     }
@@ -156,42 +144,27 @@ export type ImageOptions = {
  * Builds the image and returns its ID. The most frequently changed of the three layers is on top, so that
  * image versions share the Node.js layer.
  */
-export function buildImage(options: ImageOptions): string {
+export async function buildImage(options: ImageOptions): Promise<string> {
   if (process.platform !== 'linux')
-    throw new Error('an image for Linux is packed on Linux; elsewhere use the Dockerfile')
+    throw new Error('the image builder runs only on Linux; use the Dockerfile instead')
   const { version } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as { version: string }
+  const git = spawnSync('git', ['rev-parse', 'HEAD'], { cwd: ROOT, encoding: 'utf8' })
   return writeImage(
     options.output,
     options.name,
-    imageConfig(options.version ?? version, source().commit),
+    imageConfig(options.version ?? version, git.status === 0 ? git.stdout.trim() : ''),
     [baseLayer(realpathSync(process.execPath)), dependencyLayer(), applicationLayer(options.version)],
     process.arch === 'arm64' ? 'arm64' : 'amd64',
   )
 }
 
-/** Writes the SBOM and the provenance statement next to the image. */
-function writeAttestations(output: string, name: string, id: string, builder: string): void {
-  const node = realpathSync(process.execPath)
-  const bill = billOfMaterials(id, node, librariesOf(node))
-  writeFileSync(`${output}.cdx.json`, text(bill))
-  const statement = provenance({ output, name, id, builder, bill, source: source() })
-  writeFileSync(`${output}.provenance.json`, text(statement))
-  process.stdout.write(
-    `${output}.cdx.json: ${bill.components.length} components; ${output}.provenance.json\n`,
-  )
-}
-
-const text = (value: object): string => `${JSON.stringify(value, null, 2)}\n`
-
-function main(): number {
+async function main(): Promise<number> {
   try {
     const { values } = parseArgs({
       options: {
         output: { type: 'string' },
         name: { type: 'string', default: 'localhost/skep:dev' },
         'as-version': { type: 'string' },
-        sbom: { type: 'boolean', default: false },
-        builder: { type: 'string', default: LOCAL_BUILDER },
         help: { type: 'boolean' },
       },
     })
@@ -199,10 +172,7 @@ function main(): number {
       process.stdout.write(`${HELP}\n`)
       return values.help === true ? 0 : 64
     }
-    if (values.sbom && values.output === '-')
-      throw new Error('--sbom writes files beside the image: --output must name one')
-    const id = buildImage({ output: values.output, name: values.name, version: values['as-version'] })
-    if (values.sbom) writeAttestations(values.output, values.name, id, values.builder)
+    await buildImage({ output: values.output, name: values.name, version: values['as-version'] })
     if (values.output !== '-')
       process.stdout.write(
         `${values.output}: ${values.name}, ${(statSync(values.output).size / 1e6).toFixed(0)} MB\n`,
@@ -214,4 +184,4 @@ function main(): number {
   }
 }
 
-if (import.meta.main) process.exit(main())
+if (import.meta.main) process.exitCode = await main()

@@ -1,5 +1,6 @@
 // Tests the container image without a container engine. It must hold every module needed at run time and no
-// tests, match the Dockerfile, and be readable by the system's tar. `e2e:kube` runs the image in a cluster.
+// tests, match the Dockerfile, and be readable by the system's tar. The `kube` suite runs the image in a
+// cluster.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -8,8 +9,6 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { after, test } from 'node:test'
 import { type Entry, writeImage, writeTar } from './archive.ts'
-import { billOfMaterials } from './bill.ts'
-import { imageConfig } from './image.ts'
 import {
   DATA,
   EXCLUDED_PATTERNS,
@@ -20,8 +19,8 @@ import {
   ROOT,
   USER,
   WORKSPACES,
-} from './image-paths.ts'
-import { LOCAL_BUILDER, provenance, publicUrl } from './provenance.ts'
+} from './contents.ts'
+import { imageConfig } from './image.ts'
 
 const work = mkdtempSync(join(tmpdir(), 'skep-image-test-'))
 after(() => rmSync(work, { recursive: true }))
@@ -48,7 +47,7 @@ test('the image contains every file that skep.ts can load', () => {
         else if (/\.[a-z]+$/.test(spec)) open.push(join(dirname(file), spec))
       }
   }
-  assert.ok(seen.size > 80, `only ${seen.size} files were looked at`)
+  assert.ok(seen.size > 80, `only ${seen.size} files were checked`)
   // Only development tools read this file, and they report it when it is missing.
   missing.delete('docs/reference/configuration.md')
   assert.deepEqual([...missing], [])
@@ -103,8 +102,8 @@ test('.dockerignore includes and excludes the same paths as the builder', () => 
   assert.ok(!isExcluded('tracker/similar.ts'))
 })
 
-test('archives are deterministic and readable by tar', () => {
-  const long = `${'folder/'.repeat(20)}file`
+test('archives are deterministic and readable by tar', async () => {
+  const long = `${'folder/'.repeat(50)}file`
   const entries: Entry[] = [
     { kind: 'folder', path: 'data', mode: 0o755, owner: USER },
     { kind: 'bytes', path: 'data/one', mode: 0o600, bytes: Buffer.from('one') },
@@ -112,21 +111,17 @@ test('archives are deterministic and readable by tar', () => {
     { kind: 'link', path: 'link', target: 'data/one', mode: 0o777 },
   ]
   const path = join(work, 'a.tar')
-  assert.equal(writeTar(path, entries), writeTar(join(work, 'b.tar'), entries))
+  assert.equal(await writeTar(path, entries), await writeTar(join(work, 'b.tar'), entries))
   const listed = execFileSync('tar', ['tvf', path, '--numeric-owner'], { encoding: 'utf8' })
   assert.match(listed, /^drwxr-xr-x 10001\/10001\s+0 .* data\/$/m)
   assert.match(listed, /^-rw------- 0\/0\s+3 .* data\/one$/m)
   assert.match(listed, new RegExp(`^-rw-r--r-- 0/0\\s+1000 .* ${long}$`, 'm'))
   assert.match(listed, /link -> data\/one$/m)
-  assert.throws(
-    () => writeTar(path, [{ kind: 'folder', path: 'x'.repeat(300), mode: 0 }]),
-    /too long for an archive/,
-  )
 })
 
-test('image layers are named by their SHA-256', () => {
+test('image layers are named by their SHA-256', async () => {
   const path = join(work, 'image.tar')
-  writeImage(
+  await writeImage(
     path,
     'localhost/x:1',
     imageConfig('9.9.9', ''),
@@ -141,48 +136,6 @@ test('image layers are named by their SHA-256', () => {
   assert.equal(config.config.Labels['org.opencontainers.image.version'], '9.9.9')
   const digest = execFileSync('sha256sum', [join(work, image.Layers[0])], { encoding: 'utf8' })
   assert.equal(digest.slice(0, 64), image.Layers[0].slice(0, 64))
-})
-
-test('the SBOM lists every packed package with its hash from the lock file', () => {
-  const bill = billOfMaterials(
-    'a'.repeat(64),
-    process.execPath,
-    new Map([['/lib/libc.so.6', process.execPath]]),
-  )
-  const { packages: locked } = JSON.parse(readFileSync(join(ROOT, 'package-lock.json'), 'utf8'))
-  const of = new Map(bill.components.map((c) => [c.name, c]))
-  for (const folder of packages()) {
-    const component = of.get(folder.slice('node_modules/'.length))
-    assert.ok(component, folder)
-    const digest = Buffer.from(component.hashes?.[0]?.content ?? '', 'hex').toString('base64')
-    assert.equal(`sha512-${digest}`, locked[folder].integrity, folder)
-  }
-  assert.match(of.get('node')!.components!.find((c) => c.name === 'openssl')!.version, /^\d/)
-  const refs = new Set(['skep', ...bill.components.map((c) => c['bom-ref'])])
-  assert.equal(refs.size, bill.components.length + 1)
-  const unknown = bill.dependencies.flatMap((d) => [d.ref, ...d.dependsOn]).filter((ref) => !refs.has(ref))
-  assert.deepEqual(unknown, [])
-})
-
-test('the provenance lists the build inputs and strips credentials from the remote URL', () => {
-  const output = join(work, 'made.tar')
-  writeTar(output, [{ kind: 'folder', path: 'tmp', mode: 0o755 }])
-  const bill = billOfMaterials('a'.repeat(64), process.execPath, new Map())
-  const source = { commit: 'c'.repeat(40), url: '', changed: [] }
-  const id = 'a'.repeat(64)
-  const statement = provenance({ output, name: 'localhost/x:1', id, builder: LOCAL_BUILDER, bill, source })
-  const { subject, predicate } = JSON.parse(JSON.stringify(statement))
-  const digest = execFileSync('sha256sum', [output], { encoding: 'utf8' }).slice(0, 64)
-  assert.deepEqual(
-    subject.map((s: { digest: object }) => s.digest),
-    [{ sha256: digest }, { sha256: id }],
-  )
-  const { resolvedDependencies: inputs } = predicate.buildDefinition
-  assert.deepEqual(inputs[0], { name: 'source', digest: { gitCommit: source.commit } })
-  assert.equal(inputs.length, 2 + bill.components.length)
-  assert.equal(publicUrl('https://me:secret@git.example/skep.git?x'), 'git+https://git.example/skep.git')
-  assert.equal(publicUrl('git@git.example:me/skep.git'), 'git+ssh://git.example/me/skep.git')
-  assert.equal(publicUrl('/home/me/skep'), '')
 })
 
 function quoted(text: string): string {

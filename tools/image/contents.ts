@@ -83,7 +83,7 @@ export function packages(): string[] {
 }
 
 /** Returns the directories of the direct dependencies of the package in `from`. */
-export function directDependencies(from: string): string[] {
+function directDependencies(from: string): string[] {
   const manifest = JSON.parse(readFileSync(join(ROOT, from, 'package.json'), 'utf8')) as Manifest
   const optional = Object.keys(manifest.optionalDependencies ?? {})
   const names = new Set([...Object.keys(manifest.dependencies ?? {}), ...optional])
@@ -91,7 +91,7 @@ export function directDependencies(from: string): string[] {
     if (name.startsWith('@skep/')) return []
     const folder = lookUp(from, name)
     if (folder === undefined && !optional.includes(name))
-      throw new Error(`${name}, which ${manifest.name} needs, is not installed: npm ci`)
+      throw new Error(`${name}, a dependency of ${manifest.name}, is not installed; run npm ci`)
     return folder ?? []
   })
 }
@@ -106,7 +106,7 @@ function lookUp(from: string, name: string): string | undefined {
 }
 
 /** Returns true for package files that are not needed at run time, or that are built for another platform. */
-export function unused(path: string): boolean {
+export function isUnusedPackageFile(path: string): boolean {
   const built = /\/prebuilds\/([^/]+)\//.exec(path)
   if (built !== null && built[1] !== `${process.platform}-${process.arch}`) return true
   if (/\.musl\.node$/.test(path)) return true
