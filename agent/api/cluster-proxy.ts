@@ -1,6 +1,6 @@
 // Proxies the web UI's cluster API calls to the tracker cluster that runs alongside this agent, adding the
-// agent's cluster token. A call is retried on the next replica only if the connection was refused, because a
-// replica that received the call may already have executed it.
+// agent's cluster token. A call is retried on the next replica only if no connection was established, because
+// a replica that received the call may already have executed it.
 
 import { request as ask, type ClientRequest, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
@@ -112,8 +112,8 @@ export class ClusterRelay {
   }
 
   /**
-   * Sends the call to one replica. Resolves to null if the connection was refused, and to `'silent'` on a
-   * timeout or any other error.
+   * Sends the call to one replica. Resolves to null if no connection was established, and to `'silent'` on
+   * a later timeout or error.
    */
   private ask(
     origin: string,
@@ -129,19 +129,22 @@ export class ClusterRelay {
       const upstreamRequest: ClientRequest = ask(
         `${origin}${url}`,
         // Use a new connection: the replica could close a pooled one just as it is reused.
-        { method: 'POST', headers: { ...forwarded, authorization }, signal, agent: false },
+        {
+          method: 'POST',
+          headers: { ...forwarded, authorization },
+          signal,
+          agent: false,
+          timeout: RESPONSE_TIMEOUT_MS,
+        },
         (answer) => {
           upstreamRequest.setTimeout(0)
           resolve(answer)
         },
       )
-      upstreamRequest.setTimeout(RESPONSE_TIMEOUT_MS, () => {
-        resolve('silent')
-        upstreamRequest.destroy()
-      })
-      upstreamRequest.on('error', ({ code }: NodeJS.ErrnoException) =>
-        resolve(code === 'ECONNREFUSED' ? null : 'silent'),
-      )
+      let isConnected = false
+      upstreamRequest.on('socket', (socket) => socket.once('connect', () => (isConnected = true)))
+      upstreamRequest.on('timeout', () => upstreamRequest.destroy(new Error('timeout')))
+      upstreamRequest.on('error', () => resolve(isConnected || signal.aborted ? 'silent' : null))
       upstreamRequest.end(body)
     })
   }

@@ -41,6 +41,18 @@ test('add continues after an invalid source and reports every result', async (t)
   assert.equal((await link.ask({ command: 'list' })).torrents.length, 4)
 })
 
+test('add gives a known torrent its labels, and says that --folder does not move it', async (t) => {
+  const home = await folder(t)
+  const { link } = await agent(home)
+  await run(link, 'add', { label: ['old'] }, magnet('1'))
+  const other = await run(link, 'add', { label: ['new'], folder: join(home, 'files/other') }, magnet('1'))
+  const [row] = (await link.ask({ command: 'list' })).torrents
+  assert.deepEqual(row!.labels, ['old', 'new'])
+  assert.match(other.errors.join(), /stays in \S+files; .*skep agent move/)
+  for (const options of [{}, { folder: row!.folder }])
+    assert.deepEqual((await run(link, 'add', options, magnet('1'))).errors, [])
+})
+
 test('add --wait waits for the valid sources, also for duplicates, and keeps the exit code', async (t) => {
   const home = await folder(t)
   const { link } = await agent(home)

@@ -8,16 +8,16 @@ import type { Readable } from 'node:stream'
 import { UsageError } from '@skep/cli/command.ts'
 import { describeFileError } from '@skep/cli/errors.ts'
 import { FAILURE, IO, OK, USAGE } from '@skep/cli/exit-codes.ts'
+import { parseBytes } from '@skep/cli/options/values.ts'
 import { usersUmask } from '@skep/cli/process-setup.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
-import { parseBytes } from '@skep/cli/options/values.ts'
 import type { Added, CommandInput, Exported, Published } from '@skep/wire/agent/control.ts'
 import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import { isLink, linkLabel, splitLinks } from '@skep/wire/bittorrent/source-list.ts'
 import { counted } from '@skep/wire/format.ts'
-import { type Call, type CallContext, pathFor, printJson } from './subcommand.ts'
 import { AgentError } from './connection.ts'
 import { namedTorrent } from './selectors.ts'
+import { type Call, type CallContext, pathFor, printJson } from './subcommand.ts'
 import { waitFor } from './watch.ts'
 
 /** Delay before hashing progress is first printed, in milliseconds. */
@@ -163,10 +163,14 @@ async function add(context: CallContext, ...args: string[]): Promise<number> {
         if (json) print(JSON.stringify({ source: label, error: result.message }))
         continue
       }
-      const { infoHash, name, known, metadataAdded } = result
+      const { infoHash, name, known, metadataAdded, staysIn } = result
       const remark = metadataAdded ? ' (metadata added to its magnet link)' : known ? ' (already added)' : ''
       added.add(infoHash)
       print(json ? JSON.stringify(result) : `${infoHash}  ${sanitizeForTerminal(name)}${remark}`.trimEnd())
+      if (staysIn !== undefined)
+        note(
+          `${infoHash} stays in ${sanitizeForTerminal(staysIn)}; to change its folder, use skep agent move`,
+        )
     }
   const waited = options.wait === true && added.size > 0 ? await waitFor(context, [...added]) : OK
   return code === OK ? waited : code

@@ -2,6 +2,7 @@
 // because each blocks a thread of the libuv pool that disk I/O also uses.
 
 import { lookup } from 'node:dns/promises'
+import { limitConcurrency } from './concurrency.ts'
 
 /** Cache lifetime of a result. The system resolver does not report TTLs, and real ones are rarely shorter. */
 const TTL_MS = 30_000
@@ -48,16 +49,10 @@ export function createDnsCache({
   const names = new Map<string, CacheEntry>()
   for (const [host, addresses] of Object.entries(saved))
     names.set(host, { addresses, foundMs: now(), untilMs: 0, asking: null })
-  const waiting: (() => void)[] = []
-  let inFlight = 0
-  const acquireSlot = async (): Promise<void> => {
-    if (inFlight < MAX_CONCURRENT_LOOKUPS) inFlight++
-    else await new Promise<void>((begin) => waiting.push(begin))
-  }
+  const limit = limitConcurrency(MAX_CONCURRENT_LOOKUPS)
   const refresh = async (host: string, entry: CacheEntry): Promise<readonly string[]> => {
-    await acquireSlot()
     try {
-      const addresses = await look(host)
+      const addresses = await limit(() => look(host))
       if (String(addresses) !== String(entry.addresses)) onFound?.(host, addresses)
       entry.addresses = addresses
       entry.foundMs = now()
@@ -67,9 +62,6 @@ export function createDnsCache({
       entry.untilMs = now() + NEGATIVE_TTL_MS
     } finally {
       entry.asking = null
-      const next = waiting.shift()
-      if (next === undefined) inFlight--
-      else next()
     }
     return entry.addresses
   }

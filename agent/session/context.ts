@@ -9,6 +9,7 @@ import type { Signer } from '../discovery/trackers/signer.ts'
 import type { Trackers } from '../discovery/trackers/trackers.ts'
 import type { TorrentRecord, TorrentRecordStore } from './state/state-store.ts'
 import type { Peers } from '../engine/peer-manager.ts'
+import type { ConcurrencyLimit } from '../discovery/concurrency.ts'
 
 export type Shared = {
   readonly log: Logger
@@ -21,6 +22,8 @@ export type Shared = {
   readonly reach: Reach
   /** The `User-Agent` header of HTTP requests. */
   readonly userAgent: string
+  /** Limits the concurrent downloads from the `xs` URLs of all magnet links. */
+  readonly exactSourceLimit: ConcurrencyLimit
   /** The DHT node, or null if the DHT is disabled. */
   readonly dht: Dht | null
   /** Local service discovery (BEP 14), or null if it is disabled. */

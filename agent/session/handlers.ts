@@ -161,10 +161,12 @@ export class CommandHandler implements ControlledAgent {
     const { session, places, downloadDir, reach } = this.o
     const into = await places.inside(folder ?? downloadDir)
     const found = await findSource(source, reach, this.o.shared.userAgent)
-    return await session.add(found, {
+    const added = await session.add(found, {
       ...{ folder: into, sequential, trackers, labels, overwrite, whole: false },
       ...{ paused: start === 'paused', untilMetadata: start === 'metadata' },
     })
+    const actual = session.entries.get(added.infoHash)?.kept.folder ?? into
+    return folder === undefined || actual === into ? added : { ...added, staysIn: actual }
   }
 
   /**

@@ -191,7 +191,7 @@ export class Session {
     return all.sort((a, b) => Number(a.contents === null) - Number(b.contents === null))
   }
 
-  /** Gives an existing torrent what it lacks: metadata, trackers and web seeds. */
+  /** Gives an existing torrent what it lacks: metadata, trackers, web seeds and labels. */
   private async addAgain(
     entry: Entry,
     duplicates: readonly Entry[],
@@ -216,6 +216,7 @@ export class Session {
     if (more !== null) await entry.change(more)
     const webSeeds = withWebSeeds(entry.kept, found.webSeeds)
     if (webSeeds !== null) await entry.change({ webSeeds })
+    if (options.labels.length > 0) await this.label([entry], options.labels, [])
     const { infoHash, name } = entry.kept
     return { infoHash, name, known: true, ...(metadataAdded && { metadataAdded }) }
   }

@@ -13,8 +13,8 @@ import { type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import type { Link } from '../commands/connection.ts'
 import { newReach } from '../discovery/address-policy.ts'
-import { findSource, hash, peersOf, readTorrent } from './sources.ts'
 import { agent, folder, seeding, until } from '../whole.case.ts'
+import { findSource, hash, peersOf, readTorrent } from './sources.ts'
 
 const DATA = randomBytes(1000)
 
@@ -127,6 +127,26 @@ test('xs supplies the metadata; a forbidden address and a wrong file are reporte
   const { log } = await link.ask({ command: 'show', torrent: infoHash, parts: ['log'] })
   const errors = log!.filter(({ what }) => what === 'source').map(({ about }) => about)
   assert.match(errors.join('\n'), /is a loopback address.*\n.*not the .torrent file of this link$/)
+})
+
+test('at most 8 xs downloads run at once, and the others follow', async (t) => {
+  const torrents = Array.from({ length: 12 }, (_, index) => torrent(`film${index}`))
+  const [full, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  let requests = 0
+  const origin = await serve(t, ({ url }, response) => {
+    const wanted = torrents.find(({ infoHash }) => url === `/${infoHash}`)
+    if (wanted === undefined) return void response.end()
+    if (++requests === 8) full.resolve()
+    void released.promise.then(() => response.end(wanted.bytes))
+  })
+  const { link } = await agent(await folder(t), { trackers: [origin] })
+  for (const { magnet, infoHash } of torrents) await addLink(link, `${magnet}&xs=${origin}/${infoHash}`)
+  await full.promise
+  // A request that had been sent by now would arrive before this one.
+  await assert.rejects(link.ask({ command: 'add', source: { kind: 'url', url: origin } }))
+  assert.equal(requests, 8)
+  released.resolve()
+  await until(link, ({ name }) => name === 'film11')
 })
 
 test('a torrent without any bytes gives its metadata to a magnet link', async (t) => {

@@ -14,6 +14,7 @@ import { fetchWithin } from '../discovery/fetch.ts'
 import { mayReferTo, type Reach } from '../discovery/address-policy.ts'
 import type { TorrentRecord } from './state/state-store.ts'
 import type { Candidate } from '../torrent/state/events.ts'
+import type { ConcurrencyLimit } from '../discovery/concurrency.ts'
 
 export const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()
 
@@ -29,6 +30,8 @@ export const STORED_LIMITS = {
 }
 const FETCH_MS = 30_000
 const MAX_EXACT_SOURCES = 8
+/** For the whole agent. Each download can buffer `METAINFO_LIMITS.bytes`. */
+export const MAX_CONCURRENT_EXACT_SOURCES = 8
 const MIN_RETRY_MS = 30_000
 const MAX_RETRY_MS = 3_600_000
 
@@ -102,7 +105,7 @@ function withAllowedPeers(link: string, server: string): string {
  */
 export async function fetchExactSource(
   link: string | null,
-  options: Required<FetchOptions>,
+  { limit, ...options }: Required<FetchOptions> & { readonly limit: ConcurrencyLimit },
   onError: (reason: string) => void,
 ): Promise<TorrentSource | null> {
   const read = link === null ? null : readMagnet(link)
@@ -114,8 +117,10 @@ export async function fetchExactSource(
     wanted === null || wanted.toHex() === got?.toHex()
   for (let waitMs = MIN_RETRY_MS; urls.length > 0; waitMs = Math.min(2 * waitMs, MAX_RETRY_MS)) {
     for (const url of urls) {
-      const found = await fetchSource(url, options).catch((error: Error) => error)
-      if (signal.aborted) return null
+      const found = await limit(async () => (signal.aborted ? null : await fetchSource(url, options))).catch(
+        (error: Error) => error,
+      )
+      if (found === null || signal.aborted) return null
       const failed = found instanceof Error
       if (
         !failed &&

@@ -322,8 +322,8 @@ export class Entry {
     })
     this.startDiscovery(false)
     this.magnet.found('manual', peersOf(link))
-    const { reach, userAgent } = this.shared
-    const options = { reach, userAgent, signal: this.magnet.signal }
+    const { reach, userAgent, exactSourceLimit: limit } = this.shared
+    const options = { reach, userAgent, limit, signal: this.magnet.signal }
     void fetchExactSource(link, options, (reason) => this.eventLog.note('source', reason)).then(
       (found) => found && this.onMetadata(found),
     )

@@ -22,6 +22,8 @@ import { colocatedKeyFile } from '../options.ts'
 import { openPeers, type Peers, type PeersOptions } from '../engine/peer-manager.ts'
 import { openPort } from './ports.ts'
 import type { Shared } from '../session/context.ts'
+import { limitConcurrency } from '../discovery/concurrency.ts'
+import { MAX_CONCURRENT_EXACT_SOURCES } from '../session/sources.ts'
 
 /** Interval between saves of the DHT routing table, in milliseconds. */
 const DHT_SAVE_MS = 30 * 60_000
@@ -77,6 +79,7 @@ export async function openSharedServices(
     ...{ log, peers, trackers, signer, local, clusters, now: Date.now },
     reach: newReach(config.trackers),
     userAgent,
+    exactSourceLimit: limitConcurrency(MAX_CONCURRENT_EXACT_SOURCES),
     dht: await startDht({ config, isDefault, version, log, ends }, peers),
     keeping: new TorrentRecordStore(config.dataDir),
     extraTrackers: config.trackers,

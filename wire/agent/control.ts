@@ -457,6 +457,8 @@ export type Added = {
   readonly known: boolean
   /** Present if the .torrent file supplied the metadata that a magnet link was waiting for. */
   readonly metadataAdded?: true
+  /** The folder of a known torrent, if the command named another one. `add` never moves files. */
+  readonly staysIn?: string
 }
 type SharedTorrent = {
   readonly magnet: string
