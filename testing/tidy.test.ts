@@ -93,7 +93,10 @@ const IMPORT_RULES: readonly ImportRule[] = [
   { in: 'tracker/replica/snapshot/', may: ['tracker/replica/', ...RAFT] },
   { in: 'tracker/frontend/udp/', may: FRONT_END },
   { in: 'tracker/frontend/http/', may: [...FRONT_END, 'cli/authority', 'cli/certificates', 'cli/securing'] },
-  { in: 'tracker/frontend/listing/', may: ['tracker/frontend/http/', 'tracker/swarm/', 'tracker/threads/', 'wire/'] },
+  {
+    in: 'tracker/frontend/listing/',
+    may: ['tracker/frontend/http/', 'tracker/swarm/', 'tracker/threads/', 'wire/'],
+  },
   { in: 'tracker/frontend/ws/', may: FRONT_END },
   {
     in: 'tracker/replica/thread/',
@@ -175,7 +178,7 @@ const DEPENDENCY_WRAPPERS: Record<string, readonly string[]> = {
   valibot: ['cli/', 'wire/agent/control.ts', 'wire/agent/control-fields.ts', 'agent/storage/guard/ledger.ts'],
   'web-push': ['cli/push.ts'],
   commander: ['cli/command.ts'],
-  '@bufbuild/protovalidate': ['tracker/frontend/http/service.ts'],
+  '@bufbuild/protovalidate': ['tracker/frontend/rpc/service.ts'],
   '@connectrpc/connect-node': [
     'tracker/admin/control/server.ts',
     'tracker/commands/ctl/common/client.ts',

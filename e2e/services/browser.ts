@@ -127,7 +127,7 @@ export async function testStartPage(
   if (/[0-9a-f]{40}/.test(await page.content())) throw new Error('an info-hash is shown to everybody')
   await page.getByLabel('Token').fill('a token of nobody')
   await page.getByRole('button', { name: 'Show swarms' }).click()
-  await page.getByText('does not take that token').waitFor()
+  await page.getByText('Invalid token.').waitFor()
   await page.getByLabel('Token').fill(token)
   await page.getByRole('button', { name: 'Show swarms' }).click()
   await page.getByText(swarm.name).waitFor()

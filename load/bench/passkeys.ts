@@ -5,13 +5,13 @@
 import { randomBytes, randomFillSync } from 'node:crypto'
 import { Gate } from '@skep/tracker/frontend/auth/authenticator.ts'
 import { encodePasskey } from '@skep/tracker/frontend/auth/passkey.ts'
-import { LocalReplica } from '@skep/tracker/frontend/http/local.case.ts'
-import { addEntry } from '@skep/tracker/swarm/entries/credential-entry.ts'
-import { credentialKeys, credentialNamed } from '@skep/tracker/swarm/credentials/credentials.ts'
-import { settingsEntry } from '@skep/tracker/swarm/entries/entry.ts'
+import { LocalReplica } from '@skep/tracker/frontend/http/local-replica.case.ts'
 import { packetBench } from '@skep/tracker/frontend/udp/fuzz.ts'
 import { UdpPasskeys } from '@skep/tracker/frontend/udp/protocol/passkeys.ts'
 import { Inbox } from '@skep/tracker/frontend/udp/socket/slots.ts'
+import { credentialKeys, credentialNamed } from '@skep/tracker/swarm/credentials/credentials.ts'
+import { addEntry } from '@skep/tracker/swarm/entries/credential-entry.ts'
+import { settingsEntry } from '@skep/tracker/swarm/entries/entry.ts'
 import { encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 
 const PASSKEY_COUNT = 1000

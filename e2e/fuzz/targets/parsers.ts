@@ -7,11 +7,13 @@ import { layer } from '@skep/cli/options/layers.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { readInfoHashes } from '@skep/tracker/admin/access/info-hash-list.ts'
 import { TABLE } from '@skep/tracker/config/table.ts'
-import { AnnounceQuery, ScrapeQuery } from '@skep/tracker/frontend/http/query.ts'
-import { readPeers } from '@skep/tracker/server/startup/peers-file.ts'
+import { AnnounceQuery, ScrapeQuery } from '@skep/tracker/frontend/http/announce/query.ts'
 import { fuzzBench, fuzzDatagram } from '@skep/tracker/frontend/udp/fuzz.ts'
+import { readPeers } from '@skep/tracker/server/startup/peers-file.ts'
 import { type Bencode, decode, type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { decodePeers } from '@skep/wire/bittorrent/compact.ts'
+import { readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
+import { mappedAddress, ProxyHeader, writeProxyV2, writeSpp } from '@skep/wire/net/proxy-header.ts'
 import {
   announceQuery,
   decodeAnnounceReply,
@@ -19,8 +21,6 @@ import {
   encodeAnnounceReply,
   encodeScrapeReply,
 } from '@skep/wire/tracker/http-tracker.ts'
-import { readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
-import { mappedAddress, ProxyHeader, writeProxyV2, writeSpp } from '@skep/wire/net/proxy-header.ts'
 import {
   decodeRequest,
   decodeUdpResponse,

@@ -6,9 +6,9 @@ import { createValidator } from '@bufbuild/protovalidate'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { bodyOf } from '@skep/tracker/frontend/http/body.ts'
 import { endOfHead, readHead } from '@skep/tracker/frontend/http/head.ts'
-import { MAX_CALL_BYTES } from '@skep/tracker/frontend/http/service.ts'
 import { BadToken, Pages } from '@skep/tracker/frontend/listing/pages.ts'
 import { rowText, World } from '@skep/tracker/frontend/listing/world.case.ts'
+import { MAX_CALL_BYTES } from '@skep/tracker/frontend/rpc/service.ts'
 import {
   AnnounceRequestSchema,
   ListSwarmsRequestSchema,

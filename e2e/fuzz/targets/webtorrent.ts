@@ -3,7 +3,7 @@
 
 import type { Random } from '@skep/testing/sim/random.ts'
 import { PresentedCredential } from '@skep/tracker/frontend/auth/presented-credential.ts'
-import { LocalReplica, MEMBER } from '@skep/tracker/frontend/http/local.case.ts'
+import { LocalReplica, MEMBER } from '@skep/tracker/frontend/http/local-replica.case.ts'
 import { webCounts } from '@skep/tracker/frontend/ws/counters.ts'
 import { type Browser, BrowserRegistry, type Client } from '@skep/tracker/frontend/ws/peer-registry.ts'
 import { WebTracker } from '@skep/tracker/frontend/ws/tracker.ts'

@@ -2,8 +2,9 @@
 // protocol from the first bytes. Unauthenticated connections are limited in number and lifetime
 // (strangers.ts) and authenticated ones have their own slots, so a client with a token can always connect.
 //
-// Requests need a valid token (tracker/admin/auth/guard.ts) with a sufficient role (tracker/admin/auth/roles.ts). Body size and duration are
-// limited, and a connection with a request in progress is closed when its token is revoked.
+// Requests need a valid token (tracker/admin/auth/guard.ts) with a sufficient role
+// (tracker/admin/auth/roles.ts). Body size and duration are limited, and a connection with a request in
+// progress is closed when its token is revoked.
 
 import { createServer as createHttp1, type IncomingMessage, type ServerResponse } from 'node:http'
 import { createServer as createHttp2, type Http2ServerRequest, type Http2ServerResponse } from 'node:http2'
@@ -15,14 +16,14 @@ import { connectNodeAdapter } from '@connectrpc/connect-node'
 import type { Certificate } from '@skep/cli/tls/certificates.ts'
 import { TLS_HANDSHAKE_BYTE, TlsAcceptor } from '@skep/cli/tls/server-tls.ts'
 import { RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
-import { acceptDeprecatedNames } from '../../frontend/http/aliases.ts'
+import { acceptDeprecatedNames } from '../../frontend/rpc/aliases.ts'
 import { HandshakeLimiter, KnownNetworks } from '../../replica/transport/handshake-limits.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { Sweeper } from '../../threads/sweeper.ts'
-import { type AuditRecord, auditing, authorizing, CALLER_KEY, type CallerInfo } from './audit.ts'
 import { authenticate, type Refusal } from '../auth/guard.ts'
-import type { PresentedToken, Tokens } from '../auth/tokens.ts'
 import { WrongTokens } from '../auth/token-rate-limit.ts'
+import type { PresentedToken, Tokens } from '../auth/tokens.ts'
+import { type AuditRecord, auditing, authorizing, CALLER_KEY, type CallerInfo } from './audit.ts'
 
 /** Limits for unauthenticated connections: total, per network, and time until the headers are complete. */
 const UNAUTHENTICATED_LIMITS = { most: 64, mostOfNetwork: 32, forMs: 10_000 }

@@ -2,8 +2,8 @@
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Action, type TopResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type { NamedPeer, NamedPeers } from '../../frontend/rpc/peer-names.ts'
 import { DENIED, networkOf, RATE_LIMITED, type Talker, talkersOf } from '../../ratelimit/top-talkers.ts'
-import type { NamedPeer, NamedPeers } from '../../frontend/http/named.ts'
 
 export type Top = ReturnType<typeof talkersOf> & { readonly named: NamedPeer[] }
 

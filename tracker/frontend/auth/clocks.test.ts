@@ -5,14 +5,14 @@ import assert from 'node:assert/strict'
 import { createHmac } from 'node:crypto'
 import { test } from 'node:test'
 import { type Hmac, signedTarget } from '@skep/wire/crypto/signing.ts'
-import { LocalReplica } from '../http/local.case.ts'
-import { addEntry, revokeEntry } from '../../swarm/entries/credential-entry.ts'
 import { credentialKeys, credentialNamed } from '../../swarm/credentials/credentials.ts'
+import { addEntry, revokeEntry } from '../../swarm/entries/credential-entry.ts'
 import { settingsEntry } from '../../swarm/entries/entry.ts'
+import { LocalReplica } from '../http/local-replica.case.ts'
 import { Gate } from './authenticator.ts'
 import { encodePasskey, keySecret } from './passkey.ts'
-import { ADMITTED, CLOCK_SKEW, INVALID } from './rejections.ts'
 import { PresentedCredential } from './presented-credential.ts'
+import { ADMITTED, CLOCK_SKEW, INVALID } from './rejections.ts'
 
 const NOW = 1_800_000_000
 const HOUR = 3600

@@ -4,17 +4,24 @@
 import assert from 'node:assert/strict'
 import { createHmac } from 'node:crypto'
 import { test } from 'node:test'
+import {
+  type ClientKey,
+  type Hmac,
+  signedHeaders,
+  signedTarget,
+  signedUrlData,
+} from '@skep/wire/crypto/signing.ts'
 import { percentEncode, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
-import { type ClientKey, type Hmac, signedHeaders, signedTarget, signedUrlData } from '@skep/wire/crypto/signing.ts'
 import { ANNOUNCE_BYTES, decodeUdpResponse, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
-import { get, setUp } from '../http/client.case.ts'
-import { LocalReplica } from '../http/local.case.ts'
-import { addEntry, revokeEntry } from '../../swarm/entries/credential-entry.ts'
 import { CredentialLookup, credentialKeys, credentialNamed } from '../../swarm/credentials/credentials.ts'
+import { addEntry, revokeEntry } from '../../swarm/entries/credential-entry.ts'
 import { settingsEntry } from '../../swarm/entries/entry.ts'
+import { get, setUp } from '../http/client.case.ts'
+import { LocalReplica } from '../http/local-replica.case.ts'
 import { packetBench } from '../udp/fuzz.ts'
 import { Gate } from './authenticator.ts'
 import { keySecret } from './passkey.ts'
+import { PresentedCredential } from './presented-credential.ts'
 import {
   ADMITTED,
   AUTH_FAILURE_MESSAGES,
@@ -25,7 +32,6 @@ import {
   REPLAYED,
   TOO_MANY_SIGNED,
 } from './rejections.ts'
-import { PresentedCredential } from './presented-credential.ts'
 import { Signatures } from './signatures.ts'
 
 const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()

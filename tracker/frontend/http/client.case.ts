@@ -15,10 +15,10 @@ import {
   strictScrapeReply,
 } from '@skep/wire/tracker/http-tracker.ts'
 import { APPLIED } from '../../threads/outcome.ts'
-import { LocalReplica, type LocalReplicaOptions } from './local.case.ts'
-import type { RpcPermission } from './rights.ts'
+import type { RpcPermission } from '../rpc/permissions.ts'
+import { errorCallResponse } from '../rpc/service.ts'
+import { LocalReplica, type LocalReplicaOptions } from './local-replica.case.ts'
 import { type HttpFrontEnd, type HttpOptions, startHttp } from './server.ts'
-import { errorCallResponse } from './service.ts'
 
 export type Setup = { readonly replica: LocalReplica; readonly front: HttpFrontEnd; readonly port: number }
 
@@ -47,9 +47,9 @@ export async function setUp(
     ready: () => ({ ok: true, reason: '' }),
     live: () => ({ ok: true, reason: '' }),
     publish: replica.publish,
-    list: async () => errorCallResponse(501, 'unimplemented', 'nobody lists here'),
+    list: async () => errorCallResponse(501, 'unimplemented', 'this test has no listing handler'),
     app: () => null,
-    cluster: async () => errorCallResponse(501, 'unimplemented', 'there is no control API'),
+    cluster: async () => errorCallResponse(501, 'unimplemented', 'this test has no control API'),
     rightOf: (authorization) => PERMISSIONS[authorization] ?? 'wrong',
     ...http,
   })

@@ -16,15 +16,15 @@ const unusable: readonly (readonly [string, Record<string, string | string[]>])[
   ['an empty header', { 'X-Forwarded-For': '' }],
   ['unknown', { 'X-Forwarded-For': 'unknown' }],
   ['an obfuscated name', { 'X-Forwarded-For': '_hidden' }],
-  ['unknown behind an address', { 'X-Forwarded-For': '8.8.8.8, unknown' }],
-  ['unknown behind an address, in two headers', { 'X-Forwarded-For': ['8.8.8.8', 'unknown'] }],
+  ['unknown after an address', { 'X-Forwarded-For': '8.8.8.8, unknown' }],
+  ['unknown after an address, in two headers', { 'X-Forwarded-For': ['8.8.8.8', 'unknown'] }],
   ['unknown before a trusted hop', { 'X-Forwarded-For': '8.8.8.8, unknown, 10.1.1.1' }],
-  ['nothing behind an address', { 'X-Forwarded-For': '8.8.8.8, ' }],
+  ['an empty entry after an address', { 'X-Forwarded-For': '8.8.8.8, ' }],
   ['a name', { 'X-Forwarded-For': 'client.example' }],
-  ['a port that is none', { 'X-Forwarded-For': '8.8.8.8:port' }],
-  ['brackets that hold something else', { 'X-Forwarded-For': '[8.8.8.8]' }],
-  ['text behind brackets', { 'X-Forwarded-For': '[2606:4700::1]x' }],
-  ['another header that nobody reads', { Forwarded: 'for=8.8.8.8', 'X-Real-IP': '8.8.8.8' }],
+  ['an invalid port', { 'X-Forwarded-For': '8.8.8.8:port' }],
+  ['brackets without an IPv6 address', { 'X-Forwarded-For': '[8.8.8.8]' }],
+  ['text after brackets', { 'X-Forwarded-For': '[2606:4700::1]x' }],
+  ['only unsupported forwarding headers', { Forwarded: 'for=8.8.8.8', 'X-Real-IP': '8.8.8.8' }],
 ]
 for (const [way, headers] of Object.entries(PARSER_PATHS)) {
   for (const [name, forwarded] of unusable)
@@ -52,8 +52,8 @@ for (const [way, headers] of Object.entries(PARSER_PATHS)) {
 
   const usable: readonly (readonly [string, string | string[], string])[] = [
     ['one address', '8.8.4.4', '8.8.4.4'],
-    ['what the client claims is left of it', '1.1.1.1, 8.8.4.4', '8.8.4.4'],
-    ['what the client claims may be rubbish', 'unknown, <x>, 8.8.4.4, 10.1.1.1', '8.8.4.4'],
+    ['an address that the client claims is ignored', '1.1.1.1, 8.8.4.4', '8.8.4.4'],
+    ['a malformed address that the client claims is ignored', 'unknown, <x>, 8.8.4.4, 10.1.1.1', '8.8.4.4'],
     ['several headers', ['1.1.1.1', '8.8.4.4', '10.1.1.1'], '8.8.4.4'],
     ['a port', '8.8.4.4:1234', '8.8.4.4'],
     ['IPv6', '2606:4700::1', '2606:4700::1'],

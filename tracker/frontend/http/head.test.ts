@@ -4,9 +4,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
+import { ANNOUNCE } from './announce/tracker.ts'
+import { FastPathParser } from './fast-path.ts'
 import { endOfHead, readHead } from './head.ts'
-import { FastPathParser } from './plain.ts'
-import { ANNOUNCE } from './tracker.ts'
 
 const pieces = [
   ...[

@@ -1,9 +1,9 @@
-// General parser for HTTP/1.x request heads (RFC 9112). It handles what the fast path (plain.ts) does not:
-// other paths and methods, HTTP/1.0, absolute targets and uncommon headers. Rejects input that two parsers
-// could interpret differently, such as a bare line feed, a folded header or two Host headers. It also
+// General parser for HTTP/1.x request heads (RFC 9112). It handles what the fast path (fast-path.ts) does
+// not: other paths and methods, HTTP/1.0, absolute targets and uncommon headers. Rejects input that two
+// parsers could interpret differently, such as a bare line feed, a folded header or two Host headers. It also
 // determines the body framing. Only RPCs read a body; any other request with a body closes the connection.
 
-import { MAX_TARGET_BYTES } from './query.ts'
+import { MAX_TARGET_BYTES } from './announce/query.ts'
 
 /** Maximum size of a request head, in bytes. */
 export const MAX_HEAD_BYTES = 16 * 1024

@@ -3,7 +3,7 @@
 // minutes after an accepted connection is reset.
 
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net'
-import { HttpOpenError } from './open-error.ts'
+import { HttpOpenError } from './common/listen-error.ts'
 
 /** Listen backlog. The connection limit can briefly be exceeded by this many connections. */
 const BACKLOG = 1024

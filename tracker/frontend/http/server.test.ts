@@ -11,8 +11,8 @@ import {
   scrapeQuery,
   strictAnnounceReply,
 } from '@skep/wire/tracker/http-tracker.ts'
-import { DENY } from '../../swarm/table/access.ts'
 import { accessEntry } from '../../swarm/entries/entry.ts'
+import { DENY } from '../../swarm/table/access.ts'
 import { APPLIED, REFUSED, UNKNOWN } from '../../threads/outcome.ts'
 import { SERVING, WAITING } from '../../threads/state.ts'
 import { announce, failure, get, hash, ports, query, scrape, setUp, until } from './client.case.ts'
@@ -109,7 +109,7 @@ test('listens on both wildcard addresses with one port', async (t) => {
 test('responds to malformed requests with a failure reason', async () => {
   assert.match((await failure(shared.port, '/announce')).reason, /info_hash is missing/)
   assert.match((await failure(shared.port, `/announce?${query(1, { port: 65536 })}`)).reason, /port/)
-  assert.match((await failure(shared.port, '/scrape')).reason, /full scrape is not offered/)
+  assert.match((await failure(shared.port, '/scrape')).reason, /full scrape is disabled/)
   const reply = await failure(shared.port, '/announce?info_hash=abc')
   assert.match(reply.reason, /20 bytes/)
   assert.equal(reply.intervalSeconds, 1800)

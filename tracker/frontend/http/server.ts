@@ -1,5 +1,5 @@
 // The HTTP front end's server. It accepts connections, schedules them fairly, waits for commit outcomes,
-// enforces timeouts and shuts down gracefully. The announce logic is in tracker.ts.
+// enforces timeouts and shuts down gracefully. The announce logic is in announce/tracker.ts.
 
 import type { Socket } from 'node:net'
 import type { Certificate } from '@skep/cli/tls/certificates.ts'
@@ -10,27 +10,38 @@ import { Store } from '../../swarm/table/store.ts'
 import type { ProducerBuffers } from '../../threads/producer.ts'
 import { Control, monotonicMs } from '../../threads/state.ts'
 import { Sweeper } from '../../threads/sweeper.ts'
-import { type ClientAddress, parseAddress, TrustedNetworks } from './address.ts'
-import { Calls, type CallsOptions } from './calls.ts'
-import { Connection } from './connection.ts'
-import { httpCounts } from './counters.ts'
-import { type GeneralOptions, handleGeneralRequest } from './general.ts'
-import { UpgradedConnection, type WebSocketHandler, type WebSocketShare, webSocketPasskey } from './handed.ts'
-import { Handshakes } from './handshakes.ts'
+import { type Publish, Publisher } from '../rpc/publisher.ts'
+import { type CallRequest, type CallResponse, errorCallResponse } from '../rpc/service.ts'
+import { Calls, type CallsOptions } from '../rpc/tracker-service.ts'
+import type { Waiter } from './announce/pending-request.ts'
+import { httpResponse } from './announce/responses.ts'
+import { HttpTracker } from './announce/tracker.ts'
+import { type ClientAddress, parseAddress, TrustedNetworks } from './common/address.ts'
+import { httpCounts } from './common/counters.ts'
+import {
+  type AddressQuota,
+  AddressQuotas,
+  IterationBudget,
+  MESSAGE_UNITS,
+  unitsOf,
+} from './common/scheduling.ts'
+import type { ConnectionOwner, Schedulable, SlowPathResult, UpgradeTarget } from './connection-owner.ts'
+import { FastPathParser } from './fast-path.ts'
 import type { Head } from './head.ts'
-import { readProxyPreamble } from './introduced.ts'
+import { Connection } from './http1-connection.ts'
+import { Session } from './http2-connection.ts'
 import { Listeners } from './listeners.ts'
-import type { ConnectionOwner, Schedulable, SlowPathResult, UpgradeTarget } from './owner.ts'
-import type { PageSources } from './pages.ts'
-import { singleFlight } from './pages.ts'
-import { FastPathParser } from './plain.ts'
-import { type Publish, Publisher } from './publisher.ts'
-import { httpResponse } from './reply.ts'
-import { type CallRequest, type CallResponse, errorCallResponse } from './service.ts'
-import { Session } from './session.ts'
-import { HttpTracker } from './tracker.ts'
-import { type AddressQuota, AddressQuotas, IterationBudget, MESSAGE_UNITS, unitsOf } from './turns.ts'
-import type { Waiter } from './waiter.ts'
+import type { PageSources } from './pages/pages.ts'
+import { singleFlight } from './pages/pages.ts'
+import { readProxyPreamble } from './proxy-protocol.ts'
+import { type GeneralOptions, handleGeneralRequest } from './router.ts'
+import { Handshakes } from './tls-handshakes.ts'
+import {
+  UpgradedConnection,
+  type WebSocketHandler,
+  type WebSocketShare,
+  webSocketPasskey,
+} from './websocket-upgrade.ts'
 
 /** Interval at which waiting requests are checked, in milliseconds. */
 const SWEEP_MS = 50
@@ -349,15 +360,15 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
    * address.
    */
   private webSocket({ asker, place, trusted }: Connection, socket: Socket, head: Head, rest: string): void {
-    const client = trusted ? this.networks.client(head.forwardedFor) : null
-    const own = client === null ? null : this.places.of(client, false)
+    const forwarded = trusted ? this.networks.client(head.forwardedFor) : null
+    const own = forwarded === null ? null : this.places.of(forwarded, false)
     const upgraded = new UpgradedConnection(socket, place, asker, (it) => {
-      if (own !== null) this.places.leave(own, client!)
+      if (own !== null) this.places.leave(own, forwarded!)
       this.left(it)
     })
     this.connections.add(upgraded)
-    if (own !== null) this.places.enter(own, client!)
-    if (client !== null && this.denied.denies(client.v6, client.words)) this.deny(socket)
+    if (own !== null) this.places.enter(own, forwarded!)
+    if (forwarded !== null && this.denied.denies(forwarded.v6, forwarded.words)) this.deny(socket)
     else if (trusted && own === null) {
       this.tracker.nobody()
       this.refuse(socket)
@@ -365,7 +376,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     else {
       this.counts.webSockets++
       const request = { ...head, passkey: webSocketPasskey(head) }
-      const share = this.shareOf(own ?? place, client ?? asker)
+      const share = this.shareOf(own ?? place, forwarded ?? asker)
       this.options.webSockets!(socket, request, Buffer.from(rest, 'latin1'), share)
     }
   }
@@ -392,7 +403,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       return await this.calls.answer(request)
     } catch (error) {
       this.generalOptions.onError(error)
-      return errorCallResponse(500, 'internal', 'this call could not be answered; the log says why')
+      return errorCallResponse(500, 'internal', 'internal error; see the tracker log')
     }
   }
 

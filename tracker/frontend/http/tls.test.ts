@@ -165,7 +165,7 @@ test('accepts a PROXY protocol header from a trusted proxy before TLS and before
   assert.equal(await ipOf(inner, 3), '8.8.8.8')
   // Without a PROXY header, X-Forwarded-For is required. A malformed header closes the connection.
   assert.match(await raw(port, announceRequest(4)), /X-Forwarded-For/)
-  assert.equal(await raw(port, `PROXY TCP4 nobody\r\n${announceRequest(5)}`), '')
+  assert.equal(await raw(port, `PROXY TCP4 invalid\r\n${announceRequest(5)}`), '')
   await until(() => front.counters().connectionsNow === 0)
 })
 
@@ -193,7 +193,7 @@ test('serves an established connection during a flood of handshakes', async (t) 
   first.write(line(`/scrape?info_hash=${'%01'.repeat(20)}`))
   const [data] = (await once(first, 'data')) as [Buffer]
   assert.match(data.toString(), /^HTTP\/1\.1 200/)
-  assert(done < many.length, 'all handshakes went before it')
+  assert(done < many.length, 'the request waited for all handshakes')
   for (const socket of await Promise.all(many)) socket.destroy()
   first.destroy()
 })

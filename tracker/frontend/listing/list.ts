@@ -8,10 +8,10 @@ import {
   type ListSwarmsRequest,
   type ListSwarmsResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { publicationMessage } from '../http/message.ts'
-import { publicationOf } from '../../swarm/table/publications.ts'
 import type { SwarmRow } from '../../swarm/queries/row.ts'
+import { publicationOf } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
+import { publicationMessage } from '../rpc/message-codec.ts'
 import { BadToken, type Pages } from './pages.ts'
 
 const ORDERS = {

@@ -10,16 +10,16 @@ import {
   ListSwarmsRequest_Order as Order,
   type WatchSwarmsResponse,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { publicationRecord } from '../../swarm/table/publications.ts'
 import { hash, until } from '../http/client.case.ts'
-import type { LocalReplicaOptions } from '../http/local.case.ts'
+import type { LocalReplicaOptions } from '../http/local-replica.case.ts'
 import {
   READ_TOKEN_HEADERS,
   RPC_TRANSPORTS,
   rpcErrorOf,
   service,
   WRITE_TOKEN_HEADERS,
-} from '../http/service.case.ts'
-import { publicationRecord } from '../../swarm/table/publications.ts'
+} from '../rpc/service.case.ts'
 import { startListing } from './start.ts'
 
 async function world(t: TestContext, way: string, local: LocalReplicaOptions = {}) {
@@ -53,9 +53,9 @@ for (const way of Object.keys(RPC_TRANSPORTS)) {
     assert.deepEqual(names, ['Part 5', 'Part 4', 'Part 3', 'Part 2', 'Part 1'])
     const { swarms } = await client.listSwarms({}, { headers: READ_TOKEN_HEADERS })
     assert.deepEqual([swarms[0]!.infoHash, swarms[0]!.seeders], [hash(3), 2])
-    assert.match(await rpcErrorOf(client.listSwarms({})), /^Unauthenticated: lists of swarms need a token/)
+    assert.match(await rpcErrorOf(client.listSwarms({})), /^Unauthenticated: listing swarms requires a token/)
     const wrong = { headers: { authorization: 'Bearer x' } }
-    assert.match(await rpcErrorOf(client.listSwarms({}, wrong)), /^Unauthenticated: wrong token/)
+    assert.match(await rpcErrorOf(client.listSwarms({}, wrong)), /^Unauthenticated: invalid token/)
     assert.match(await rpcErrorOf(client.watchSwarms({})[Symbol.asyncIterator]().next()), /^Unauthenticated/)
     const headers = READ_TOKEN_HEADERS
     const short = { infoHashes: [hash(1), hash(1).slice(1)] }

@@ -4,10 +4,10 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
-import { type CallRequest, type CallResponse, errorCallResponse } from '../http/service.ts'
-import { addressKeyOf } from '../http/turns.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { monotonicMs } from '../../threads/state.ts'
+import { addressKeyOf } from '../http/common/scheduling.ts'
+import { type CallRequest, type CallResponse, errorCallResponse } from '../rpc/service.ts'
 import type { ListingCommand, ListingData, ListingEvent } from './messages.ts'
 
 /** Maximum number of concurrent calls, including streams. Further calls get Unavailable. */

@@ -6,11 +6,17 @@ import { addressesOf } from '@skep/cli/addresses.ts'
 import { shellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import { OPTIONS } from '../../config/options.ts'
 import type { TrackerConfig } from '../../config/types.ts'
-import { parseAddress } from '../../frontend/http/address.ts'
-import type { Running } from '../startup/replica.ts'
+import { parseAddress } from '../../frontend/http/common/address.ts'
 import { portOffset } from '../../multicast/options.ts'
-import { addressClass4, addressClass6, addressRejectionMessage, PRIVATE, PUBLIC } from '../../swarm/table/address.ts'
+import {
+  addressClass4,
+  addressClass6,
+  addressRejectionMessage,
+  PRIVATE,
+  PUBLIC,
+} from '../../swarm/table/address.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
+import type { Running } from '../startup/replica.ts'
 
 /** Returns the banner for a single replica. */
 export function welcome(running: Running, id: number, config: TrackerConfig): string {

@@ -203,8 +203,8 @@ test('startup failures print the cause and a fix, and exit with the matching cod
     assert.match(stdout, message)
   }
   for (const [port, message] of [
-    ['http', /HTTP port \d+ of 127\.0\.0\.1 is taken.*--http-port/],
-    ['health', /health port \d+ of 127\.0\.0\.1 is taken.*--health-port/],
+    ['http', /HTTP port \d+ on 127\.0\.0\.1 is already in use.*--http-port/],
+    ['health', /health port \d+ on 127\.0\.0\.1 is already in use.*--health-port/],
     ['control', /control API port \d+ of 127\.0\.0\.1 is taken.*--control-port/],
   ] as const) {
     const { code, stdout } = await start(`--${port}-port`, String(ports[port]))

@@ -3,10 +3,10 @@
 
 import { parseBearerToken } from '../../admin/auth/guard.ts'
 import { hasRole } from '../../admin/auth/roles.ts'
-import { digestOf, isAmong, type Tokens } from '../../admin/auth/tokens.ts'
 import { WrongTokens } from '../../admin/auth/token-rate-limit.ts'
-import type { RpcPermission } from '../../frontend/http/rights.ts'
+import { digestOf, isAmong, type Tokens } from '../../admin/auth/tokens.ts'
 import { listingToken } from '../../admin/keys/network-key.ts'
+import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
 import { monotonicMs } from '../../threads/state.ts'
 
 type Keys = { readonly keys: readonly string[]; follow(take: (keys: readonly string[]) => void): void }

@@ -5,7 +5,7 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { create } from '@bufbuild/protobuf'
 import type { Logger } from '@skep/cli/log.ts'
 import { CertificateSchema, State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import type { Setup } from '../../config/overrides.ts'
+import { Tokens } from '../../admin/auth/tokens.ts'
 import type { AuditRecord } from '../../admin/control/audit.ts'
 import {
   type ControlledReplica,
@@ -22,12 +22,12 @@ import {
   controlCounts,
   startControlServer,
 } from '../../admin/control/server.ts'
-import { Tokens } from '../../admin/auth/tokens.ts'
-import type { Probe } from '../../frontend/http/health.ts'
 import { controlToken, networkKeyName, type WatchedKeys } from '../../admin/keys/network-key.ts'
+import type { Setup } from '../../config/overrides.ts'
+import type { Probe } from '../../frontend/http/health/health.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
-import type { CertificateFigures } from '../stats/metrics.ts'
 import { controlNamesOf } from '../components.ts'
+import type { CertificateFigures } from '../stats/metrics.ts'
 import type { Tls } from './tls.ts'
 
 /** The running member that the control API delegates to. */

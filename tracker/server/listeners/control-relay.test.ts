@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { ROOT, world } from '../../admin/control/world.case.ts'
-import { parseAddress } from '../../frontend/http/address.ts'
-import type { CallRequest } from '../../frontend/http/service.ts'
+import { parseAddress } from '../../frontend/http/common/address.ts'
+import type { CallRequest } from '../../frontend/rpc/service.ts'
 import { Relay } from './control-relay.ts'
 
 type CallOptions = {

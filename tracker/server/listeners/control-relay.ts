@@ -9,9 +9,9 @@ import { pinnedAgent } from '@skep/cli/tls/pinned-agent.ts'
 import { MEMBER_HEADER, RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { parseBearerToken } from '../../admin/auth/guard.ts'
 import { ROOT, type Tokens } from '../../admin/auth/tokens.ts'
-import { addressText } from '../../frontend/http/address.ts'
-import type { RpcPermission } from '../../frontend/http/rights.ts'
-import { type CallRequest, type CallResponse, errorCallResponse } from '../../frontend/http/service.ts'
+import { addressText } from '../../frontend/http/common/address.ts'
+import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
+import { type CallRequest, type CallResponse, errorCallResponse } from '../../frontend/rpc/service.ts'
 
 /**
  * Maximum number of concurrent calls. It is below the control API's limit, to leave capacity for `skep ctl`.

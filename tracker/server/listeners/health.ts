@@ -3,8 +3,8 @@
 
 import type { Source } from '@skep/cli/options/layers.ts'
 import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
-import { type Health, type Probes, startHealth } from '../../frontend/http/health.ts'
-import { HttpOpenError } from '../../frontend/http/open-error.ts'
+import { HttpOpenError } from '../../frontend/http/common/listen-error.ts'
+import { type Health, type Probes, startHealth } from '../../frontend/http/health/health.ts'
 
 export type OpenHealth = Health & { readonly warnings: readonly string[] }
 

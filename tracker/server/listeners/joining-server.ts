@@ -4,7 +4,7 @@
 
 import { createServer, type RequestListener, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { HttpOpenError } from '../../frontend/http/open-error.ts'
+import { HttpOpenError } from '../../frontend/http/common/listen-error.ts'
 
 /** Delay before the server opens. A faster startup never opens it. */
 const OPEN_DELAY_MS = 300

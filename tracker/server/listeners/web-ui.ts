@@ -3,7 +3,7 @@
 
 import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
 import { WebUiFiles } from '../../../pwa/files.ts'
-import type { Page } from '../../frontend/http/pages.ts'
+import type { Page } from '../../frontend/http/pages/pages.ts'
 
 const PAGES: Readonly<Record<string, string>> = { '/app': '/tracker.html', [AGENTS_PATH]: '/index.html' }
 const ASSET_PATHS = /^\/(assets\/|icon)/

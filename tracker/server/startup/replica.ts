@@ -2,23 +2,30 @@
 // order. If any part fails, the whole replica stops.
 
 import { accessFiles } from '../../admin/access/lists.ts'
-import { talkersBuffer } from '../../ratelimit/top-talkers.ts'
 import { changesOf } from '../../admin/control/changes.ts'
 import type { LifecycleRequest } from '../../admin/control/cluster.ts'
 import { redirectToLeader } from '../../admin/control/membership-handlers.ts'
 import { topOf } from '../../admin/control/top.ts'
-import { NamedPeers } from '../../frontend/http/named.ts'
-import { type BaseServices, openBaseServices, type RunOptions } from './base-services.ts'
-import { openHttp } from '../listeners/http.ts'
-import { openMember, ownMemberNumber } from './member.ts'
-import { bootstrapWarnings, hostsOf, httpLimitsOf, sharedMemoryOf, udpOptionsOf, udpWarnings } from '../components.ts'
-import { enterStandby, type StandbyReplica } from './standby.ts'
-import { startPeriodicBackups } from '../backups/periodic.ts'
-import { startReport } from '../stats/report.ts'
+import { NamedPeers } from '../../frontend/rpc/peer-names.ts'
+import { startUdpWorkers, type UdpPorts } from '../../frontend/udp/start.ts'
+import { talkersBuffer } from '../../ratelimit/top-talkers.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { monotonicMs, SERVING } from '../../threads/state.ts'
-import { startUdpWorkers, type UdpPorts } from '../../frontend/udp/start.ts'
+import { startPeriodicBackups } from '../backups/periodic.ts'
+import {
+  bootstrapWarnings,
+  hostsOf,
+  httpLimitsOf,
+  sharedMemoryOf,
+  udpOptionsOf,
+  udpWarnings,
+} from '../components.ts'
+import { openHttp } from '../listeners/http.ts'
+import { startReport } from '../stats/report.ts'
+import { type BaseServices, openBaseServices, type RunOptions } from './base-services.ts'
+import { openMember, ownMemberNumber } from './member.ts'
+import { enterStandby, type StandbyReplica } from './standby.ts'
 
 export type Running = {
   readonly ports: UdpPorts & {

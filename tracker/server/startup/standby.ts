@@ -4,14 +4,14 @@
 
 import type { LifecycleRequest } from '../../admin/control/cluster.ts'
 import { type HttpFrontEnd, startHttp } from '../../frontend/http/server.ts'
-import { errorCallResponse } from '../../frontend/http/service.ts'
+import { errorCallResponse } from '../../frontend/rpc/service.ts'
 import { allocate, limitsFor } from '../../swarm/table/layout.ts'
 import { producerBuffers } from '../../threads/producer.ts'
 import { Control, controlBuffer, STOPPING } from '../../threads/state.ts'
+import { httpLimitsOf } from '../components.ts'
+import { createControlRelay, type Member } from '../listeners/http.ts'
 import { webUiFile } from '../listeners/web-ui.ts'
 import type { BaseServices, RunOptions } from './base-services.ts'
-import { createControlRelay, type Member } from '../listeners/http.ts'
-import { httpLimitsOf } from '../components.ts'
 
 /** Size of the placeholder table, which is never accessed. */
 const TABLE_BYTES = 1024 * 1024

@@ -6,11 +6,11 @@ import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { PROCESS_METRICS } from '@skep/cli/process-metrics.ts'
 import { Counter, Gauge, Registry } from 'prom-client'
 import { CONTROL_COUNTERS } from '../../admin/control/server.ts'
-import { HTTP_COUNTERS } from '../../frontend/http/counters.ts'
-import type { BackupStats } from '../backups/periodic.ts'
-import { COUNTERS } from '../../swarm/table/layout.ts'
+import { HTTP_COUNTERS } from '../../frontend/http/common/counters.ts'
 import { UDP_COUNTERS } from '../../frontend/udp/socket/counters.ts'
 import { WEB_COUNTERS } from '../../frontend/ws/counters.ts'
+import { COUNTERS } from '../../swarm/table/layout.ts'
+import type { BackupStats } from '../backups/periodic.ts'
 
 /** The replica's state, as last reported by its thread. */
 export type ReplicaFigures = {

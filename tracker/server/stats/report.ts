@@ -2,16 +2,14 @@
 // and to the control API's Status call.
 
 import type { Logger } from '@skep/cli/log.ts'
-import type { TrackerConfig } from '../../config/types.ts'
 import type { StatusMessage } from '../../admin/control/cluster.ts'
-import type { Probe } from '../../frontend/http/health.ts'
-import type { PeriodicBackups } from '../backups/periodic.ts'
+import type { TrackerConfig } from '../../config/types.ts'
+import type { Probe } from '../../frontend/http/health/health.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { Control } from '../../threads/state.ts'
-import { createPeerTotals } from './table-scan.ts'
+import type { PeriodicBackups } from '../backups/periodic.ts'
 import { type CertificateFigures, createMetrics } from './metrics.ts'
-import { startPulse } from './tick.ts'
 import {
   metricSourcesOf,
   refusalsOf,
@@ -20,6 +18,8 @@ import {
   statsOf,
   statusMessageOf,
 } from './stats.ts'
+import { createPeerTotals } from './table-scan.ts'
+import { startPulse } from './tick.ts'
 
 /** The ports and addresses on which announces are accepted. */
 type Ports = { readonly udpPort: number; readonly httpPort: number; readonly hosts: string[] }

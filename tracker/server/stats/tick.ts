@@ -4,17 +4,17 @@
 
 import { randomBytes } from 'node:crypto'
 import type { Logger } from '@skep/cli/log.ts'
-import type { Probe } from '../../frontend/http/health.ts'
-import type { ReplicaHandle } from '../../replica/thread/handle.ts'
+import type { Probe } from '../../frontend/http/health/health.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica/thread/common/messages.ts'
+import type { ReplicaHandle } from '../../replica/thread/handle.ts'
 import { WINDOW_MS } from '../../swarm/credentials/connection-id.ts'
 import { clusterVersionEntry, type HashKey, idKeyEntry } from '../../swarm/entries/entry.ts'
 import { C_ID_KEYS } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { type Control, monotonicMs } from '../../threads/state.ts'
-import type { PeerTotals } from './table-scan.ts'
 import { type IntervalLimits, nextInterval, startInterval } from './interval.ts'
 import { rejectedReplicaWarner } from './rejected-connections.ts'
+import type { PeerTotals } from './table-scan.ts'
 
 const SECOND_MS = 1000
 /**

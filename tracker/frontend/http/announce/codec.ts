@@ -1,0 +1,38 @@
+// Interface for request encodings other than BEP 3, such as JSON and protobuf. An implementation parses its
+// own request and receives results as values instead of a bencoded body. The tracker applies the same rules
+// to every encoding.
+
+import type { PresentedCredential } from '../../auth/presented-credential.ts'
+import type { ClientAddress } from '../common/address.ts'
+import type { AnnounceQuery, ScrapeQuery } from './query.ts'
+import type { Counts, Intervals } from './responses.ts'
+
+/**
+ * Why a request failed. `noClientAddress`: a trusted proxy did not report the client's address.
+ * `unavailable`: the request had no effect and can be retried soon. `unknown`: the request may or may not
+ * have taken effect.
+ */
+export type FailureKind = 'invalid' | 'unauthenticated' | 'forbidden' | 'nobody' | 'unavailable' | 'unknown'
+
+export interface RequestCodec {
+  /** Writes the parsed request into `query`. */
+  readAnnounce(query: AnnounceQuery): void
+  readScrape(query: ScrapeQuery): void
+  /** Writes the request's credential, if any, into `credential`. Called only when passkeys are enabled. */
+  show(credential: PresentedCredential): void
+  /**
+   * Delivers a successful announce. `peers` holds `count4` 6-byte entries followed by `count6` 18-byte
+   * entries, and is valid only during the call.
+   */
+  announced(
+    counts: Counts,
+    intervals: Intervals,
+    client: ClientAddress,
+    peers: Uint8Array,
+    count4: number,
+    count6: number,
+  ): void
+  /** Delivers scrape results, in the order of the request. */
+  scraped(counts: readonly Counts[]): void
+  failed(why: FailureKind, reason: string): void
+}

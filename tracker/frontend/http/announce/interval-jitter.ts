@@ -1,0 +1,30 @@
+// Adds jitter to announce intervals, without allocating. Each response gets 90 to 100 % of the active
+// interval, so that clients that arrived together do not return together.
+
+import type { Intervals } from './responses.ts'
+
+export class IntervalJitter {
+  private random: number
+  private readonly intervals: Intervals = { interval: 0, min: 0 }
+
+  constructor(seed: number) {
+    this.random = seed | 1
+  }
+
+  /**
+   * Returns a jittered interval. `seconds` is the active interval, `maxSeconds` caps it for this response,
+   * and `minInterval` is the configured `min interval`. The returned object is reused by the next call.
+   */
+  draw(seconds: number, maxSeconds: number, minInterval: number): Intervals {
+    let x = this.random
+    x ^= x << 13
+    x ^= x >>> 17
+    x ^= x << 5
+    this.random = x
+    const { intervals } = this
+    const base = Math.min(maxSeconds, seconds)
+    intervals.interval = base - Math.floor(((x >>> 0) / 4294967296) * 0.1 * base)
+    intervals.min = Math.min(intervals.interval, minInterval)
+    return intervals
+  }
+}

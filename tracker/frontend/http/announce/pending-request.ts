@@ -1,0 +1,26 @@
+// Types for deferred HTTP responses: the recipient, and the request state that is kept until the commit
+// outcome is known.
+
+import type { PendingCommit } from '../../../threads/pending.ts'
+import type { ClientAddress } from '../common/address.ts'
+import type { RequestCodec } from './codec.ts'
+
+/**
+ * The recipient of a deferred response: a connection or an RPC. `answer` is called once, unless the client
+ * has disconnected (`gone`).
+ */
+export interface Waiter {
+  readonly gone: boolean
+  /** The request's codec. Null means a BEP 3 query with a bencoded response. */
+  readonly form: RequestCodec | null
+  answer(status: number, body: string): void
+}
+
+export type PendingHttpChange = PendingCommit & {
+  readonly waiter: Waiter
+  readonly asker: ClientAddress
+  readonly want: number
+  readonly compact: boolean
+  readonly peerIds: boolean
+  tries: number
+}

@@ -1,0 +1,369 @@
+// Parses announce and scrape query strings (BEP 3, 7, 23, 48) in place, from request text with one character
+// per byte. info_hash and peer_id are binary and are never decoded as text. Rejects IDs that are not 20 bytes
+// and invalid ports. Unknown parameters and unknown events (such as `paused` from BEP 21) are ignored, and so
+// are parameters that claim a client address.
+
+import { SIGNATURE_LENGTH } from '@skep/wire/crypto/signing.ts'
+import { COMPLETED, LEAVE, PUT, SEEDER, STARTED } from '../../../swarm/table/change.ts'
+import { PresentedCredential } from '../../auth/presented-credential.ts'
+
+/** Maximum length of a request target (path and query), in bytes. */
+export const MAX_TARGET_BYTES = 8192
+/**
+ * Maximum number of info_hash parameters that fit into a target. Each needs `info_hash=`, 20 bytes and a
+ * separator.
+ */
+export const MAX_SCRAPE_HASHES = Math.floor(MAX_TARGET_BYTES / 31)
+
+/** A query parse error. The client gets `message` as `failure reason`. */
+export type QueryError = { readonly name: string; readonly sentence: string }
+
+const queryError = (name: string, sentence: string): QueryError => Object.freeze({ name, sentence })
+export const NO_INFO_HASH = queryError('no_info_hash', 'info_hash is missing')
+export const BAD_INFO_HASH = queryError('bad_info_hash', 'info_hash must be 20 bytes, percent-encoded')
+export const BAD_PEER_ID = queryError('bad_peer_id', 'peer_id must be 20 bytes, percent-encoded')
+export const BAD_PORT = queryError('bad_port', 'port must be a number from 0 to 65535')
+export const NO_FULL_SCRAPE = queryError('no_full_scrape', 'full scrape is disabled: specify each info_hash')
+
+const PERCENT = 0x25
+const AMPERSAND = 0x26
+const MINUS = 0x2d
+const PLUS = 0x2b
+const SPACE = 0x20
+const ZERO = 0x30
+
+/** Value of each hex digit by character code, and -1 for other characters. */
+const HEX = new Int8Array(256).fill(-1)
+for (let i = 0; i < 16; i++) {
+  HEX[i.toString(16).charCodeAt(0)] = i
+  HEX[i.toString(16).toUpperCase().charCodeAt(0)] = i
+}
+
+/** Swaps the bytes of a 32-bit number, converting between host and network order. */
+export const swap32 = (n: number): number =>
+  (n << 24) | ((n & 0xff00) << 8) | ((n >>> 8) & 0xff00) | ((n >>> 24) & 0xff)
+
+/** The text before the signature at the end of a signed query. */
+const SIGNATURE_PREFIX = '&mac='
+
+/** A parsed announce. The object is reused for each request. */
+export class AnnounceQuery {
+  /**
+   * PUT or LEAVE, combined with the SEEDER, COMPLETED and STARTED flags. These are the low bits of word 0 of
+   * a change record.
+   */
+  kind = PUT
+  readonly hash = new Int32Array(5)
+  readonly peerId = new Int32Array(5)
+  /** The port in host order. 0 means that the client accepts no connections and only wants peers. */
+  port = 0
+  /** The `key` parameter in network order, or 0 if absent. */
+  key = 0
+  /** Number of peers requested, or -1 if not specified. */
+  numwant = -1
+  compact = true
+  noPeerId = false
+  /** downloaded, left and uploaded, as two network-order words each, as in BEP 15. */
+  readonly amounts = new Int32Array(6)
+  /** The request's passkey or signature. */
+  readonly shown = new PresentedCredential()
+
+  private readonly hashBytes = new Uint8Array(this.hash.buffer)
+  private readonly peerIdBytes = new Uint8Array(this.peerId.buffer)
+
+  private hashes = 0
+  private ids = 0
+  /** 0 if the client is a seeder. 1 if it is not, or if `left` is missing or not a number. */
+  private left = 1
+  private completed = false
+  private started = false
+  private stopped = false
+
+  /**
+   * Sets the fields from an already decoded request. The IDs have 20 bytes each, and null means that a value
+   * was not specified.
+   */
+  fill(
+    infoHash: Uint8Array,
+    peerId: Uint8Array,
+    fields: {
+      readonly port: number
+      readonly key: number
+      readonly numwant: number | null
+      readonly left: bigint | null
+      readonly downloaded: bigint
+      readonly uploaded: bigint
+      readonly event: 'none' | 'started' | 'stopped' | 'completed'
+    },
+  ): void {
+    const { port, key, numwant, left, downloaded, uploaded, event } = fields
+    this.shown.clear()
+    this.hashBytes.set(infoHash)
+    this.peerIdBytes.set(peerId)
+    this.port = port
+    this.key = swap32(key)
+    this.numwant = numwant ?? -1
+    this.compact = true
+    this.noPeerId = true
+    for (const [i, amount] of [downloaded, left ?? 0n, uploaded].entries()) {
+      this.amounts[i * 2] = swap32(Number(amount >> 32n))
+      this.amounts[i * 2 + 1] = swap32(Number(amount & 0xffffffffn))
+    }
+    this.kind =
+      (event === 'stopped' ? LEAVE : PUT) |
+      (left === 0n ? SEEDER : 0) |
+      (event === 'completed' ? COMPLETED : 0) |
+      (event === 'started' ? STARTED : 0)
+  }
+
+  /**
+   * Parses the query in text[from..end), without the question mark. Returns null on success or the error.
+   * Never throws.
+   */
+  parse(text: string, from: number, end: number): QueryError | null {
+    this.port = -1
+    this.key = 0
+    this.numwant = -1
+    this.compact = true
+    this.noPeerId = false
+    this.amounts.fill(0)
+    this.hashes = 0
+    this.ids = 0
+    this.left = 1
+    this.completed = false
+    this.started = false
+    this.stopped = false
+    this.shown.clear()
+    if (isSigned(text, end)) this.shown.signedQuery('/announce', text, from, end)
+    for (let at = from; at < end; ) {
+      const next = endOfParameter(text, at, end)
+      let error: QueryError | null
+      if (!sawPercent || text.startsWith('info_hash=', at) || text.startsWith('peer_id=', at))
+        error = this.parseParameter(text, at, next)
+      else {
+        const plain = decodeParameter(text.slice(at, next))
+        error = this.parseParameter(plain, 0, plain.length)
+      }
+      if (error !== null) return error
+      at = next + 1
+    }
+    if (this.hashes === 0) return NO_INFO_HASH
+    if (this.ids === 0) return BAD_PEER_ID
+    if (this.port < 0 || this.port > 65535) return BAD_PORT
+    this.kind =
+      (this.stopped ? LEAVE : PUT) |
+      (this.left === 0 ? SEEDER : 0) |
+      (this.completed ? COMPLETED : 0) |
+      (this.started ? STARTED : 0)
+    return null
+  }
+
+  /** Parses one parameter. Only info_hash and peer_id may still be percent-encoded. */
+  private parseParameter(text: string, at: number, next: number): QueryError | null {
+    switch (text.charCodeAt(at)) {
+      case 0x69: // i
+        if (text.startsWith('info_hash=', at)) {
+          if (decodeBytes(text, at + 10, next, this.hashBytes, 0) !== 20) return BAD_INFO_HASH
+          this.hashes++
+        }
+        break
+      case 0x70: // p
+        if (text.startsWith('port=', at)) this.port = parseCount(text, at + 5, next, 65536)
+        else if (text.startsWith('peer_id=', at)) {
+          if (decodeBytes(text, at + 8, next, this.peerIdBytes, 0) !== 20) return BAD_PEER_ID
+          this.ids++
+        }
+        break
+      case 0x6c: // l
+        if (text.startsWith('left=', at)) {
+          const left = parseAmount(text, at + 5, next, this.amounts, 2)
+          // Treat an empty or non-numeric value as absent.
+          if (left >= 0) this.left = left
+        }
+        break
+      case 0x64: // d
+        if (text.startsWith('downloaded=', at)) parseAmount(text, at + 11, next, this.amounts, 0)
+        break
+      case 0x75: // u
+        if (text.startsWith('uploaded=', at)) parseAmount(text, at + 9, next, this.amounts, 4)
+        break
+      case 0x65: // e
+        if (text.startsWith('event=stopped', at)) this.stopped = next === at + 13
+        else if (text.startsWith('event=completed', at)) this.completed = next === at + 15
+        else if (text.startsWith('event=started', at)) this.started = next === at + 13
+        break
+      case 0x6e: // n
+        if (text.startsWith('numwant=', at)) this.numwant = parseCount(text, at + 8, next, 65536)
+        else if (text.startsWith('no_peer_id=', at)) this.noPeerId = text.charCodeAt(at + 11) !== ZERO
+        break
+      case 0x63: // c
+        if (text.startsWith('compact=', at)) this.compact = text.charCodeAt(at + 8) !== ZERO
+        break
+      case 0x6b: // k
+        if (text.startsWith('key=', at)) this.key = parseKey(text, at + 4, next)
+        break
+      case 0x74: // t
+        if (text.startsWith('t=', at)) this.shown.passkeyIn(text, at + 2, next)
+        break
+    }
+    return null
+  }
+}
+
+/** A parsed scrape. The object is reused for each request. */
+export class ScrapeQuery {
+  readonly hashes = new Int32Array(MAX_SCRAPE_HASHES * 5)
+  readonly bytes = new Uint8Array(this.hashes.buffer)
+  /** Number of info_hashes in `hashes`, at five words each. */
+  count = 0
+  /** The request's passkey or signature. */
+  readonly shown = new PresentedCredential()
+
+  /** Sets the fields from already decoded info_hashes, of which there may be at most MAX_SCRAPE_HASHES. */
+  fill(infoHashes: readonly Uint8Array[]): void {
+    this.shown.clear()
+    this.count = infoHashes.length
+    for (const [i, hash] of infoHashes.entries()) this.bytes.set(hash, i * 20)
+  }
+
+  /**
+   * Like `AnnounceQuery.parse`. A query without info_hash requests a full scrape and returns
+   * `NO_FULL_SCRAPE`.
+   */
+  parse(text: string, from: number, end: number): QueryError | null {
+    this.count = 0
+    this.shown.clear()
+    if (isSigned(text, end)) this.shown.signedQuery('/scrape', text, from, end)
+    for (let at = from; at < end; ) {
+      const next = endOfParameter(text, at, end)
+      if (text.startsWith('t=', at)) this.shown.passkeyIn(text, at + 2, next)
+      let plain = text
+      let value = at + 10
+      let last = next
+      if (!text.startsWith('info_hash=', at)) {
+        value = -1
+        if (sawPercent) {
+          plain = decodeParameter(text.slice(at, next))
+          if (plain.startsWith('info_hash=')) value = 10
+          last = plain.length
+        }
+      }
+      if (value >= 0) {
+        if (this.count === MAX_SCRAPE_HASHES) return BAD_INFO_HASH
+        if (decodeBytes(plain, value, last, this.bytes, this.count * 20) !== 20) return BAD_INFO_HASH
+        this.count++
+      }
+      at = next + 1
+    }
+    return this.count === 0 ? NO_FULL_SCRAPE : null
+  }
+}
+
+const isSigned = (text: string, end: number): boolean =>
+  text.startsWith(SIGNATURE_PREFIX, end - SIGNATURE_LENGTH - SIGNATURE_PREFIX.length)
+
+/** Set by `endOfParameter` to true if the parameter contains a percent sign. */
+let sawPercent = false
+
+function endOfParameter(text: string, from: number, end: number): number {
+  sawPercent = false
+  for (let at = from; at < end; at++) {
+    const code = text.charCodeAt(at)
+    if (code === AMPERSAND) return at
+    if (code === PERCENT) sawPercent = true
+  }
+  return end
+}
+
+/**
+ * Decodes unnecessary percent-encoding in a parameter, such as `event=%73topped` (RFC 3986, section 6.2.2.2).
+ * The values of info_hash and peer_id stay encoded. This is rare, because clients normally encode only those
+ * two.
+ */
+function decodeParameter(parameter: string): string {
+  const equals = parameter.indexOf('=')
+  const name = unescaped(equals < 0 ? parameter : parameter.slice(0, equals))
+  if (equals < 0) return name
+  const value = parameter.slice(equals + 1)
+  return `${name}=${name === 'info_hash' || name === 'peer_id' ? value : unescaped(value)}`
+}
+
+const unescaped = (text: string): string =>
+  text.replace(/%([0-9a-f]{2})/gi, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)))
+
+/**
+ * Percent-decodes up to 20 bytes into `out`. Returns the byte count, or -1 if the input is malformed or
+ * longer. A plus means a space, because the query encoders of Python, Java and PHP write it that way.
+ */
+function decodeBytes(text: string, from: number, end: number, out: Uint8Array, o: number): number {
+  let n = 0
+  for (let at = from; at < end; at++) {
+    let byte = text.charCodeAt(at)
+    if (byte === PERCENT) {
+      if (at + 2 >= end) return -1
+      const high = HEX[text.charCodeAt(at + 1) & 0xff]!
+      const low = HEX[text.charCodeAt(at + 2) & 0xff]!
+      if ((high | low) < 0) return -1
+      byte = (high << 4) | low
+      at += 2
+    } else if (byte === PLUS) byte = SPACE
+    if (n === 20 || byte > 255) return -1
+    out[o + n++] = byte
+  }
+  return n
+}
+
+/** Parses a decimal number and clamps it to `limit`. Returns -1 if the text is not a number. */
+function parseCount(text: string, from: number, end: number, limit: number): number {
+  if (from === end) return -1
+  let n = 0
+  for (let at = from; at < end; at++) {
+    const digit = text.charCodeAt(at) - ZERO
+    if (digit < 0 || digit > 9) return -1
+    n = Math.min(limit, n * 10 + digit)
+  }
+  return n
+}
+
+/**
+ * Parses a byte count into two words (64 bits, big-endian, saturating). Returns 0 for zero, 1 for any other
+ * number and -1 for invalid text. A negative number means "unknown" and is stored as all ones: some clients
+ * send left=-1 before they have the metainfo.
+ */
+function parseAmount(text: string, from: number, end: number, out: Int32Array, o: number): number {
+  const unknown = text.charCodeAt(from) === MINUS && end > from
+  let high = 0
+  let low = 0
+  if (from === end) return -1
+  for (let at = unknown ? from + 1 : from; at < end; at++) {
+    const digit = text.charCodeAt(at) - ZERO
+    if (digit < 0 || digit > 9) return -1
+    low = low * 10 + digit
+    high = high * 10 + Math.floor(low / 4294967296)
+    low %= 4294967296
+    if (high > 4294967295) high = low = 4294967295
+  }
+  if (unknown) high = low = 4294967295
+  out[o] = swap32(high | 0)
+  out[o + 1] = swap32(low | 0)
+  return high === 0 && low === 0 ? 0 : 1
+}
+
+/**
+ * Parses the `key` parameter. Up to 8 hex digits give the same word as the 32-bit key of BEP 15. Any other
+ * text is hashed with FNV-1a.
+ */
+function parseKey(text: string, from: number, end: number): number {
+  let value = 0
+  let hex = end - from <= 8
+  let hash = 0x811c9dc5
+  for (let at = from; at < end; at++) {
+    const code = text.charCodeAt(at) & 0xff
+    const digit = HEX[code]!
+    if (digit < 0) hex = false
+    value = (value << 4) | digit
+    hash = Math.imul(hash ^ code, 0x01000193)
+  }
+  if (from === end) return 0
+  return hex ? swap32(value) : hash
+}

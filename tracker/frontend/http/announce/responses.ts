@@ -1,0 +1,175 @@
+// Builds bencoded tracker responses (BEP 3, 7, 23, 24, 31, 48) and HTTP/1.1 response framing, as strings with
+// one character per byte.
+
+import { formatIPv4, formatIPv6 } from '@skep/wire/net/ip.ts'
+import type { StreamCallResponse, UnaryCallResponse } from '../../rpc/service.ts'
+import { PAGE_POLICY } from '../pages/html.ts'
+import type { Page } from '../pages/pages.ts'
+
+/**
+ * HTTP statuses of tracker responses. Failures that the user should see are sent with 200, because most
+ * clients discard the body of other statuses.
+ */
+export const OK = 200
+export const UNAVAILABLE = 503
+/** Value of the Retry-After header in a 503 response, in seconds. */
+const RETRY_AFTER_SECONDS = 5
+
+export type Counts = { readonly seeders: number; readonly leechers: number; readonly completed: number }
+
+/**
+ * The announce interval and the minimum interval, in seconds. The minimum limits manual re-announces, and 0
+ * omits it.
+ */
+export type Intervals = { interval: number; min: number }
+
+/** Returns the part of an announce response before the peer list, with sorted keys. */
+const head = (counts: Counts, externalIp: string, { interval, min }: Intervals): string =>
+  `d8:completei${counts.seeders}e10:downloadedi${counts.completed}e11:external ip${externalIp}` +
+  `10:incompletei${counts.leechers}e8:intervali${interval}e` +
+  `${min === 0 ? '' : `12:min intervali${min}e`}5:peers`
+
+/**
+ * Returns a compact announce response (BEP 23). `peers4` has 6 bytes per peer and `peers6` (BEP 7) has 18. An
+ * empty `peers6` is omitted.
+ */
+export const compactReply = (
+  counts: Counts,
+  externalIp: string,
+  intervals: Intervals,
+  peers4: string,
+  peers6: string,
+): string =>
+  `${head(counts, externalIp, intervals)}${peers4.length}:${peers4}` +
+  (peers6 === '' ? 'e' : `6:peers6${peers6.length}:${peers6}e`)
+
+/**
+ * Returns an announce response in the dictionary form of BEP 3. `bytes` holds `count4` 6-byte peers at `at`,
+ * followed by `count6` 18-byte peers. `peerIds` holds their 20-byte IDs in the same order. It is null if the
+ * tracker stores no IDs or the client wants none.
+ */
+export function dictionaryReply(
+  counts: Counts,
+  externalIp: string,
+  intervals: Intervals,
+  bytes: Uint8Array,
+  at: number,
+  count4: number,
+  count6: number,
+  peerIds: readonly (string | null)[] | null,
+): string {
+  let list = ''
+  let o = at
+  for (let i = 0; i < count4 + count6; i++) {
+    const v6 = i >= count4
+    const ip = v6 ? formatIPv6(bytes, o) : formatIPv4(bytes, o)
+    o += v6 ? 16 : 4
+    const id = peerIds?.[i] ?? null
+    list += `d2:ip${ip.length}:${ip}${id === null ? '' : `7:peer id20:${id}`}4:porti${(bytes[o]! << 8) | bytes[o + 1]!}ee`
+    o += 2
+  }
+  return `${head(counts, externalIp, intervals)}l${list}ee`
+}
+
+/** Returns a failure response (BEP 3). `retryMinutes` sets `retry in` (BEP 31), and 0 omits that key. */
+export function failureReply(reason: string, intervalSeconds: number, retryMinutes: number): string {
+  const retry = retryMinutes === 0 ? '' : `8:retry ini${retryMinutes}e`
+  return `d14:failure reason${reason.length}:${reason}8:intervali${intervalSeconds}e${retry}e`
+}
+
+/**
+ * Returns a scrape response (BEP 48). The keys of `entries` are 20-byte info_hashes. A `minRequestInterval`
+ * of 0 is omitted.
+ */
+export function scrapeReply(entries: Map<string, Counts>, minRequestInterval: number): string {
+  let files = ''
+  for (const hash of [...entries.keys()].sort()) {
+    const counts = entries.get(hash)!
+    files += `20:${hash}d8:completei${counts.seeders}e10:downloadedi${counts.completed}e10:incompletei${counts.leechers}ee`
+  }
+  const flags = minRequestInterval === 0 ? '' : `5:flagsd20:min_request_intervali${minRequestInterval}ee`
+  return `d5:filesd${files}e${flags}e`
+}
+
+const STATUS_TEXT: { readonly [status: number]: string } = {
+  ...{
+    307: 'Temporary Redirect',
+    401: 'Unauthorized',
+    403: 'Forbidden',
+    409: 'Conflict',
+    415: 'Unsupported Media Type',
+  },
+  ...{
+    429: 'Too Many Requests',
+    499: 'Client Closed Request',
+    501: 'Not Implemented',
+    504: 'Gateway Timeout',
+  },
+  ...{ 200: 'OK', 400: 'Bad Request', 404: 'Not Found', 405: 'Method Not Allowed', 408: 'Request Timeout' },
+  ...{ 414: 'URI Too Long', 431: 'Request Header Fields Too Large', 500: 'Internal Server Error' },
+  ...{ 503: 'Service Unavailable', 505: 'HTTP Version Not Supported' },
+}
+
+const connectionHeader = (close: boolean, keepAlive: boolean): string =>
+  close ? 'Connection: close\r\n' : keepAlive ? 'Connection: keep-alive\r\n' : ''
+
+/**
+ * Returns a complete HTTP/1.1 response with `body`. `keepAlive` adds `Connection: keep-alive`, for HTTP/1.0
+ * clients.
+ */
+export function httpResponse(status: number, body: string, close: boolean, keepAlive = false): string {
+  const extra =
+    (status === UNAVAILABLE ? `Retry-After: ${RETRY_AFTER_SECONDS}\r\n` : '') +
+    connectionHeader(close, keepAlive)
+  return `HTTP/1.1 ${status} ${STATUS_TEXT[status]}\r\nContent-Type: text/plain\r\nContent-Length: ${body.length}\r\n${extra}\r\n${body}`
+}
+
+/** Default header fields of every page. */
+export const PAGE_FIELDS: { readonly [name: string]: string } = {
+  'Cache-Control': 'no-store',
+  Vary: 'Accept',
+  'X-Content-Type-Options': 'nosniff',
+  'Referrer-Policy': 'no-referrer',
+  'Content-Security-Policy': PAGE_POLICY,
+}
+const linesOf = (fields: { readonly [name: string]: string }): string =>
+  Object.entries(fields)
+    .map(([name, value]) => `${name}: ${value}\r\n`)
+    .join('')
+const PAGE_LINES = linesOf(PAGE_FIELDS)
+
+/** Returns the complete response for a page. The body is omitted if `headOnly` is true. */
+export function pageResponse(
+  page: Page,
+  more: Page['fields'],
+  headOnly: boolean,
+  close: boolean,
+  keepAlive: boolean,
+): string {
+  const body = (typeof page.body === 'string' ? Buffer.from(page.body) : page.body).toString('latin1')
+  const own = linesOf({ ...page.fields, ...more })
+  const extra = own + (page.status === 503 ? `Retry-After: ${RETRY_AFTER_SECONDS}\r\n` : '')
+  return (
+    `HTTP/1.1 ${page.status} ${STATUS_TEXT[page.status]}\r\nDate: ${new Date().toUTCString()}\r\n` +
+    `Content-Type: ${page.type}\r\nContent-Length: ${body.length}\r\n` +
+    (page.bare ? '' : PAGE_LINES) +
+    `${extra}${connectionHeader(close, keepAlive)}\r\n${headOnly ? '' : body}`
+  )
+}
+
+/** Returns the complete response for a unary RPC. */
+export const callResponse = ({ status, header, body }: UnaryCallResponse, close: boolean): string =>
+  `${callHead(status, header)}Content-Length: ${body.length}\r\n` +
+  `${connectionHeader(close, false)}\r\n${Buffer.from(body).toString('latin1')}`
+
+/** Returns the head of a streaming response. The stream ends by closing the connection. */
+export const streamHead = ({ status, header }: StreamCallResponse): string =>
+  `${callHead(status, header)}${connectionHeader(true, false)}\r\n`
+
+function callHead(status: number, header: Headers): string {
+  let fields = ''
+  header.forEach((value, name) => {
+    if (name !== 'content-length') fields += `${name}: ${value}\r\n`
+  })
+  return `HTTP/1.1 ${status} ${STATUS_TEXT[status] ?? 'Error'}\r\n${fields}`
+}

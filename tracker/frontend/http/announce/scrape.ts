@@ -1,0 +1,43 @@
+// Looks up swarm counts for scrapes, either for the requested torrents or for all of them.
+
+import type { Announcer } from '../../../swarm/queries/announce.ts'
+import { C_TORRENT_TOP, RECORD, T_STATE } from '../../../swarm/table/layout.ts'
+import type { Store } from '../../../swarm/table/store.ts'
+import type { ScrapeQuery } from './query.ts'
+import type { Counts } from './responses.ts'
+
+/** Maximum number of torrents in a full scrape. That many take about 8 MiB and 0.1 s. */
+const MAX_FULL_SCRAPE = 100_000
+
+function countsAt(announcer: Announcer, hashes: Int32Array, at: number): Counts {
+  announcer.scrape(hashes, at)
+  const { seeders, leechers, completed } = announcer
+  return { seeders, leechers, completed }
+}
+
+const nameAt = (bytes: Uint8Array, at: number): string =>
+  String.fromCharCode(...bytes.subarray(at * 4, at * 4 + 20))
+
+/** Returns the counts of the requested torrents, in request order. */
+export const countsOf = (announcer: Announcer, { count, hashes }: ScrapeQuery): Counts[] =>
+  Array.from({ length: count }, (_, i) => countsAt(announcer, hashes, i * 5))
+
+/** Returns the counts of the requested torrents, keyed by info_hash with one character per byte. */
+export function filesOf(announcer: Announcer, scrape: ScrapeQuery): Map<string, Counts> {
+  const files = new Map<string, Counts>()
+  for (const [i, counts] of countsOf(announcer, scrape).entries())
+    files.set(nameAt(scrape.bytes, i * 5), counts)
+  return files
+}
+
+/** Like `filesOf`, for every torrent. Returns null if there are more than MAX_FULL_SCRAPE. */
+export function allFiles(announcer: Announcer, store: Store): Map<string, Counts> | null {
+  if (store.torrentCount > MAX_FULL_SCRAPE) return null
+  const { torrents } = store
+  const bytes = new Uint8Array(torrents.buffer)
+  const files = new Map<string, Counts>()
+  const top = store.control[C_TORRENT_TOP]! * RECORD
+  for (let k = 0; k < top; k += RECORD)
+    if (torrents[k + T_STATE] === 1) files.set(nameAt(bytes, k), countsAt(announcer, torrents, k))
+  return files
+}

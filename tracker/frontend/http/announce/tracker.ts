@@ -1,0 +1,526 @@
+// Announce and scrape logic of the HTTP front end, from query to response body. A request that changes
+// nothing gets an immediate response. A change waits until the outcome ring reports whether it was committed.
+// While there is no read lease, all requests wait in a bounded queue. This module has no sockets or timers;
+// the server calls `drain` and `sweep`.
+
+import { type Budget, budgetOf, RATE_LIMITED_INTERVAL_SECONDS } from '../../../ratelimit/rate-limiter.ts'
+import { DENIED as DENIED_NETWORK, RATE_LIMITED, SERVED, Talkers } from '../../../ratelimit/top-talkers.ts'
+import { PASSKEYS_OFF } from '../../../swarm/credentials/credentials.ts'
+import { maxPeersPerAddress } from '../../../swarm/peers/address-limit.ts'
+import { Announcer, BUSY, CHANGE, DENIED, REFRESH } from '../../../swarm/queries/announce.ts'
+import { addressRejectionMessage, BOGON, PRIVATE, PUBLIC } from '../../../swarm/table/address.ts'
+import type { DeniedNetworks } from '../../../swarm/table/networks.ts'
+import type { Settings } from '../../../swarm/table/settings.ts'
+import type { Store } from '../../../swarm/table/store.ts'
+import { APPLIED, REFUSED } from '../../../threads/outcome.ts'
+import { PendingChanges } from '../../../threads/pending.ts'
+import type { ProducerBuffers } from '../../../threads/producer.ts'
+import { RECORD_WORDS, WordRing } from '../../../threads/ring.ts'
+import { type Control, STOPPING } from '../../../threads/state.ts'
+import { Gate } from '../../auth/authenticator.ts'
+import type { PresentedCredential } from '../../auth/presented-credential.ts'
+import { ADMITTED, AUTH_FAILURE_MESSAGES } from '../../auth/rejections.ts'
+import { type ClientAddress, classOf } from '../common/address.ts'
+import type { HttpCounts } from '../common/counters.ts'
+import { writeRecord } from './change-record.ts'
+import type { FailureKind, RequestCodec } from './codec.ts'
+import { IntervalJitter } from './interval-jitter.ts'
+import type { PendingHttpChange, Waiter } from './pending-request.ts'
+import { AnnounceQuery, NO_FULL_SCRAPE, type QueryError, ScrapeQuery } from './query.ts'
+import {
+  type Counts,
+  compactReply,
+  dictionaryReply,
+  failureReply,
+  OK,
+  scrapeReply,
+  UNAVAILABLE,
+} from './responses.ts'
+import { allFiles, countsOf, filesOf } from './scrape.ts'
+
+/** Minimum `interval` in a permanent failure response, in seconds. */
+const PERMANENT_FAILURE_SECONDS = 1800
+/**
+ * The `interval` in an authentication failure, in seconds. It is short because this replica may not have
+ * applied a new passkey yet, and so that users return soon if the operator required passkeys too early.
+ */
+const AUTH_FAILURE_SECONDS = 300
+/** The `interval` in a temporary failure response, in seconds. */
+const UNAVAILABLE_SECONDS = 60
+/** Failure message for a request from a trusted proxy that does not report the client's address. */
+const NO_FORWARDED_ADDRESS =
+  'the proxy in front of this tracker did not send the client address (X-Forwarded-For)'
+
+export const ANNOUNCE = 0
+export const SCRAPE = 1
+
+/**
+ * Hard limit on peers per response, regardless of numwant and settings. It keeps a compact response under 20
+ * KiB.
+ */
+export const MAX_PEERS = 1000
+const PEERS_BYTES = MAX_PEERS * 18
+const IPV4_AND_IPV6 = 3
+/**
+ * Maximum number of attempts to read a consistent response after a commit while the swarm keeps changing.
+ * There is one attempt per event loop iteration.
+ */
+const MAX_RESPONSE_TRIES = 16
+
+export type HttpTrackerOptions = {
+  readonly store: Store
+  readonly control: Control
+  readonly producer: ProducerBuffers
+  readonly counts: HttpCounts
+  /** Maximum time that a request waits for a leader or for its commit, in milliseconds. */
+  readonly parkForMs: number
+  /** Maximum number of requests that wait for a leader. */
+  readonly maxWaiting: number
+  /** The `min interval` of responses, in seconds, capped at the announce interval. 0 omits it. */
+  readonly minIntervalSeconds: number
+  /** If true, a scrape without info_hash returns all torrents. */
+  readonly fullScrape: boolean
+  readonly floodThreshold?: number
+  readonly talkers?: SharedArrayBuffer
+  readonly denied: DeniedNetworks
+  readonly seed: number
+}
+
+type Waiting = {
+  readonly kind: number
+  readonly query: string
+  readonly asker: ClientAddress | null
+  readonly waiter: Waiter
+  readonly sinceMs: number
+}
+
+export class HttpTracker {
+  /** `status` and `body` hold the response after `request` has returned true. */
+  status = OK
+  body = ''
+
+  private readonly options: HttpTrackerOptions
+  private readonly announcer: Announcer
+  private readonly gate: Gate
+  private readonly refreshes: WordRing
+  private readonly budget: Budget | null
+  private readonly talkers: Talkers | null
+  readonly pending: PendingChanges<PendingHttpChange>
+  private readonly query = new AnnounceQuery()
+  private readonly scrape = new ScrapeQuery()
+  /** Change record of the current request. It is copied to the ring only if the request changes state. */
+  private readonly record = new Int32Array(new SharedArrayBuffer(RECORD_WORDS * 4))
+  private readonly peers16 = new Uint16Array(PEERS_BYTES / 2)
+  private readonly peers = Buffer.from(this.peers16.buffer)
+  private readonly handles = new Int32Array(MAX_PEERS)
+  private readonly id = new Int32Array(5)
+  private readonly idBytes = Buffer.from(this.id.buffer)
+  private settings: Settings
+  /** Codec of the current request, or null for a BEP 3 query. */
+  private form: RequestCodec | null = null
+  private stopping = false
+  private waiting: Waiting[] = []
+  private retries: number[] = []
+  private readonly jitter: IntervalJitter
+  private readonly denied: DeniedNetworks
+
+  constructor(options: HttpTrackerOptions) {
+    this.options = options
+    this.announcer = new Announcer(options.store, options.seed)
+    this.gate = new Gate(options.store)
+    this.refreshes = new WordRing(options.producer.touches)
+    this.pending = new PendingChanges<PendingHttpChange>(options.producer)
+    this.jitter = new IntervalJitter(options.seed)
+    this.denied = options.denied
+    this.talkers = options.talkers === undefined ? null : new Talkers(options.talkers)
+    this.budget = budgetOf(options.floodThreshold ?? 0, options.seed)
+    this.settings = options.store.settings
+  }
+
+  /** Number of requests that wait for a leader. */
+  get waitingNow(): number {
+    return this.waiting.length
+  }
+
+  /**
+   * Handles one request, whose query is text[from..end). Returns true if the response is ready in `status`
+   * and `body`, and false if `waiter` will get it later. The client address is null if a trusted proxy did
+   * not report it.
+   */
+  request(
+    kind: number,
+    text: string,
+    from: number,
+    end: number,
+    asker: ClientAddress | null,
+    waiter: Waiter,
+    nowMs: number,
+  ): boolean {
+    const { control, counts } = this.options
+    this.form = waiter.form
+    if (kind === ANNOUNCE) counts.announces++
+    else counts.scrapes++
+    if (this.stopping || control.state === STOPPING) return this.unavailable('tracker is stopping')
+    if (control.mayAnswer(nowMs))
+      return kind === ANNOUNCE
+        ? this.announce(text, from, end, asker, waiter, nowMs)
+        : this.respondToScrape(text, from, end)
+    if (this.waiting.length >= this.options.maxWaiting) {
+      counts.waitingFull++
+      return this.unavailable('tracker has no leader now')
+    }
+    counts.waited++
+    this.waiting.push({ kind, query: text.slice(from, end), asker, waiter, sinceMs: nowMs })
+    return false
+  }
+
+  private announce(
+    text: string,
+    from: number,
+    end: number,
+    peer: ClientAddress | null,
+    waiter: Waiter,
+    nowMs: number,
+  ): boolean {
+    const { query, record, announcer, options } = this
+    const refusal = this.form === null ? query.parse(text, from, end) : this.form.readAnnounce(query)
+    if (refusal) return this.refused(refusal)
+    if (this.gate.mode !== PASSKEYS_OFF && this.rejectsCredential(query.shown, query.hash, 1)) return true
+    if (peer === null) {
+      options.counts.refusedForwarded++
+      return this.failure(NO_FORWARDED_ADDRESS, 60, 'nobody')
+    }
+    const denied = this.denied.denies(peer.v6, peer.words)
+    this.talkers?.announce(peer.v6, peer.words, query.hash, this.actionOf(peer, denied))
+    if (denied) {
+      options.counts.deniedNetwork++
+      return this.failure('your network is denied here', 60, 'forbidden')
+    }
+    // All settings are zero until the bootstrap record is applied. After that, `sweep` refreshes them every
+    // 50 ms.
+    if (this.settings.numwantMax === 0) this.settings = options.store.settings
+    const settings = this.settings
+    const kind = classOf(peer)
+    if (kind !== PUBLIC) options.counts.privateAnnounces++
+    if (kind === BOGON || (kind === PRIVATE && settings.allowPrivate === 'off')) {
+      options.counts.refusedAddress++
+      return this.failure(addressRejectionMessage(kind, peer.v6, [...peer.words]), 60, 'forbidden')
+    }
+    const passkeyNumber = this.gate.mode === PASSKEYS_OFF ? 0 : this.gate.number
+    writeRecord(record, query, peer, passkeyNumber, options.store.buffers.limits.details)
+    const requested = query.numwant < 0 ? settings.numwantDefault : query.numwant
+    const want = Math.min(requested, settings.numwantMax, MAX_PEERS)
+    const handles = query.compact ? null : this.handles
+    const decision = announcer.announce(record, 0, want, IPV4_AND_IPV6, this.peers16, 0, handles)
+    if (decision === DENIED) {
+      options.counts.refusedAccess++
+      return this.failure('info_hash not allowed', 60, 'forbidden')
+    }
+    if (decision === CHANGE || decision === BUSY) {
+      // Clients with port 0 and rate-limited clients are not stored, but still get peers.
+      if (query.port === 0) options.counts.portless++
+      else if (this.mayChange(peer, nowMs)) return this.awaitCommit(peer, waiter, want, nowMs)
+      if (!announcer.answer(record, 0, want, IPV4_AND_IPV6, this.peers16, 0, handles))
+        return this.unavailable('tracker is busy')
+    }
+    if (decision === REFRESH) this.queueRefresh(announcer.touch)
+    // A rate-limited client gets a short interval, so that it retries soon.
+    const rateLimited = (decision === CHANGE || decision === BUSY) && query.port !== 0
+    this.respondToAnnounce(
+      peer,
+      query.compact,
+      !query.noPeerId,
+      rateLimited ? RATE_LIMITED_INTERVAL_SECONDS : undefined,
+    )
+    return true
+  }
+
+  private actionOf({ v6, words }: ClientAddress, denied: boolean): number {
+    return denied
+      ? DENIED_NETWORK
+      : this.budget?.holds(words[0]!, words[1]!, v6) === true
+        ? RATE_LIMITED
+        : SERVED
+  }
+
+  private mayChange({ v6, words }: ClientAddress, nowMs: number): boolean {
+    this.budget?.look(nowMs, this.pending.size)
+    if (this.budget?.grants(words[0]!, words[1]!, v6, this.query.hash[1]!, 1) !== false) return true
+    this.options.counts.notStored++
+    return false
+  }
+
+  /** Authenticates the request. Returns true if it is rejected, in which case the failure response is set. */
+  private rejectsCredential(credential: PresentedCredential, hashes: Int32Array, count: number): boolean {
+    this.form?.show(credential)
+    return this.rejectIfUnauthorized(this.gate.judge(credential, hashes, 0, count))
+  }
+
+  private rejectIfUnauthorized(why: number): boolean {
+    if (why === ADMITTED) return false
+    this.options.counts.refusedPasskey++
+    return this.failure(AUTH_FAILURE_MESSAGES[why]!, 60, 'unauthenticated')
+  }
+
+  private awaitCommit(asker: ClientAddress, waiter: Waiter, want: number, nowMs: number): boolean {
+    const { options, query } = this
+    if (options.control.diskFull) {
+      options.counts.refusedFullDisk++
+      return this.unavailable('tracker cannot store this now, try again')
+    }
+    const change: PendingHttpChange = {
+      waiter,
+      asker,
+      want,
+      compact: query.compact,
+      peerIds: !query.noPeerId,
+      sinceMs: nowMs,
+      late: false,
+      tries: 0,
+    }
+    if (!this.pending.add(this.record, change)) {
+      options.counts.pendingFull++
+      return this.unavailable('tracker is busy')
+    }
+    options.counts.pending++
+    return false
+  }
+
+  private queueRefresh(word: number): void {
+    if (this.refreshes.room(1) < 1) {
+      this.options.counts.refreshesDropped++
+      return
+    }
+    this.refreshes.push(word)
+    this.refreshes.publish()
+  }
+
+  private respondToAnnounce(
+    asker: ClientAddress,
+    compact: boolean,
+    peerIds: boolean,
+    maxIntervalSeconds = Infinity,
+  ): void {
+    const { announcer, peers, options } = this
+    const { count4, count6 } = announcer
+    const intervals = this.jitter.draw(
+      options.control.intervalSeconds,
+      maxIntervalSeconds,
+      options.minIntervalSeconds,
+    )
+    options.counts.responses++
+    this.status = OK
+    if (this.form !== null) {
+      this.form.announced(announcer, intervals, asker, peers, count4, count6)
+      return
+    }
+    if (compact) {
+      const end4 = count4 * 6
+      const peers6 = count6 === 0 ? '' : peers.toString('latin1', end4, end4 + count6 * 18)
+      this.body = compactReply(
+        announcer,
+        asker.externalIp,
+        intervals,
+        peers.toString('latin1', 0, end4),
+        peers6,
+      )
+      return
+    }
+    const ids = peerIds && options.store.buffers.limits.details ? this.peerIds(count4 + count6) : null
+    this.body = dictionaryReply(announcer, asker.externalIp, intervals, peers, 0, count4, count6, ids)
+  }
+
+  /**
+   * Returns the peer IDs for the handles of the current response. If a peer has just left, its slot may give
+   * the ID of its successor, and the client then drops that peer.
+   */
+  private peerIds(count: number): (string | null)[] {
+    const ids: (string | null)[] = []
+    for (let i = 0; i < count; i++)
+      ids.push(
+        this.announcer.peerId(this.handles[i]!, this.id) ? this.idBytes.toString('latin1', 0, 20) : null,
+      )
+    return ids
+  }
+
+  private respondToScrape(text: string, from: number, end: number): boolean {
+    const { scrape, options } = this
+    const refusal = this.form === null ? scrape.parse(text, from, end) : this.form.readScrape(scrape)
+    const all = refusal === NO_FULL_SCRAPE && options.fullScrape
+    if (refusal && !all) return this.refused(refusal)
+    if (this.gate.mode !== PASSKEYS_OFF && this.rejectsCredential(scrape.shown, scrape.hashes, scrape.count))
+      return true
+    if (this.form !== null) {
+      options.counts.responses++
+      this.form.scraped(countsOf(this.announcer, scrape))
+      return true
+    }
+    if (!all) return this.respondWithCounts(filesOf(this.announcer, scrape))
+    const files = allFiles(this.announcer, options.store)
+    if (files !== null) return this.respondWithCounts(files)
+    options.counts.refusedQuery++
+    return this.failure('too many torrents for a full scrape: specify each info_hash', 0, 'invalid')
+  }
+
+  private respondWithCounts(files: Map<string, Counts>): boolean {
+    this.options.counts.responses++
+    this.status = OK
+    this.body = scrapeReply(files, this.options.minIntervalSeconds)
+    return true
+  }
+
+  /** Rejects new requests from now on. Pending changes still get their responses. */
+  stop(): void {
+    this.stopping = true
+  }
+
+  /** Responds to every pending change whose outcome has arrived. */
+  drain(): void {
+    const retries = this.retries
+    this.retries = []
+    for (const sequence of retries) this.onOutcome(sequence, APPLIED)
+    this.pending.drain(this.onOutcome)
+  }
+
+  private readonly onOutcome = (sequence: number, outcome: number): void => {
+    const { pending, options } = this
+    const change = pending.get(sequence)
+    if (change === null) return
+    if (change.late || change.waiter.gone) {
+      if (!change.late) options.counts.gone++
+      pending.take(sequence)
+      return
+    }
+    this.form = change.waiter.form
+    if (outcome === APPLIED) {
+      if (!this.respondAfterCommit(sequence, change)) return
+    } else if (outcome === REFUSED) {
+      options.counts.refusedFullDisk++
+      this.unavailable('tracker cannot store this now, try again')
+    } else {
+      options.counts.pendingUnknown++
+      this.unavailable('tracker could not store this in time', 'unknown')
+    }
+    pending.take(sequence)
+    change.waiter.answer(this.status, this.body)
+  }
+
+  /**
+   * Builds the response for a committed change. Returns false if the swarm kept changing during the read; the
+   * next iteration then retries.
+   */
+  private respondAfterCommit(sequence: number, change: PendingHttpChange): boolean {
+    const { changes } = this.pending
+    const handles = change.compact ? null : this.handles
+    const at = changes.at(sequence)
+    if (this.announcer.denied(changes.words, at)) {
+      this.options.counts.refusedAccess++
+      this.failure('info_hash not allowed', 60, 'forbidden')
+    } else if (
+      this.announcer.answer(changes.words, at, change.want, IPV4_AND_IPV6, this.peers16, 0, handles)
+    ) {
+      const why =
+        this.gate.mode === PASSKEYS_OFF
+          ? ADMITTED
+          : this.gate.afterwards(changes.words, at, this.announcer.known)
+      if (!this.rejectIfUnauthorized(why))
+        this.respondToAnnounce(change.asker, change.compact, change.peerIds)
+    } else if (++change.tries < MAX_RESPONSE_TRIES) {
+      this.retries.push(sequence)
+      return false
+    } else this.unavailable('tracker is busy')
+    return true
+  }
+
+  /** True if some responses must be retried in the next iteration. */
+  get hasRetries(): boolean {
+    return this.retries.length > 0
+  }
+
+  /**
+   * Processes waiting requests once a lease is held again, and times out requests that waited too long. Call
+   * several times per second.
+   */
+  sweep(nowMs: number): void {
+    const { control, counts, parkForMs } = this.options
+    this.settings = this.options.store.settings
+    this.gate.refresh()
+    this.talkers?.look(nowMs)
+    if (this.budget !== null) this.budget.ownedMost = maxPeersPerAddress(this.options.store)
+    if (
+      this.waiting.length > 0 &&
+      (this.stopping || control.state === STOPPING || control.mayAnswer(nowMs))
+    ) {
+      const waiting = this.waiting
+      this.waiting = []
+      for (const { kind, query, asker, waiter } of waiting) {
+        if (waiter.gone) counts.gone++
+        else {
+          if (kind === ANNOUNCE) counts.announces--
+          else counts.scrapes--
+          if (this.request(kind, query, 0, query.length, asker, waiter, nowMs))
+            waiter.answer(this.status, this.body)
+        }
+      }
+    }
+    let late = 0
+    while (late < this.waiting.length && nowMs - this.waiting[late]!.sinceMs > parkForMs) late++
+    for (const { waiter } of this.waiting.splice(0, late)) {
+      counts.waitingTimedOut++
+      if (waiter.gone) continue
+      this.form = waiter.form
+      this.unavailable('tracker has no leader now')
+      waiter.answer(this.status, this.body)
+    }
+    this.pending.late(nowMs, parkForMs, ({ waiter }) => {
+      counts.pendingTimedOut++
+      if (waiter.gone) return
+      this.form = waiter.form
+      this.unavailable('tracker could not store this in time', 'unknown')
+      waiter.answer(this.status, this.body)
+    })
+  }
+
+  /** Sets the failure response for a tracker request that was sent to the wrong path. */
+  misplaced(): void {
+    this.form = null
+    this.options.counts.refusedQuery++
+    this.failure('there is no tracker at this path: the announce URL ends in /announce', 0, 'invalid')
+  }
+
+  /** Sets the failure response for a WebSocket whose client address the trusted proxy did not report. */
+  nobody(): void {
+    this.form = null
+    this.options.counts.refusedForwarded++
+    this.failure(NO_FORWARDED_ADDRESS, 60, 'nobody')
+  }
+
+  /** Sets the failure response for an address that is over its connection limit. */
+  crowded(): void {
+    this.form = null
+    this.unavailable('too many connections from your address')
+  }
+
+  private refused({ sentence }: QueryError): boolean {
+    this.options.counts.refusedQuery++
+    return this.failure(sentence, 0, 'invalid')
+  }
+
+  /** Sets a permanent failure response. Its long interval keeps well-behaved clients from retrying soon. */
+  private failure(reason: string, retryMinutes: number, why: FailureKind): boolean {
+    this.form?.failed(why, reason)
+    const permanentSeconds = Math.max(this.options.control.intervalSeconds, PERMANENT_FAILURE_SECONDS)
+    const seconds = why === 'unauthenticated' ? AUTH_FAILURE_SECONDS : permanentSeconds
+    this.status = OK
+    this.body = failureReply(reason, seconds, retryMinutes)
+    return true
+  }
+
+  /** For now: clients come back soonest after a status that is no success (docs/reference/http.md). */
+  private unavailable(reason: string, why: FailureKind = 'unavailable'): boolean {
+    this.form?.failed(why, reason)
+    this.status = UNAVAILABLE
+    this.body = failureReply(reason, UNAVAILABLE_SECONDS, 1)
+    return true
+  }
+}

@@ -1,0 +1,71 @@
+// Tests client address parsing, IPv4-mapped addresses and trusted proxy networks.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { type ClientAddress, parseAddress, TrustedNetworks } from './address.ts'
+
+const hex = (client: ClientAddress | null) =>
+  client === null
+    ? null
+    : Buffer.from(client.words.buffer)
+        .toString('hex')
+        .slice(0, client.v6 ? 32 : 8)
+
+const addresses: readonly (readonly [string, string | null])[] = [
+  ['127.0.0.1', '7f000001'],
+  ['::ffff:10.1.2.3', '0a010203'],
+  ['::ffff:a01:203', '0a010203'],
+  ['::1', `${'0'.repeat(31)}1`],
+  ['2001:db8::7', '20010db8000000000000000000000007'],
+  ['fe80::1%eth0', 'fe800000000000000000000000000001'],
+  ['1.2.3', null],
+  ['', null],
+  ['localhost', null],
+]
+for (const [text, expected] of addresses)
+  test(`parses or rejects the address ${text || '(empty)'}`, () => {
+    assert.equal(hex(parseAddress(text)), expected)
+  })
+
+test('encodes the external IP as a bencoded string', () => {
+  assert.equal(parseAddress('65.66.67.68')!.externalIp, '4:ABCD')
+  assert.equal(parseAddress('::ffff:65.66.67.68')!.externalIp, '4:ABCD')
+})
+
+test('throws a RangeError that names the invalid network', () => {
+  for (const bad of ['10.0.0.0/33', '10.0.0/8', 'proxy.example', '::/129', '1.2.3.4/', '1.2.3.4/x'])
+    assert.throws(() => new TrustedNetworks([bad]), {
+      name: 'RangeError',
+      message: new RegExp(bad.replaceAll('.', '\\.')),
+    })
+})
+
+const networks = new TrustedNetworks(['10.0.0.0/8', '2001:db8:1::/48', '192.0.2.7'])
+
+test('matches IPv4 and IPv6 networks, single addresses and IPv4-mapped addresses', () => {
+  for (const inside of ['10.1.2.3', '::ffff:10.1.2.3', '2001:db8:1:2::3', '192.0.2.7'])
+    assert(networks.has(inside), inside)
+  for (const outside of ['11.1.2.3', '::ffff:11.1.2.3', '2001:db8:2::3', '192.0.2.8', 'x'])
+    assert(!networks.has(outside), outside)
+  assert(!new TrustedNetworks([]).has('10.1.2.3'))
+})
+
+const chains: readonly (readonly [string, string, string | null])[] = [
+  ['one client', '198.51.100.4', 'c6336404'],
+  ['addresses that the client claims are ignored', '1.1.1.1, 198.51.100.4', 'c6336404'],
+  ['trusted hops are skipped', '1.1.1.1, 198.51.100.4, 10.9.9.9, 2001:db8:1::5', 'c6336404'],
+  ['the first hop if all are trusted', '10.2.2.2, 10.9.9.9', '0a020202'],
+  ['a port', '198.51.100.4:5555', 'c6336404'],
+  ['a port after IPv6', '[2001:db8:9::1]:5555', '20010db8000900000000000000000001'],
+  ['an invalid port', '198.51.100.4:port', null],
+  ['IPv4 in brackets', '[198.51.100.4]', null],
+  ['text after brackets', '[2001:db8:9::1]5555', null],
+  ['an empty entry after an address', '198.51.100.4,', null],
+  ['no address at the end', '198.51.100.4, unknown', null],
+  ['no address before a trusted hop', 'unknown, 10.1.1.1', null],
+  ['nothing', '', null],
+]
+for (const [name, header, expected] of chains)
+  test(`X-Forwarded-For: ${name}`, () => {
+    assert.equal(hex(networks.client(header)), expected)
+  })

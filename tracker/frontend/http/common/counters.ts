@@ -1,0 +1,57 @@
+// Counters of the HTTP front end, with their help text. Every limit has a counter. None is broken down by
+// client or torrent.
+
+export const HTTP_COUNTERS = {
+  connections: 'Connections accepted',
+  connectionsRefused: 'Times that accepting stopped at --max-http-connections',
+  connectionsOverIpLimit: 'Connections rejected with 503 because their IP address had too many open',
+  deniedNetwork: 'Connections and proxied requests rejected because their network is denied',
+  connectionsTimedOut: 'Connections closed for being idle or sending an incomplete request',
+  backpressure: 'Times that a connection was paused because its client did not read the responses',
+  bufferLimitExceeded:
+    'Connections closed because the buffers of all connections together reached their limit',
+  slowPath:
+    'Requests that did not take the announce fast path: other paths and methods, uncommon headers, HTTP/2',
+  sessions: 'HTTP/2 connections',
+  sessionsTimedOut: 'HTTP/2 connections closed for being idle or not reading responses',
+  webSockets: 'Connections upgraded to WebSocket',
+  tls: 'TLS connections',
+  tlsFailed:
+    'Connections that ended with a TLS error, usually because the client does not trust the certificate',
+  refusedPlain: 'Plain HTTP requests redirected to HTTPS (--tls required)',
+  streamsTimedOut: 'HTTP/2 requests that did not arrive completely in time',
+  calls: 'Calls to the gRPC/Connect API',
+  publishes: 'Publish requests',
+  publishesLimited: 'Publish requests rejected by the per-address rate limit',
+  lists: 'Authenticated requests to list or watch swarms',
+  wrongTokens: 'Calls with an invalid token',
+  badRequests: 'Malformed or oversized HTTP requests',
+  pages: 'Requests other than announces and scrapes',
+  announces: 'Announces received',
+  scrapes: 'Scrapes received',
+  responses: 'Successful responses to announces and scrapes',
+  refusedQuery: 'Requests rejected for a malformed query',
+  refusedAddress: 'Announces rejected because their address is not allowed as a peer',
+  refusedForwarded: 'Announces rejected because a trusted proxy sent no client address',
+  notStored: 'Rate-limited changes, which got a response but were not stored',
+  portless: 'Announces with port 0, which got a response but were not stored',
+  privateAnnounces: 'Announces from private, loopback or unroutable addresses',
+  refusedAccess: 'Announces rejected by the allow list or deny list',
+  refusedPasskey: 'Announces and scrapes rejected for a missing or invalid passkey',
+  refusedFullDisk: 'Changes rejected because they cannot be stored now',
+  pending: 'Changes that waited to be committed',
+  pendingFull: 'Changes rejected because too many were waiting to be committed',
+  pendingTimedOut: 'Changes that timed out; they may still be applied',
+  pendingUnknown: 'Changes that were appended to the log but whose outcome is unknown',
+  waited: 'Requests that waited for a leader',
+  waitingFull: 'Requests rejected because too many were waiting for a leader',
+  waitingTimedOut: 'Requests that timed out waiting for a leader',
+  gone: 'Clients that disconnected before their response',
+  refreshesDropped: 'Refreshes dropped because the ring buffer was full; the next announce makes up for them',
+} as const
+
+export type HttpCounter = keyof typeof HTTP_COUNTERS
+export type HttpCounts = { [K in HttpCounter]: number }
+
+export const httpCounts = (): HttpCounts =>
+  Object.fromEntries(Object.keys(HTTP_COUNTERS).map((name) => [name, 0])) as HttpCounts

@@ -1,0 +1,20 @@
+// Error for an HTTP or health port that cannot be opened. Where it helps, the message names the flag that
+// changes the port.
+
+/** `code` is the errno name, such as EADDRINUSE. */
+export class HttpOpenError extends Error {
+  override name = 'HttpOpenError'
+  readonly code: string
+
+  constructor(code: string, host: string, port: number, flag: 'http-port' | 'health-port' = 'http-port') {
+    const where = `${flag === 'http-port' ? 'HTTP' : 'health'} port ${port} on ${host}`
+    super(
+      code === 'EADDRINUSE'
+        ? `${where} is already in use; choose another port with --${flag}`
+        : code === 'EACCES'
+          ? `${where} cannot be opened: permission denied (ports below 1024 need privileges); choose another port with --${flag}`
+          : `${where} cannot be opened: ${code}`,
+    )
+    this.code = code
+  }
+}

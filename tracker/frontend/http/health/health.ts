@@ -1,0 +1,65 @@
+// Main-thread side of the health port. Starts the health thread and replies to its status requests.
+
+import { Worker } from 'node:worker_threads'
+import { HttpOpenError } from '../common/listen-error.ts'
+
+/** The result of a probe. `note` describes a problem that does not fail the probe. */
+export type Probe = { readonly ok: boolean; readonly reason: string; readonly note?: string }
+export type Probes = { readonly live: Probe; readonly ready: Probe }
+
+export type HealthOptions = {
+  /** Addresses to listen on. */
+  readonly hosts: readonly string[]
+  /** TCP port. 0 picks a free port, the same on all hosts. */
+  readonly port: number
+}
+
+export type HealthMessage =
+  | { readonly kind: 'open'; readonly port: number }
+  | { readonly kind: 'fault'; readonly code: string; readonly host: string; readonly port: number }
+  | { readonly kind: 'ask' }
+
+export type Health = {
+  readonly port: number
+  /** Resolves if the thread ends unexpectedly. */
+  readonly failed: Promise<Error>
+  close(): Promise<void>
+}
+
+/** Heap limits in MiB. They are small because the thread serves only a few requests per minute. */
+const HEAP = { maxYoungGenerationSizeMb: 1, maxOldGenerationSizeMb: 32 }
+
+/**
+ * Starts the health thread. `probes` is called for each probe and once per second. Rejects with an
+ * HttpOpenError if the port cannot be opened.
+ */
+export async function startHealth(options: HealthOptions, probes: () => Probes): Promise<Health> {
+  const worker = new Worker(new URL('./thread.ts', import.meta.url), {
+    workerData: options,
+    name: 'health',
+    resourceLimits: HEAP,
+  })
+  let closing = false
+  const ended = new Promise<Error>((resolve) => {
+    worker.once('error', (cause) => resolve(new Error('the health thread failed', { cause })))
+    worker.once('exit', () => closing || resolve(new Error('the health thread exited unexpectedly')))
+  })
+  const close = async (): Promise<void> => {
+    closing = true
+    await worker.terminate()
+  }
+  const opened = new Promise<number>((resolve, reject) => {
+    worker.on('message', (message: HealthMessage) => {
+      if (message.kind === 'ask') worker.postMessage(probes())
+      else if (message.kind === 'open') resolve(message.port)
+      else reject(new HttpOpenError(message.code, message.host, message.port, 'health-port'))
+    })
+    void ended.then(reject)
+  })
+  try {
+    return { port: await opened, failed: ended, close }
+  } catch (error) {
+    await close()
+    throw error
+  }
+}

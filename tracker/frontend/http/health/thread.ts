@@ -1,0 +1,135 @@
+// Worker thread that serves /livez and /readyz on a separate port, even while the main thread is busy. Each
+// probe requests the status from the main thread. If that does not reply in time, the last known status is
+// used, and after a longer silence the probe fails. At the connection limit the oldest connection is closed,
+// so idle clients cannot lock out a probe.
+
+import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
+import type { AddressInfo, Socket } from 'node:net'
+import { parentPort, workerData } from 'node:worker_threads'
+import { monotonicMs } from '../../../threads/state.ts'
+import type { HealthMessage, HealthOptions, Probe, Probes } from './health.ts'
+
+/**
+ * How long a probe waits for the main thread, in milliseconds. The default probe timeout in Kubernetes is one
+ * second.
+ */
+const STATUS_WAIT_MS = 300
+/** Interval at which the main thread is polled even without probes, in milliseconds. */
+const POLL_INTERVAL_MS = 1000
+/**
+ * Readiness fails if the main thread has not replied for this long, because it cannot be serving HTTP. In
+ * milliseconds.
+ */
+const NOT_READY_MS = 10_000
+/** Liveness fails if the main thread has not replied for this long, in milliseconds. */
+const DEAD_MS = 30_000
+/** Timeout for idle connections and for receiving a request, in milliseconds. */
+const CONNECTION_MS = 2000
+const MAX_CONNECTIONS = 256
+
+const { hosts, port } = workerData as HealthOptions
+let lastStatus: Probes = { live: { ok: true, reason: 'alive' }, ready: { ok: false, reason: 'starting' } }
+/** Time at which the outstanding status request was sent, or 0 if there is none. */
+let requestedMs = 0
+let waiting: (() => void)[] = []
+
+function requestStatus(): void {
+  if (requestedMs !== 0) return
+  requestedMs = monotonicMs()
+  post({ kind: 'ask' })
+}
+
+function post(message: HealthMessage): void {
+  parentPort!.postMessage(message)
+}
+
+parentPort!.on('message', (probes: Probes) => {
+  lastStatus = probes
+  requestedMs = 0
+  for (const go of waiting.splice(0)) go()
+})
+
+/** Requests the status and resolves when the main thread replies or the wait times out. */
+const refreshStatus = (): Promise<void> =>
+  new Promise((resolve) => {
+    const timer = setTimeout(() => {
+      waiting = waiting.filter((go) => go !== done)
+      resolve()
+    }, STATUS_WAIT_MS)
+    const done = (): void => {
+      clearTimeout(timer)
+      resolve()
+    }
+    waiting.push(done)
+    requestStatus()
+  })
+
+function verdict(path: string): Probe {
+  const silentMs = requestedMs === 0 ? 0 : monotonicMs() - requestedMs
+  if (silentMs < (path === '/livez' ? DEAD_MS : NOT_READY_MS))
+    return path === '/livez' ? lastStatus.live : lastStatus.ready
+  return { ok: false, reason: `the main thread has not responded for ${Math.round(silentMs / 1000)} s` }
+}
+
+async function handleRequest(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  const path = (request.url ?? '').replace(/\?.*$/, '')
+  const known = path === '/livez' || path === '/readyz'
+  if (known) await refreshStatus()
+  const {
+    ok,
+    reason,
+    note = '',
+  }: Probe = known
+    ? verdict(path)
+    : { ok: false, reason: 'Not found. The health port serves only /livez and /readyz' }
+  response.writeHead(ok ? 200 : known ? 503 : 404, {
+    'Content-Type': 'text/plain; charset=utf-8',
+    'Cache-Control': 'no-store',
+    Connection: 'close',
+  })
+  response.end(request.method === 'HEAD' ? undefined : `${ok ? `ok${note && `\n${note}`}` : reason}\n`)
+}
+
+const servers: Server[] = []
+/** Open connections, oldest first. */
+const sockets = new Set<Socket>()
+
+function connected(socket: Socket): void {
+  sockets.add(socket)
+  socket.setTimeout(CONNECTION_MS, () => socket.destroy())
+  socket.once('close', () => sockets.delete(socket))
+  if (sockets.size <= MAX_CONNECTIONS) return
+  const [oldest] = sockets
+  oldest!.destroy()
+}
+
+async function listen(): Promise<void> {
+  let bound = port
+  for (const host of hosts) {
+    const server = createServer(
+      { headersTimeout: CONNECTION_MS, requestTimeout: CONNECTION_MS, connectionsCheckingInterval: 500 },
+      (request, response) => void handleRequest(request, response),
+    )
+    server.on('connection', connected)
+    // Respond even if the client has closed its sending side.
+    Object.assign(server, { httpAllowHalfOpen: true })
+    try {
+      await new Promise<void>((resolve, reject) => {
+        server.once('error', reject)
+        server.listen({ host, port: bound, ipv6Only: host === '::' && hosts.includes('0.0.0.0') }, resolve)
+      })
+    } catch (error) {
+      const code = (error as NodeJS.ErrnoException).code ?? 'unknown'
+      const familyMissing = host === '::' && hosts.length > 1
+      if (familyMissing && ['EAFNOSUPPORT', 'EADDRNOTAVAIL'].includes(code)) continue
+      post({ kind: 'fault', code, host, port: bound })
+      return
+    }
+    servers.push(server)
+    bound = (server.address() as AddressInfo).port
+  }
+  setInterval(requestStatus, POLL_INTERVAL_MS)
+  post({ kind: 'open', port: bound })
+}
+
+await listen()

@@ -1,0 +1,228 @@
+// Tests connection handling: pipelined and fragmented requests, HTTP/1.0, malformed input, connection limits
+// and backpressure.
+
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { connect } from 'node:net'
+import { test } from 'node:test'
+import { scrapeQuery } from '@skep/wire/tracker/http-tracker.ts'
+import { APPLIED } from '../../threads/outcome.ts'
+import { failure, get, hash, line, query, raw, setUp, statuses, until } from './client.case.ts'
+
+const shared = await setUp(null)
+
+test('responds in order to pipelined announces, scrapes and page requests', async () => {
+  const overrides = { infoHash: hash(16) }
+  const scraped = `/scrape?${scrapeQuery([hash(16)])}`
+  const text = await raw(
+    shared.port,
+    line(`/announce?${query(1, overrides)}`) +
+      line(scraped) +
+      line(`/announce?${query(2, overrides)}`) +
+      line(scraped) +
+      line('/livez') +
+      line(scraped) +
+      line(`/announce?${query(3, overrides)}`, 'Connection: close\r\n'),
+  )
+  assert.deepEqual(statuses(text), [200, 200, 200, 200, 200, 200, 200])
+  assert.deepEqual(
+    [...text.matchAll(/incompletei(\d)e/g)].map((match) => match[1]),
+    ['1', '1', '2', '2', '2', '3'],
+  )
+})
+
+test('handles a request that arrives in several fragments', async () => {
+  const whole = line(`/announce?${query(1, { infoHash: hash(17) })}`, 'Connection: close\r\n')
+  const text = await raw(shared.port, [whole.slice(0, 9), whole.slice(9, 70), whole.slice(70)])
+  assert.deepEqual(statuses(text), [200])
+  assert.match(text, /incompletei1e/)
+})
+
+test('closes the connection after the response for HTTP/1.0 and Connection: close', async () => {
+  const path = `/scrape?${scrapeQuery([hash(1)])}`
+  assert.match(await raw(shared.port, `GET ${path} HTTP/1.0\r\n\r\n`), /200 OK[\s\S]*files/)
+  assert.match(
+    await raw(shared.port, line(path, 'Connection: close\r\n')),
+    /200 OK[\s\S]*Connection: close[\s\S]*files/,
+  )
+  assert.match(
+    await raw(shared.port, line(`/announce?${query(1, { infoHash: hash(18) })}`, 'Connection: close\r\n')),
+    /Connection: close[\s\S]*incompletei1e/,
+  )
+})
+
+test('returns the right status for oversized and malformed requests, wrong methods and unknown paths', async () => {
+  const long = await raw(shared.port, line(`/announce?${'a'.repeat(9000)}`, 'Connection: close\r\n'))
+  assert.deepEqual(statuses(long), [414])
+  assert.deepEqual(statuses(await raw(shared.port, line('/', `A: ${'a'.repeat(20_000)}\r\n`))), [431])
+  assert.deepEqual(statuses(await raw(shared.port, 'nonsense\r\n\r\n')), [400])
+  assert.deepEqual(statuses(await raw(shared.port, `GET /announce?${query(1)} HTTP/1.1\r\n\r\n`)), [400])
+  const post = await get(shared.port, `/announce?${query(1)}`, {
+    method: 'POST',
+    headers: { Connection: 'keep-alive' },
+    body: 'x'.repeat(100_000),
+  })
+  assert.deepEqual([post.status, post.headers.allow, post.headers.connection], [405, 'GET', 'close'])
+  const unknown = await get(shared.port, '/annouce')
+  assert.equal(unknown.status, 404)
+  assert.match(unknown.body.toString(), /\/announce/)
+})
+
+test('serves the index page, /stats, /robots.txt and probes, and returns 500 if metrics fail', async (t) => {
+  let ready = false
+  const setup = await setUp(t, {
+    ready: () => ({ ok: ready, reason: 'not caught up' }),
+    metricsText: () => Promise.reject(new Error('broken')),
+  })
+  const page = await get(setup.port, '/', { headers: { Host: 'tracker.example:8168' } })
+  assert.match(
+    page.body.toString(),
+    /udp:\/\/tracker\.example:6969\/announce[\s\S]*http:\/\/tracker\.example:8168\/announce/,
+  )
+  const hostile = await get(setup.port, '/', { headers: { Host: 'a"><script>' } })
+  assert.doesNotMatch(hostile.body.toString(), /a"><script/)
+  const head = await get(setup.port, '/', { method: 'HEAD' })
+  assert.deepEqual([head.status, head.body.length], [200, 0])
+  assert(Number(head.headers['content-length']) > 500)
+  assert.equal(JSON.parse((await get(setup.port, '/stats')).body.toString()).role, 'leader')
+  assert.match((await get(setup.port, '/robots.txt')).body.toString(), /^User-agent: \*\nDisallow: \/$/m)
+  const waiting = await get(setup.port, '/readyz')
+  assert.deepEqual([waiting.status, waiting.body.toString()], [503, 'not caught up\n'])
+  ready = true
+  assert.equal((await get(setup.port, '/readyz')).status, 200)
+  assert.equal((await get(setup.port, '/metrics')).status, 500)
+})
+
+test('at the connection limit, refuses new connections instead of accepting and resetting them', async (t) => {
+  const { port, front } = await setUp(t, { maxConnections: 2 })
+  const open = [connect(port, '127.0.0.1'), connect(port, '127.0.0.1')]
+  await until(() => front.counters().connectionsRefused === 1)
+  await assert.rejects(get(port, '/livez'), { code: 'ECONNREFUSED' })
+  for (const socket of open) socket.destroy()
+  await until(() => front.counters().connectionsNow === 0)
+  let status = 0
+  while (status === 0)
+    status = await get(port, '/livez').then(
+      (response) => response.status,
+      () => 0,
+    )
+  assert.equal(status, 200)
+  assert.equal(front.port, port)
+})
+
+test('returns 503 to an address over its connection limit and serves other addresses', async (t) => {
+  const { port, front } = await setUp(t, { hosts: ['127.0.0.1', '::1'], maxConnections: 40 })
+  const open = Array.from({ length: 16 }, () => connect(port, '127.0.0.1'))
+  await until(() => front.counters().connectionsNow === 16)
+  const overLimit = await failure(port, `/announce?${query(1)}`, {}, 503)
+  assert.match(overLimit.reason, /too many connections from your address/)
+  assert.equal(front.counters().connectionsOverIpLimit, 1)
+  assert.equal((await get(port, '/livez', { host: '::1' })).status, 200)
+  for (const socket of open) socket.destroy()
+})
+
+test('exempts a trusted proxy from the per-address connection limit', async (t) => {
+  const { port, front } = await setUp(t, { maxConnections: 40, trustedProxies: ['127.0.0.1'] })
+  const open = Array.from({ length: 30 }, () => connect(port, '127.0.0.1'))
+  await until(() => front.counters().connectionsNow === 30)
+  assert.equal((await get(port, '/livez')).status, 200)
+  for (const socket of open) socket.destroy()
+})
+
+test('stops reading pipelined requests while an announce awaits commit, then responds to all', async (t) => {
+  const { replica, port, front } = await setUp(t)
+  replica.outcome = null
+  const flood = line(`/scrape?${scrapeQuery([hash(1)])}`).repeat(3000)
+  const last = line('/livez', 'Connection: close\r\n')
+  const responses = raw(port, [line(`/announce?${query(1)}`), flood + last])
+  await until(() => front.counters().pendingNow === 1)
+  assert.equal(front.counters().responses, 0)
+  replica.outcome = APPLIED
+  replica.turn()
+  assert.equal(statuses(await responses).length, 3002)
+})
+
+test('renders a page once for concurrent requests', async (t) => {
+  const gate = Promise.withResolvers<void>()
+  let renders = 0
+  const stats = async () => {
+    renders++
+    await gate.promise
+    return { role: 'leader' }
+  }
+  const { port, front } = await setUp(t, { stats })
+  const pages = Array.from({ length: 5 }, () => get(port, '/stats'))
+  await until(() => front.counters().pages === 5)
+  gate.resolve()
+  for (const page of pages) assert.equal((await page).status, 200)
+  assert.equal(renders, 1)
+})
+
+/** Opens `count` connections that send `request` in an endless loop and never read. */
+function floodWithoutReading(port: number, count: number, request: string): { close(): void } {
+  const burst = Buffer.from(request.repeat(Math.ceil(400_000 / request.length)))
+  const sockets = Array.from({ length: count }, () => {
+    const socket = connect(port, '127.0.0.1')
+    const pump = (): void => {
+      while (!socket.destroyed && socket.write(burst));
+    }
+    socket.on('error', () => {})
+    socket.on('connect', pump)
+    socket.on('drain', pump)
+    return socket.pause()
+  })
+  return {
+    close() {
+      for (const socket of sockets) socket.destroy()
+    },
+  }
+}
+
+const many = `/scrape?${scrapeQuery(Array.from({ length: 74 }, (_, i) => hash(i)))}`
+for (const path of ['/', '/stats', '/metrics', '/announce', `/announce?${query(1)}`, many])
+  test(`clients that flood ${path.slice(0, 20)} without reading use bounded memory and block no other client`, async (t) => {
+    // Large responses fill the kernel's socket buffers quickly.
+    const filler = 'x'.repeat(100_000)
+    const { port, front } = await setUp(t, {
+      stats: () => ({ filler }),
+      metricsText: async () => filler,
+    })
+    const { close } = floodWithoutReading(port, 4, line(path))
+    t.after(close)
+    // Once a connection has an unread response, the server stops reading from it.
+    await until(() => (front.counters().backpressure ?? 0) >= 4)
+    const before = front.counters()
+    for (let n = 0; n < 20; n++) assert.equal((await get(port, '/livez')).status, 200)
+    const after = front.counters()
+    assert.deepEqual([after.announces, after.scrapes], [before.announces, before.scrapes])
+    assert.equal(after.bufferLimitExceeded, 0)
+    assert(
+      (after.pages ?? 0) - (before.pages ?? 0) <= 20 + 4,
+      'pages are rendered only for the client that reads',
+    )
+  })
+
+test('applies backpressure to a client that does not read, and delivers every response when it resumes', async (t) => {
+  const { port, front } = await setUp(t)
+  const socket = connect(port, '127.0.0.1')
+  await once(socket, 'connect')
+  socket.pause()
+  const path = many
+  const burst = 8
+  let sent = 0
+  while (front.counters().backpressure === 0) {
+    socket.write(line(path).repeat(burst))
+    sent += burst
+    await until(() => front.counters().responses === sent || front.counters().backpressure! > 0)
+  }
+  socket.write(line(path, 'Connection: close\r\n'))
+  assert.equal(front.counters().slowPath, 0)
+  let got = 0
+  socket.on('data', (chunk) => {
+    got += chunk.length
+  })
+  socket.resume()
+  await once(socket, 'close')
+  const one = await raw(port, line(path, 'Connection: close\r\n'))
+  assert.equal(got, one.length * (sent + 1) - 'Connection: close\r\n'.length * sent)
+})

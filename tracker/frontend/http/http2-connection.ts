@@ -1,0 +1,391 @@
+// One HTTP/2 connection. Node does the framing. This class schedules the requests, passes them to the same
+// handlers as HTTP/1.1, and enforces limits on streams, headers, bytes and idle time.
+
+import {
+  constants,
+  performServerHandshake,
+  type ServerHttp2Session,
+  type ServerHttp2Stream,
+} from 'node:http2'
+import type { Socket } from 'node:net'
+import { monotonicMs } from '../../threads/state.ts'
+import {
+  arrivedOverTls,
+  isCall,
+  isStream,
+  MAX_CALL_BYTES,
+  type StreamCallResponse,
+  type UnaryCallResponse,
+} from '../rpc/service.ts'
+import type { Waiter } from './announce/pending-request.ts'
+import { MAX_TARGET_BYTES } from './announce/query.ts'
+import { PAGE_FIELDS } from './announce/responses.ts'
+import type { ClientAddress } from './common/address.ts'
+import { type AddressQuota, CALL_UNITS, PAGE_UNITS, unitsOf } from './common/scheduling.ts'
+import type { ConnectionOwner, ConnectionSource } from './connection-owner.ts'
+import { decodePath, type Head } from './head.ts'
+import type { Page } from './pages/pages.ts'
+import { redirectToTls } from './router.ts'
+
+/** Maximum number of concurrent streams per connection. */
+const MAX_STREAMS = 100
+/** Maximum number of header fields per request. */
+const MAX_HEADER_FIELDS = 64
+const MAX_HEADER_BYTES = 16 * 1024
+/** Maximum memory that Node may use for one connection, in MiB. */
+const MAX_SESSION_MIB = 2
+/** Time limit for the first request, and for any request to arrive completely, in milliseconds. */
+const FIRST_REQUEST_MS = 10_000
+/** Idle time after which the server sends GOAWAY, in milliseconds. */
+const IDLE_MS = 60_000
+/** Idle timeout when the server is near its connection limit, in milliseconds. */
+const NEAR_LIMIT_IDLE_MS = 5000
+/** Time limit for a client to read a response, in milliseconds. */
+const UNREAD_MS = 30_000
+/** Time limit for a client to close the connection after GOAWAY, in milliseconds. */
+const CLOSING_MS = 2000
+
+type Names = { readonly [name: string]: string }
+type Fields = { readonly [name: string]: string | string[] | undefined }
+type Exchange = {
+  readonly stream: ServerHttp2Stream
+  readonly fields: Fields
+  readonly sinceMs: number
+  body: Buffer<ArrayBuffer>
+  /** Time at which the response was written, in monotonic milliseconds, or 0 if it has not been written. */
+  answeredMs: number
+  whole: boolean
+  /** True if the response is a stream. */
+  streams: boolean
+  held: number
+}
+
+export class Session {
+  readonly asker: ClientAddress
+  readonly place: AddressQuota
+  private readonly socket: Socket
+  private readonly session: ServerHttp2Session
+  readonly trusted: boolean
+  readonly secure: boolean
+  private readonly owner: ConnectionOwner
+  private readonly open = new Set<Exchange>()
+  /** Complete requests that wait for their time slice, in order. */
+  private waiting: Exchange[] = []
+  private queued = false
+  private served = false
+  private activeMs: number
+  private closingMs = 0
+
+  /** `first` is the input already read from the socket, with one character per byte. */
+  constructor(
+    socket: Socket,
+    first: string,
+    visitor: ConnectionSource,
+    owner: ConnectionOwner,
+    nowMs: number,
+  ) {
+    this.asker = visitor.asker
+    this.place = visitor.place
+    this.trusted = visitor.trusted
+    this.secure = visitor.secure
+    this.owner = owner
+    this.activeMs = nowMs
+    socket.unshift(Buffer.from(first, 'latin1'))
+    socket.on('error', () => socket.destroy())
+    this.socket = socket
+    socket.once('end', () => this.halfClosed())
+    socket.once('close', () => {
+      for (const exchange of this.open) this.end(exchange)
+      owner.left(this)
+    })
+    this.session = performServerHandshake(socket, {
+      settings: { maxConcurrentStreams: MAX_STREAMS, maxHeaderListSize: MAX_HEADER_BYTES },
+      maxHeaderListPairs: MAX_HEADER_FIELDS,
+      maxSessionMemory: MAX_SESSION_MIB,
+    } as Parameters<typeof performServerHandshake>[1])
+    this.session.on('error', () => this.session.destroy())
+    this.session.on('close', () => socket.destroy())
+    this.session.on('stream', (stream, fields) => this.onStream(stream, fields as Fields))
+  }
+
+  /**
+   * Handles a half-close by the client. Complete requests still get responses, and then the connection
+   * closes. Incomplete requests and streaming responses are canceled, because they would never end.
+   */
+  private halfClosed(): void {
+    for (const { whole, streams, stream } of this.open)
+      if (!whole || streams) stream.close(constants.NGHTTP2_CANCEL)
+    this.closingMs ||= monotonicMs()
+    this.session.close()
+  }
+
+  private onStream(stream: ServerHttp2Stream, fields: Fields): void {
+    const now = monotonicMs()
+    this.activeMs = now
+    const exchange: Exchange = {
+      ...{
+        stream,
+        fields,
+        sinceMs: now,
+        body: Buffer.alloc(0),
+        answeredMs: 0,
+        whole: false,
+        streams: false,
+        held: 0,
+      },
+    }
+    stream.on('error', () => {})
+    stream.once('close', () => this.end(exchange))
+    if (this.open.size >= MAX_STREAMS) {
+      stream.close(constants.NGHTTP2_REFUSED_STREAM)
+      return
+    }
+    this.open.add(exchange)
+    stream.on('data', (chunk: Buffer<ArrayBuffer>) => {
+      // Keep one byte over the limit to detect an oversized body, and discard the rest.
+      if (exchange.body.length <= MAX_CALL_BYTES)
+        exchange.body = Buffer.concat([exchange.body, chunk]).subarray(0, MAX_CALL_BYTES + 1)
+      if (exchange.body.length > MAX_CALL_BYTES) this.onRequestComplete(exchange)
+    })
+    stream.once('end', () => this.onRequestComplete(exchange))
+  }
+
+  private onRequestComplete(exchange: Exchange): void {
+    if (exchange.whole) return
+    exchange.whole = true
+    this.waiting.push(exchange)
+    if (!this.queued) this.turn()
+  }
+
+  /** Serves as many waiting requests as the current time slice allows. */
+  turn(): void {
+    this.queued = false
+    const { owner, place } = this
+    while (this.waiting.length > 0) {
+      if (!owner.turns.roomFor(place)) {
+        this.queued = true
+        owner.later(this)
+        break
+      }
+      const exchange = this.waiting.shift()!
+      if (this.open.has(exchange)) this.serve(exchange)
+    }
+    owner.worked()
+  }
+
+  private serve(exchange: Exchange): void {
+    const { owner, place } = this
+    this.served = true
+    const target = text(exchange.fields[':path'])
+    const mark = target.indexOf('?')
+    const path = decodePath(mark < 0 ? target : target.slice(0, mark))
+    const query = mark < 0 ? '' : target.slice(mark + 1)
+    const asker = this.trusted ? owner.networks.client(text(exchange.fields['x-forwarded-for'])) : this.asker
+    owner.turns.use(place, unitsOf(target.length + exchange.body.length, 0) + CALL_UNITS)
+    const host = text(exchange.fields[':authority'])
+    const needsTls = owner.tls === 'required' && !this.secure
+    const redirect = needsTls ? redirectToTls({ host, path, query }, this, owner.counts) : null
+    if (redirect !== null) this.answer(exchange, this.page(redirect))
+    else if (!isCall(path)) this.handleSlowPath(exchange, path, query, asker)
+    else this.call(exchange, path, asker)
+  }
+
+  private call(exchange: Exchange, path: string, asker: ClientAddress | null): void {
+    const { stream, fields, body } = exchange
+    const gone = new AbortController()
+    stream.once('close', () => gone.abort())
+    const list = Object.entries(fields).map(([name, value]) => [name, text(value)] as const)
+    const method = text(fields[':method'])
+    const secure = arrivedOverTls(this, list)
+    const { signal } = gone
+    const request = { httpVersion: '2.0', method, path, fields: list, body, asker, signal, secure }
+    void this.owner.call(request).then((answer) => {
+      if (isStream(answer)) return this.stream(exchange, answer)
+      this.answer(exchange, answer)
+    })
+  }
+
+  private handleSlowPath(exchange: Exchange, path: string, query: string, asker: ClientAddress | null): void {
+    const { owner } = this
+    const { fields, stream } = exchange
+    const waiter: Waiter = {
+      form: null,
+      get gone() {
+        return stream.destroyed
+      },
+      answer: (status, body) => this.answer(exchange, textResponse(status, body)),
+    }
+    owner.counts.slowPath++
+    const tooLong = path.length + query.length > MAX_TARGET_BYTES
+    const head: Head = {
+      ...{ fault: tooLong ? 414 : 0, method: text(fields[':method']), path, query },
+      ...{ host: text(fields[':authority'] ?? fields.host), accept: text(fields.accept) },
+      ...{ forwardedFor: '', close: false, keepAlive: false, closeAfterBody: false },
+      ...{ bodyBytes: exchange.body.length, fields: [], secure: this.secure },
+    }
+    const answer = owner.general(head, asker, waiter, monotonicMs())
+    switch (answer.kind) {
+      case 'page':
+        this.answer(exchange, this.page(answer.page))
+        break
+      case 'pages':
+        owner.turns.use(this.place, PAGE_UNITS)
+        void answer.page.then((page) => this.answer(exchange, this.page(page)))
+        break
+      case 'tracker':
+        this.answer(exchange, textResponse(owner.tracker.status, owner.tracker.body))
+        break
+      case 'parked':
+        break
+    }
+  }
+
+  private page(page: Page): UnaryCallResponse {
+    return responseOfPage(page, this.secure ? this.owner.secureFields : {})
+  }
+
+  /** Sends a streaming response. The next chunk is produced only after the previous one has drained. */
+  private async stream(
+    exchange: Exchange,
+    { status, header, body, trailer }: StreamCallResponse,
+  ): Promise<void> {
+    const { stream } = exchange
+    exchange.streams = true
+    // The client half-closed the connection in the meantime.
+    if (this.closingMs !== 0) stream.close(constants.NGHTTP2_CANCEL)
+    const waitForTrailers = trailer !== null
+    if (this.isOpen(exchange))
+      stream.respond({ ':status': status, ...Object.fromEntries(header) }, { waitForTrailers })
+    for await (const piece of body) {
+      if (!this.isOpen(exchange)) return
+      this.activeMs = monotonicMs()
+      // Until it drains, the chunk counts as an unread response for the timeout.
+      exchange.answeredMs = this.activeMs
+      if (!this.hold(exchange, piece.length)) return
+      if (!stream.write(piece)) await drained(stream)
+      this.owner.hold(-exchange.held)
+      exchange.held = 0
+      exchange.answeredMs = 0
+    }
+    if (!this.isOpen(exchange)) return
+    exchange.answeredMs = monotonicMs()
+    if (trailer !== null) stream.once('wantTrailers', () => stream.sendTrailers(Object.fromEntries(trailer)))
+    stream.end()
+  }
+
+  private isOpen(exchange: Exchange): boolean {
+    const { stream } = exchange
+    return !stream.destroyed && !stream.closed && !this.session.destroyed && this.open.has(exchange)
+  }
+
+  /**
+   * Accounts for buffered response bytes. If the global limit is exceeded, closes the connection and returns
+   * false.
+   */
+  private hold(exchange: Exchange, bytes: number): boolean {
+    exchange.held = bytes
+    if (this.owner.hold(bytes)) return true
+    this.owner.counts.bufferLimitExceeded++
+    this.session.destroy()
+    return false
+  }
+
+  private answer(exchange: Exchange, { status, header, body, trailer }: UnaryCallResponse): void {
+    const trailers = trailer === null ? null : Object.fromEntries(trailer)
+    this.respond(exchange, status, Object.fromEntries(header), body, trailers)
+  }
+
+  private respond(
+    exchange: Exchange,
+    status: number,
+    header: Names,
+    body: Uint8Array<ArrayBuffer>,
+    trailer: Names | null,
+  ): void {
+    const { stream, fields } = exchange
+    if (!this.isOpen(exchange)) return
+    this.activeMs = monotonicMs()
+    exchange.answeredMs = this.activeMs
+    if (!this.hold(exchange, body.length)) return
+    const headers = { ':status': status, ...header }
+    // Discard any request body that is still arriving.
+    stream.resume()
+    if (trailer !== null) stream.once('wantTrailers', () => stream.sendTrailers(trailer))
+    const bodiless = fields[':method'] === 'HEAD' || (body.length === 0 && trailer === null)
+    stream.respond(headers, { endStream: bodiless, waitForTrailers: trailer !== null && !bodiless })
+    if (!bodiless) stream.end(body)
+  }
+
+  private end(exchange: Exchange): void {
+    if (this.open.delete(exchange)) this.owner.hold(-exchange.held)
+    exchange.held = 0
+  }
+
+  /**
+   * Closes streams and the connection if they have timed out. Called once per second. `nearLimit` is true
+   * when few connection slots are left.
+   */
+  sweep(nowMs: number, nearLimit: boolean): void {
+    const { owner, session, socket } = this
+    if (this.closingMs !== 0) {
+      if (nowMs - this.closingMs > CLOSING_MS && this.open.size === 0) socket.destroy()
+    }
+    for (const exchange of this.open) {
+      if (exchange.answeredMs !== 0) {
+        if (nowMs - exchange.answeredMs < UNREAD_MS) continue
+        owner.counts.sessionsTimedOut++
+        socket.destroy()
+        return
+      }
+      if (exchange.whole || nowMs - exchange.sinceMs < FIRST_REQUEST_MS) continue
+      owner.counts.streamsTimedOut++
+      exchange.stream.close(constants.NGHTTP2_CANCEL)
+    }
+    if (this.open.size > 0 || this.closingMs !== 0) return
+    const timeoutMs = Math.min(
+      this.served ? IDLE_MS : FIRST_REQUEST_MS,
+      nearLimit ? NEAR_LIMIT_IDLE_MS : IDLE_MS,
+    )
+    if (nowMs - this.activeMs < timeoutMs) return
+    owner.counts.sessionsTimedOut++
+    this.closingMs = nowMs
+    session.close()
+  }
+
+  /** Stops accepting streams. The connection closes after the last response. */
+  farewell(): void {
+    this.session.close()
+  }
+
+  close(): void {
+    this.socket.destroy()
+  }
+}
+
+const text = (value: string | string[] | undefined): string =>
+  value === undefined ? '' : typeof value === 'string' ? value : value.join(',')
+
+/** Resolves when the stream has drained or closed. */
+const drained = (stream: ServerHttp2Stream): Promise<void> =>
+  new Promise((resolve) => {
+    const go = (): void => {
+      stream.off('drain', go)
+      stream.off('close', go)
+      resolve()
+    }
+    stream.on('drain', go)
+    stream.on('close', go)
+  })
+
+const textResponse = (status: number, body: string): UnaryCallResponse => ({
+  status,
+  header: new Headers({ 'content-type': 'text/plain', 'content-length': String(body.length) }),
+  body: Buffer.from(body, 'latin1') as Buffer<ArrayBuffer>,
+  trailer: null,
+})
+
+function responseOfPage({ status, type, body, fields, bare }: Page, more: Page['fields']): UnaryCallResponse {
+  const header = new Headers({ ...(bare ? {} : PAGE_FIELDS), ...fields, ...more, 'content-type': type })
+  if (status === 503) header.set('retry-after', '5')
+  return { status, header, body: Buffer.from(body as string) as Buffer<ArrayBuffer>, trailer: null }
+}

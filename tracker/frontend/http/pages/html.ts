@@ -1,0 +1,233 @@
+// Renders the start page and the statistics page as self-contained, responsive HTML with all values escaped.
+// The HTML never contains info_hashes. Only the swarm list needs the script (page.js), which fetches it with
+// a token.
+
+import { createHash } from 'node:crypto'
+import { readFileSync } from 'node:fs'
+import type { Probe } from '../health/health.ts'
+
+/** The JSON value of /stats: named values, some of them in groups. */
+export type Figures = { readonly [name: string]: unknown }
+
+const STYLE = `
+:root { color-scheme: light dark; --soft: color-mix(in srgb, currentcolor 9%, transparent);
+  --line: color-mix(in srgb, currentcolor 18%, transparent) }
+* { box-sizing: border-box }
+body { font: 1rem/1.5 system-ui, sans-serif; max-width: 46rem; margin: 0 auto; padding: 1.5rem 1rem 3rem }
+h1 { margin: 0 0 .25rem; font-size: 1.75rem } h2 { font-size: 1.05rem; margin: 1.75rem 0 .5rem }
+p { margin: .5rem 0 } a { color: inherit }
+code { display: block; padding: .6rem .8rem; margin: .5rem 0; border-radius: .4rem; overflow-wrap: anywhere;
+  background: var(--soft); user-select: all }
+.state { display: flex; gap: .6rem; align-items: baseline; padding: .6rem .8rem; border-radius: .4rem;
+  background: var(--soft); border-left: .35rem solid #2a8f4f } .state.bad { border-color: #c4511d }
+.state b { white-space: nowrap }
+dl { display: grid; grid-template-columns: repeat(auto-fill, minmax(9rem, 1fr)); gap: .6rem; margin: 0 }
+dl div { padding: .5rem .7rem; border: 1px solid var(--line); border-radius: .4rem; min-width: 0 }
+dt { font-size: .8rem; opacity: .75 } dd { margin: 0; font-variant-numeric: tabular-nums; overflow-wrap: anywhere }
+dd small { opacity: .75 } li { overflow-wrap: anywhere } nav { margin-top: 1.75rem } nav a { margin-right: 1rem }
+.url { display: flex; gap: .5rem; align-items: stretch; margin: .5rem 0 } .url code { margin: 0; flex: 1; min-width: 0; font-size: .9rem }
+button, input, select { font: inherit; color: inherit; background: var(--soft); border: 1px solid var(--line);
+  border-radius: .4rem; padding: .4rem .7rem; min-height: 2.75rem; max-width: 100% }
+button { cursor: pointer } button:disabled { opacity: .5; cursor: default } option { background: Canvas }
+:focus-visible { outline: 3px solid #3b82c4; outline-offset: 1px }
+form, .bar { display: flex; flex-wrap: wrap; gap: .6rem; align-items: end; margin: .6rem 0 } [hidden] { display: none }
+label { display: grid; gap: .15rem; font-size: .85rem; flex: 1 1 12rem } #token { -webkit-text-security: disc }
+#error { color: #c4511d; font-weight: 600 }
+table { width: 100%; border-collapse: collapse; font-variant-numeric: tabular-nums }
+th, td { padding: .45rem .5rem; border-bottom: 1px solid var(--line); text-align: right; vertical-align: top }
+thead th { font-size: .8rem; font-weight: 600 } th:first-child { text-align: left; font-weight: 500; width: 50% }
+tbody th bdi { overflow-wrap: anywhere } .soft { opacity: .75 }
+tbody th code { background: none; padding: 0; margin: 0; font-size: .75rem; opacity: .75 }
+@media (max-width: 40rem) {
+  thead { position: absolute; clip-path: inset(50%); width: 1px; height: 1px; overflow: hidden }
+  tbody tr { display: flex; flex-wrap: wrap; gap: .1rem 1rem; padding: .6rem 0; border-bottom: 1px solid var(--line) }
+  tbody th { width: 100% !important } tbody th, td { padding: 0; border: 0 }
+  td.seeders::before { content: 'seeders ' / '' } td.leechers::before { content: 'leechers ' / '' }
+  td.completed::before { content: 'completed ' / '' } td:empty { display: none }
+}
+`
+const SCRIPT = readFileSync(new URL('start-page.js', import.meta.url), 'utf8')
+const sha256 = (text: string): string => `'sha256-${createHash('sha256').update(text).digest('base64')}'`
+
+/**
+ * Content-Security-Policy of the pages. It allows only the inline style, the inline script and same-origin
+ * requests.
+ */
+export const PAGE_POLICY = [
+  `default-src 'none'; style-src ${sha256(STYLE)}; script-src ${sha256(SCRIPT)}; connect-src 'self'`,
+  "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'",
+].join('; ')
+
+const escaped = (value: string): string => value.replace(/[&<>"']/g, (c) => `&#${c.charCodeAt(0)};`)
+
+const page = (title: string, body: string): string => `<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<title>${escaped(title)}</title>
+<style>${STYLE}</style>
+<main>
+${body}
+</main>
+</html>
+`
+
+/** Renders the readiness banner. */
+const state = ({ ok, reason, note = '' }: Probe): string =>
+  `<p class="state${ok ? '' : ' bad'}"><b>${ok ? 'Ready' : 'Not ready'}</b>` +
+  `<span>${escaped(ok ? note : reason)}</span></p>`
+
+/**
+ * Returns the announce URLs for a request's Host header, which is replaced by localhost if it is not a valid
+ * host. If `secure` is true, the URLs use https and wss.
+ */
+export function announceUrls(host: string, udpPort: number, secure: boolean): readonly string[] {
+  const safe = /^[A-Za-z0-9.:[\]_-]{1,255}$/.test(host) ? host : 'localhost'
+  const name = safe.replace(/:\d+$/, '')
+  const udp = udpPort > 0 ? [`udp://${name}:${udpPort}/announce`] : []
+  const s = secure ? 's' : ''
+  return [...udp, `http${s}://${safe}/announce`, `ws${s}://${safe}/announce`]
+}
+
+const ORDERS = [
+  ...[
+    ['ORDER_UNSPECIFIED', 'Largest'],
+    ['seeders', 'Most seeders'],
+    ['seeders reverse', 'Fewest seeders'],
+  ],
+  ...[
+    ['leechers', 'Most leechers'],
+    ['name', 'Name'],
+    ['age', 'Newest'],
+    ['age reverse', 'Oldest'],
+  ],
+] as const
+
+/**
+ * The swarm list, which the script reveals. The token input is not a password field, because browsers would
+ * offer to save it.
+ */
+const SWARMS = `<section id="swarms" aria-labelledby="swarms-title" hidden>
+<h2 id="swarms-title">Swarms</h2>
+<form id="key">
+<label>Token <input id="token" autocomplete="off" autocapitalize="off" spellcheck="false" required
+ aria-describedby="error hint"></label>
+<button>Show swarms</button>
+</form>
+<p id="error" role="alert"></p>
+<div id="list" hidden>
+<div class="bar" role="search">
+<label>Name or info-hash <input id="filter" type="search" maxlength="60" autocomplete="off" spellcheck="false"></label>
+<label>Order <select id="order">${ORDERS.map(([value, name]) => `<option value="${value}">${name}</option>`).join('')}</select></label>
+<button id="forget" type="button">Forget token</button>
+</div>
+<p id="status" role="status" tabindex="-1"></p>
+<table role="table" aria-labelledby="swarms-title">
+<thead role="rowgroup"><tr role="row">${['Name', 'Size', 'Seeders', 'Leechers', 'Completed'].map((title) => `<th role="columnheader" scope="col">${title}</th>`).join('')}</tr></thead>
+<tbody id="rows" role="rowgroup"></tbody>
+</table>
+<div class="bar"><button id="previous" type="button">Previous</button> <button id="next" type="button">Next</button></div>
+</div>
+<p id="hint"><small>Listing swarms requires a token. Run skep ctl token on a replica to get one. It is
+stored only until you close this tab.</small></p>
+</section>`
+
+const publicUrlsHtml = (urls: readonly string[]): string =>
+  `<p>Add each URL to your torrent as a separate tier. The last one is for WebTorrent clients.</p>
+${urls.map((url) => `<p class="url"><code>${escaped(url)}</code></p>`).join('\n')}`
+
+/** Shown when passkeys are required, because the public URLs would not work. */
+const PRIVATE_TRACKER_NOTICE = `<p>This tracker is private: each user has personal announce URLs. Contact its administrator to get yours.</p>`
+
+/** Renders the start page. Statistics that are missing from `figures` are left out. */
+export function startPage(urls: readonly string[], version: string, ready: Probe, figures: Figures): string {
+  const shown = [
+    ...['name', 'id', 'role', 'leader', 'members', 'torrents', 'peers', 'seeders', 'leechers'],
+    'responsesPerSecond',
+  ]
+  const rows = [...shown, 'intervalSeconds', 'uptimeSeconds'].filter((key) => key in figures)
+  return page(
+    'Skep: a BitTorrent tracker',
+    `<h1>Skep</h1>
+<p>This is a BitTorrent tracker. It helps peers find each other and hosts no files.</p>
+${state(ready)}
+<h2>Announce URLs</h2>
+${figures.passkeys === 'required' ? PRIVATE_TRACKER_NOTICE : publicUrlsHtml(urls)}
+${rows.length === 0 ? '' : `<h2>Current activity</h2>\n${list(rows.map((key) => [key, figures[key]]))}`}
+${SWARMS}
+${footer(version)}
+<script>${SCRIPT}</script>`,
+  )
+}
+
+const TITLES: { readonly [group: string]: string } = {
+  ...{
+    capacity: 'Swarm table capacity',
+    log: 'Log',
+    events: 'Swarm table events since bootstrap',
+  },
+  ...{ udp: 'UDP since startup', http: 'HTTP since startup', webSocket: 'WebSocket since startup' },
+}
+
+/** Renders all values of /stats generically, so new ones need no change here. */
+export function statsPage(version: string, ready: Probe, figures: Figures): string {
+  const plain: [string, unknown][] = []
+  const groups: string[] = []
+  for (const [key, value] of Object.entries(figures)) {
+    if (key === 'warnings') continue
+    if (typeof value !== 'object' || value === null) plain.push([key, value])
+    else groups.push(`<h2>${escaped(TITLES[key] ?? keyToWords(key))}</h2>\n${list(Object.entries(value))}`)
+  }
+  const { warnings } = figures
+  const warned = Array.isArray(warnings) && warnings.length > 0 ? warnings : []
+  return page(
+    'Skep: statistics',
+    `<h1>Statistics</h1>
+${state(ready)}
+${warned.length === 0 ? '' : `<h2>Warnings</h2>\n<ul>${warned.map((w) => `<li>${escaped(String(w))}</li>`).join('')}</ul>`}
+<h2>Replica</h2>
+${list(plain)}
+${groups.join('\n')}
+${footer(version)}`,
+  )
+}
+
+const footer = (version: string): string =>
+  `<nav><a href="/">Start</a> <a href="/app">Cluster</a> <a href="/stats">Statistics</a> <a href="/metrics">Metrics</a></nav>
+<p><small>Skep ${escaped(version)}. /stats is also available as JSON.</small></p>`
+
+const list = (rows: readonly (readonly [string, unknown])[]): string =>
+  `<dl>\n${rows.map(([key, value]) => `<div><dt>${escaped(label(key))}</dt><dd>${shown(key, value)}</dd></div>`).join('\n')}\n</dl>`
+
+/** Converts a key to words, for example `responsesPerSecond` to "responses per second". */
+const keyToWords = (key: string): string =>
+  key.replace(/_/g, ' ').replace(/[a-z0-9][A-Z]/g, (c) => `${c[0]} ${c[1]!.toLowerCase()}`)
+
+const label = (key: string): string =>
+  key === 'id' ? 'ID' : keyToWords(key.replace(/Seconds$/, '').replace(/Now$/, ' now'))
+
+function shown(key: string, value: unknown): string {
+  if (typeof value === 'boolean') return value ? 'yes' : 'no'
+  if (typeof value !== 'number') return escaped(String(value))
+  if (/Seconds$/.test(key)) return duration(value)
+  if (/bytes/i.test(key) && value >= 1024) return `${binary(value)}`
+  return value.toLocaleString('en')
+}
+
+function duration(seconds: number): string {
+  const parts: [number, string][] = [
+    [Math.floor(seconds / 86_400), 'd'],
+    [Math.floor(seconds / 3600) % 24, 'h'],
+    [Math.floor(seconds / 60) % 60, 'min'],
+    [Math.floor(seconds) % 60, 's'],
+  ]
+  const first = parts.findIndex(([n]) => n > 0)
+  if (first < 0) return '0 s'
+  const two = parts.slice(first, first + 2).filter(([n]) => n > 0)
+  return two.map(([n, unit]) => `${n} ${unit}`).join(' ')
+}
+
+function binary(bytes: number): string {
+  const power = Math.min(4, Math.floor(Math.log2(bytes) / 10))
+  return `${(bytes / 1024 ** power).toFixed(1)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][power]}`
+}

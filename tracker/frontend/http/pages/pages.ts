@@ -1,0 +1,98 @@
+// Routes the non-tracker pages: the start page, statistics, metrics, probes and the web UI. Their data comes
+// from `PageSources`.
+
+import type { Head } from '../head.ts'
+import type { Probe } from '../health/health.ts'
+import { announceUrls, type Figures, startPage, statsPage } from './html.ts'
+
+export type PageSources = {
+  readonly version: string
+  /** The UDP tracker port, or 0 if UDP is disabled. */
+  readonly udpPort: number
+  /** Returns a file of the web UI, or null if there is none at `path`. */
+  readonly app: (path: string, encodings: string) => Page | null
+  /** Returns the JSON value for /stats. */
+  readonly stats: () => object | Promise<object>
+  /** Returns the text for /metrics. */
+  readonly metricsText: () => Promise<string>
+  /** Readiness: the replica has caught up at least once and held a lease within the last few seconds. */
+  readonly ready: () => Probe
+  /** Liveness: all threads are running. */
+  readonly live: () => Probe
+}
+
+export type Page = {
+  readonly status: number
+  readonly type: string
+  readonly body: string | Buffer
+  /** Header fields in addition to the defaults for pages. */
+  readonly fields?: { readonly [name: string]: string }
+  /** If true, the default header fields are omitted. */
+  readonly bare?: true
+}
+
+const TEXT = 'text/plain; charset=utf-8'
+const text = (status: number, body: string): Page => ({ status, type: TEXT, body: `${body}\n` })
+const probe = ({ ok, reason, note = '' }: Probe): Page =>
+  text(ok ? 200 : 503, ok ? `ok${note && `\n${note}`}` : reason)
+const html = (body: string): Page => ({ status: 200, type: 'text/html; charset=utf-8', body })
+/** True if the Accept header lists text/html explicitly, as browsers do and API clients do not. */
+const acceptsHtml = (accept: string): boolean =>
+  /(^|[\s,])text\/html\s*(,|;(?!\s*q=0(\.0*)?\s*(,|$))|$)/i.test(accept)
+
+export const PATHS = ['/', '/announce', '/scrape', '/app', '/stats', '/metrics', '/livez', '/readyz'] as const
+
+/** Renders the resource at `path`, adapted to the request's Host and Accept headers. */
+export async function pageOf(
+  path: string,
+  { host, accept, secure = false, fields }: Pick<Head, 'host' | 'accept' | 'secure' | 'fields'>,
+  sources: PageSources,
+): Promise<Page> {
+  const { version, udpPort, ready } = sources
+  switch (path) {
+    case '/': {
+      // If the statistics fail, the start page still shows the announce URLs.
+      const figures = (await Promise.resolve(sources.stats()).catch(() => ({}))) as Figures
+      return html(startPage(announceUrls(host, udpPort, secure), version, ready(), figures))
+    }
+    case '/stats': {
+      const stats = await sources.stats()
+      if (acceptsHtml(accept)) return html(statsPage(version, ready(), stats as Figures))
+      const announce = announceUrls(host, udpPort, secure)
+      return {
+        status: 200,
+        type: 'application/json',
+        body: `${JSON.stringify({ ...stats, announce }, null, 2)}\n`,
+      }
+    }
+    case '/metrics':
+      return {
+        status: 200,
+        type: 'text/plain; version=0.0.4; charset=utf-8',
+        body: await sources.metricsText(),
+      }
+    case '/livez':
+      return probe(sources.live())
+    case '/readyz':
+      return probe(sources.ready())
+    case '/robots.txt':
+      return text(200, 'User-agent: *\nDisallow: /')
+    default: {
+      const encodings = fields.find(([name]) => name === 'accept-encoding')?.[1] ?? ''
+      const part = sources.app(path, encodings)
+      if (part !== null) return part
+      return text(404, `Not found. This BitTorrent tracker serves ${PATHS.join(' ')}`)
+    }
+  }
+}
+
+/** Wraps `make` so that concurrent callers share one invocation. */
+export function singleFlight<T>(make: () => Promise<T>): () => Promise<T> {
+  let pending: Promise<T> | null = null
+  return () => {
+    pending ??= make().finally(() => {
+      pending = null
+    })
+    return pending
+  }
+}

@@ -1,0 +1,68 @@
+// Parses the PROXY protocol header (HAProxy's specification, versions 1 and 2) that a TCP proxy sends before
+// HTTP or TLS to report the client's address. server.ts uses this only for connections from trusted networks.
+// Nothing after a malformed header is processed.
+
+import type { Socket } from 'node:net'
+import { PROXY, ProxyHeader } from '@skep/wire/net/proxy-header.ts'
+import { type ClientAddress, clientAddressFromBytes, parseAddress } from './common/address.ts'
+
+/** Version 1 is one text line, such as `PROXY TCP4 192.0.2.1 203.0.113.5 6881 8168`. */
+const V1 = 'PROXY '
+const V1_MAX_BYTES = 107
+const V1_LINE = /^PROXY (?:TCP[46] (\S+) \S+ \d{1,5} \d{1,5}|UNKNOWN[^\r]*)\r\n/
+/** The version 2 signature. Bytes 14 and 15 of the header hold the length of the remainder. */
+const V2 = '\r\n\r\n\0\r\nQUIT\n'
+const V2_HEAD_BYTES = 16
+const V2_MAX_BYTES = 4096
+
+/** `client` is null if there is no header or the header names no client, as in a proxy's own health check. */
+type ProxyPreamble = { readonly client: ClientAddress | null; readonly rest: Buffer }
+type ParseResult = ProxyPreamble | 'partial' | 'broken'
+
+const header = new ProxyHeader('stream')
+
+/**
+ * Parses the first bytes of a connection. Returns 'partial' if more are needed and 'broken' if the header is
+ * malformed.
+ */
+export function parseProxyPreamble(bytes: Buffer): ParseResult {
+  const text = bytes.toString('latin1', 0, V1_MAX_BYTES)
+  if (text.startsWith(V1)) {
+    const [line, address] = V1_LINE.exec(text) ?? []
+    if (line === undefined) return text.includes('\n') || text.length === V1_MAX_BYTES ? 'broken' : 'partial'
+    const client = address === undefined ? null : parseAddress(address)
+    return address !== undefined && client === null ? 'broken' : { client, rest: bytes.subarray(line.length) }
+  }
+  if (text.startsWith(V2)) {
+    if (bytes.length < V2_HEAD_BYTES) return 'partial'
+    const length = V2_HEAD_BYTES + bytes.readUInt16BE(14)
+    if (length > V2_MAX_BYTES) return 'broken'
+    if (bytes.length < length) return 'partial'
+    if (header.read(bytes, 0, length) !== length) return 'broken'
+    const client = header.kind === PROXY ? clientAddressFromBytes(header.addresses.slice(0, 16)) : null
+    return { client, rest: bytes.subarray(length) }
+  }
+  if (V1.startsWith(text) || V2.startsWith(text)) return 'partial'
+  return { client: null, rest: bytes }
+}
+
+/**
+ * Reads the optional PROXY header from a socket. Calls `done` with null if the header is malformed or the
+ * socket closes first.
+ */
+export function readProxyPreamble(socket: Socket, done: (preamble: ProxyPreamble | null) => void): void {
+  let bytes: Buffer = Buffer.alloc(0)
+  const end = (preamble: ProxyPreamble | null): void => {
+    socket.off('readable', onReadable).off('end', onClosed).off('close', onClosed)
+    done(preamble)
+  }
+  const onClosed = (): void => end(null)
+  const onReadable = (): void => {
+    const more = socket.read() as Buffer | null
+    if (more === null) return
+    bytes = Buffer.concat([bytes, more])
+    const read = parseProxyPreamble(bytes)
+    if (read !== 'partial') end(read === 'broken' ? null : read)
+  }
+  socket.on('readable', onReadable).once('end', onClosed).once('close', onClosed)
+}

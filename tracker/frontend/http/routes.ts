@@ -1,0 +1,27 @@
+// Matches the tracker's URL paths: `/announce` and `/scrape`, optionally prefixed by `/t/PASSKEY` as on a
+// private tracker. A passkey in the path is equivalent to the `t` query parameter and is converted to it.
+
+import { RELAY_PATH } from '@skep/wire/agent/control-socket.ts'
+
+/** A matched tracker route. `passkey` is the passkey in the path, or null if there is none. */
+export type TrackerRoute = { readonly name: 'announce' | 'scrape'; readonly passkey: string | null }
+
+export function matchTrackerRoute(path: string): TrackerRoute | null {
+  const [, , passkey, name] = TRACKER_ROUTE.exec(path) ?? []
+  return name === undefined ? null : { name: name as TrackerRoute['name'], passkey: passkey ?? null }
+}
+const TRACKER_ROUTE = /^(\/t\/([^/]*))?\/(announce|scrape)$/
+
+/**
+ * Matches the agent relay path (wire/agent/agent-relay.ts), optionally prefixed by `/t/PASSKEY`. Returns null
+ * for any other path.
+ */
+export function matchRelayRoute(path: string): { readonly passkey: string | null } | null {
+  const found = RELAY_ROUTE.exec(path)
+  return found === null ? null : { passkey: found[2] ?? null }
+}
+const RELAY_ROUTE = new RegExp(`^(/t/([^/]*))?${RELAY_PATH}$`)
+
+/** Appends the passkey from the path to the query. The last `t` parameter wins. */
+export const withPasskey = (query: string, passkey: string | null): string =>
+  passkey === null ? query : `${query}&t=${passkey}`

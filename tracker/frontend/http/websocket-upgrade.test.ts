@@ -1,0 +1,82 @@
+// Tests WebSocket upgrades on the HTTP port: which requests are upgraded and whose limits they count against.
+// The test acts as the WebSocket handler.
+
+import assert from 'node:assert/strict'
+import { connect, type Socket } from 'node:net'
+import { type TestContext, test } from 'node:test'
+import { announce, raw, setUp, until } from './client.case.ts'
+import type { HttpOptions } from './server.ts'
+import type { WebSocketShare } from './websocket-upgrade.ts'
+
+const upgradeRequest = (more = '', path = '/announce') =>
+  `GET ${path} HTTP/1.1\r\nHost: t\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n${more}\r\n`
+
+/** Starts a front end whose WebSocket handler responds with 101 and keeps each socket open. */
+async function setUpWebSockets(t: TestContext, http: Partial<HttpOptions> = {}) {
+  const taken: string[] = []
+  const { front, port } = await setUp(t, {
+    webSockets: (socket, _request, rest) => {
+      taken.push(rest.toString('latin1'))
+      socket.resume()
+      socket.write('HTTP/1.1 101 yours\r\n\r\n')
+    },
+    ...http,
+  })
+  /** Sends `text` and resolves to the first response data. The connection stays open. */
+  const want = (text: string): Promise<{ socket: Socket; said: string }> =>
+    new Promise((resolve) => {
+      const socket = connect(port, '127.0.0.1', () => socket.write(text, 'latin1'))
+      socket.once('data', (data) => resolve({ socket, said: data.toString('latin1') }))
+      t.after(() => socket.destroy())
+    })
+  return { taken, front, port, want }
+}
+
+test('hands off a WebSocket with the bytes after its request and keeps serving announces', async (t) => {
+  const { taken, port, front, want } = await setUpWebSockets(t)
+  const { socket } = await want(`${upgradeRequest()}\x81\xff`)
+  assert.deepEqual(taken, ['\x81\xff'])
+  assert.equal((await announce({ port }, 1)).incomplete, 1)
+  assert.equal(front.counters().webSockets, 1)
+  const before = front.counters().connectionsNow!
+  socket.destroy()
+  await until(() => front.counters().connectionsNow! < before)
+})
+
+test('treats an upgrade as an ordinary request without a WebSocket handler or on another path', async (t) => {
+  const { port } = await setUp(t)
+  assert.match(await raw(port, upgradeRequest(), 1), /^HTTP\/1\.1 200 .*failure reason/s)
+  const { taken, port: second } = await setUpWebSockets(t)
+  assert.match(await raw(second, upgradeRequest('', '/nothing'), 1), /^HTTP\/1\.1 404/)
+  assert.deepEqual(taken, [])
+})
+
+test('behind a trusted proxy, limits WebSockets per forwarded address and rejects a missing address', async (t) => {
+  const { want, front } = await setUpWebSockets(t, { trustedProxies: ['127.0.0.1'] })
+  const from = (address: string) => want(upgradeRequest(`X-Forwarded-For: ${address}\r\n`))
+  // The per-address limit is a quarter of 100 connections.
+  for (let i = 0; i < 25; i++) assert.match((await from('8.8.8.8')).said, /101/)
+  assert.match((await from('8.8.8.8')).said, /^HTTP\/1\.1 503 .*too many connections from your address/s)
+  const other = await from('8.8.4.4')
+  assert.match(other.said, /101/)
+  assert.match((await want(upgradeRequest())).said, /X-Forwarded-For/)
+  assert.equal(front.counters().webSockets, 26)
+})
+
+test('WebSockets from one address share its time slice and do not affect other addresses', async (t) => {
+  const shares: WebSocketShare[] = []
+  const { want } = await setUpWebSockets(t, {
+    trustedProxies: ['127.0.0.1'],
+    webSockets: (socket, _request, _rest, share) => {
+      shares.push(share)
+      socket.write('HTTP/1.1 101 yours\r\n\r\n')
+    },
+  })
+  for (const address of ['8.8.8.8', '8.8.8.8', '8.8.4.4'])
+    await want(upgradeRequest(`X-Forwarded-For: ${address}\r\n`))
+  const [one, same, other] = shares
+  while (one!.room()) one!.use(60_000, 1000)
+  assert.deepEqual([same!.room(), other!.room()], [false, true])
+  await new Promise<void>((resolve) => same!.later({ turn: resolve }))
+  assert(one!.room())
+})

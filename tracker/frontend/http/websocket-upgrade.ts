@@ -1,0 +1,65 @@
+// Tracks connections that were upgraded to WebSockets. The WebSocket handler owns the socket, but it counts
+// against this port's connection limits until it closes, so that all clients of the port share one limit.
+
+import type { Socket } from 'node:net'
+import type { ClientAddress } from './common/address.ts'
+import type { AddressQuota } from './common/scheduling.ts'
+import type { Schedulable } from './connection-owner.ts'
+import type { Head } from './head.ts'
+import { matchRelayRoute, matchTrackerRoute } from './routes.ts'
+
+/**
+ * A WebSocket's access to its address's work budget per event loop iteration. `use` charges `unitsOf` the
+ * request and response bytes.
+ */
+export type WebSocketShare = {
+  readonly from: ClientAddress
+  room(): boolean
+  use(requestBytes: number, responseBytes: number): void
+  later(turner: Schedulable): void
+}
+
+/** Takes over upgraded sockets. `rest` holds the bytes that were read after the request head. */
+export type WebSocketHandler = (
+  socket: Socket,
+  request: Pick<Head, 'method' | 'path' | 'query' | 'fields'> & { readonly passkey: string | null },
+  rest: Buffer,
+  share: WebSocketShare,
+) => void
+
+/** True for a WebSocket upgrade (RFC 6455, section 4.2.1) on the announce path or an agent relay path. */
+export const isWebSocket = ({ fault, path, fields }: Head): boolean =>
+  fault === 0 &&
+  (matchTrackerRoute(path)?.name === 'announce' || matchRelayRoute(path) !== null) &&
+  fields.some(([name, value]) => name === 'upgrade' && /\bwebsocket\b/i.test(value))
+
+/** Returns the passkey from the path or query of a WebSocket URL, or null if there is none. */
+export const webSocketPasskey = ({ path, query }: Head): string | null =>
+  (matchTrackerRoute(path) ?? matchRelayRoute(path))?.passkey ?? new URLSearchParams(query).get('t')
+
+export class UpgradedConnection {
+  readonly place: AddressQuota
+  readonly asker: ClientAddress
+  private readonly socket: Socket
+
+  constructor(
+    socket: Socket,
+    place: AddressQuota,
+    asker: ClientAddress,
+    onClose: (connection: UpgradedConnection) => void,
+  ) {
+    this.socket = socket
+    this.place = place
+    this.asker = asker
+    socket.once('close', () => onClose(this))
+  }
+
+  /** The WebSocket handler is responsible for timeouts and shutdown. */
+  sweep(): void {}
+
+  farewell(): void {}
+
+  close(): void {
+    this.socket.destroy()
+  }
+}

@@ -1,0 +1,144 @@
+// Adapts the Announce and Scrape RPC messages to the tracker, and maps failures to Connect error codes.
+// tracker-service.ts connects it to the service.
+
+import type { MessageInitShape } from '@bufbuild/protobuf'
+import { Code, ConnectError } from '@connectrpc/connect'
+import { formatIPv4, formatIPv6 } from '@skep/wire/net/ip.ts'
+import type {
+  AnnounceResponseSchema,
+  PublicationSchema,
+  ScrapeResponseSchema,
+} from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import type { Publication } from '../../swarm/table/publications.ts'
+import type { PresentedCredential, SignedCall } from '../auth/presented-credential.ts'
+import type { FailureKind, RequestCodec } from '../http/announce/codec.ts'
+import type { Waiter } from '../http/announce/pending-request.ts'
+import type { AnnounceQuery, ScrapeQuery } from '../http/announce/query.ts'
+import type { Counts, Intervals } from '../http/announce/responses.ts'
+import { addressText, type ClientAddress } from '../http/common/address.ts'
+
+/**
+ * The same codes as in the control API. After Unavailable a client can retry. After DeadlineExceeded it
+ * should check whether the change took effect.
+ */
+const CODES: { readonly [why in FailureKind]: Code } = {
+  invalid: Code.InvalidArgument,
+  unauthenticated: Code.Unauthenticated,
+  forbidden: Code.PermissionDenied,
+  nobody: Code.FailedPrecondition,
+  unavailable: Code.Unavailable,
+  unknown: Code.DeadlineExceeded,
+}
+
+export type RpcAnnounce = {
+  readonly infoHash: Uint8Array
+  readonly peerId: Uint8Array
+  readonly said: Parameters<AnnounceQuery['fill']>[2]
+}
+/** The credential that an RPC caller presents. */
+export type Credential = {
+  /** The passkey, or '' if there is none. */
+  readonly passkey: string
+  readonly signed: SignedCall | null
+}
+export type AnnounceMessage = MessageInitShape<typeof AnnounceResponseSchema>
+type ScrapeMessage = MessageInitShape<typeof ScrapeResponseSchema>
+
+export class MessageCodec implements RequestCodec, Waiter {
+  gone = false
+  readonly form = this
+  private readonly said: RpcAnnounce | null
+  private readonly infoHashes: readonly Uint8Array<ArrayBuffer>[]
+  private readonly credential: Credential
+  private announceMessage: AnnounceMessage = {}
+  private scrapeMessage: ScrapeMessage = {}
+  private failure: ConnectError | null = null
+  private done: () => void = () => {}
+
+  /** Pass either an announce or the info_hashes to scrape. */
+  constructor(
+    said: RpcAnnounce | null,
+    infoHashes: readonly Uint8Array<ArrayBuffer>[],
+    credential: Credential,
+  ) {
+    this.credential = credential
+    this.said = said
+    this.infoHashes = infoHashes
+  }
+
+  /** Registers the callback for a deferred response. */
+  begin(done: () => void): void {
+    this.done = done
+  }
+
+  answer(): void {
+    this.done()
+  }
+
+  readAnnounce(query: AnnounceQuery): void {
+    const { infoHash, peerId, said } = this.said!
+    query.fill(infoHash, peerId, said)
+  }
+
+  readScrape(query: ScrapeQuery): void {
+    query.fill(this.infoHashes)
+  }
+
+  show(presented: PresentedCredential): void {
+    const { passkey, signed } = this.credential
+    if (signed !== null) presented.signedCall(signed)
+    else if (passkey !== '') presented.passkeyIn(passkey, 0, passkey.length)
+  }
+
+  announced(
+    { seeders, leechers, completed }: Counts,
+    { interval, min }: Intervals,
+    client: ClientAddress,
+    bytes: Uint8Array,
+    count4: number,
+    count6: number,
+  ): void {
+    const peers: { address: string; port: number }[] = []
+    for (let i = 0, at = 0; i < count4 + count6; i++, at += 2) {
+      const v6 = i >= count4
+      const address = v6 ? formatIPv6(bytes, at) : formatIPv4(bytes, at)
+      at += v6 ? 16 : 4
+      peers.push({ address, port: (bytes[at]! << 8) | bytes[at + 1]! })
+    }
+    const counts = { seeders, leechers, completed: completed >>> 0 }
+    const intervals = { intervalSeconds: interval, minIntervalSeconds: min }
+    this.announceMessage = { peers, ...counts, ...intervals, externalAddress: addressText(client) }
+  }
+
+  scraped(counts: readonly Counts[]): void {
+    this.scrapeMessage = {
+      swarms: counts.map(({ seeders, leechers, completed }, i) => ({
+        ...{ infoHash: this.infoHashes[i]!, seeders, leechers, completed: completed >>> 0 },
+      })),
+    }
+  }
+
+  failed(why: FailureKind, reason: string): void {
+    this.failure = new ConnectError(reason, CODES[why])
+  }
+
+  /** Returns the announce response, or throws the ConnectError that the request failed with. */
+  announce(): AnnounceMessage {
+    if (this.failure !== null) throw this.failure
+    return this.announceMessage
+  }
+
+  scrape(): ScrapeMessage {
+    if (this.failure !== null) throw this.failure
+    return this.scrapeMessage
+  }
+}
+
+/** Converts a publication to its protobuf message. `nowMs` is cluster time. */
+export const publicationMessage = (
+  { publishedSeconds, name, sizeBytes, pieceLengthBytes, filesCount, private: isPrivate }: Publication,
+  nowMs: number,
+): MessageInitShape<typeof PublicationSchema> => ({
+  ...{ name, sizeBytes, pieceLengthBytes, filesCount, private: isPrivate },
+  ageSeconds: BigInt(Math.max(0, Math.floor(nowMs / 1000) - publishedSeconds)),
+})

@@ -1,0 +1,50 @@
+// Authorization rules for the Tracker RPCs, and the errors for unauthorized callers. The code that starts the
+// front end supplies the token verification.
+
+import { Code, ConnectError } from '@connectrpc/connect'
+
+/**
+ * What a call's token permits. `anonymous`: no token. `read`: listing swarms. `write`: also publishing and
+ * replacing publications. `invalid`: the token is invalid. `rateLimited`: it is invalid, and the address has
+ * exceeded its limit of invalid tokens.
+ */
+export type RpcPermission = 'anybody' | 'read' | 'write' | 'wrong' | 'wrong again'
+
+const AUTH_HINT = 'authorization: Bearer TOKEN'
+const READ_TOKEN_HINT = `${AUTH_HINT}; skep ctl token prints a read-only token`
+
+export const mayRead = (permission: RpcPermission): boolean => permission === 'read' || permission === 'write'
+
+/** Always throws the ConnectError that explains why the caller may not list swarms. */
+export function throwReadDenied(permission: RpcPermission): never {
+  assertValidToken(permission)
+  throw new ConnectError(`listing swarms requires a token (${READ_TOKEN_HINT})`, Code.Unauthenticated)
+}
+
+/** Throws a ConnectError if the caller presented an invalid token. */
+function assertValidToken(permission: RpcPermission): void {
+  if (permission === 'wrong')
+    throw new ConnectError(
+      'invalid token: it was revoked, has expired, or belongs to another cluster',
+      Code.Unauthenticated,
+    )
+  if (permission === 'wrong again')
+    throw new ConnectError('too many invalid tokens from your address', Code.ResourceExhausted)
+}
+
+/** Throws a ConnectError if the cluster's `publish` setting does not allow this caller. */
+export function assertMayPublish(permission: RpcPermission, publish: 'anyone' | 'token' | 'nobody'): void {
+  assertValidToken(permission)
+  if (publish === 'nobody')
+    throw new ConnectError('publishing is disabled by the cluster setting publish', Code.PermissionDenied)
+  if (publish === 'anyone' || permission === 'write') return
+  if (permission === 'read')
+    throw new ConnectError(
+      'this token is read-only: publishing requires the operator role',
+      Code.PermissionDenied,
+    )
+  throw new ConnectError(
+    `publishing requires a token with the operator role (cluster setting publish; ${AUTH_HINT})`,
+    Code.Unauthenticated,
+  )
+}

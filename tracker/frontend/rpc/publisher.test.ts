@@ -1,0 +1,78 @@
+// Tests the Publish RPC over each protocol.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { accessEntry, settingsEntry } from '../../swarm/entries/entry.ts'
+import { DENY } from '../../swarm/table/access.ts'
+import { REFUSED, UNKNOWN } from '../../threads/outcome.ts'
+import { hash } from '../http/client.case.ts'
+import {
+  READ_TOKEN_HEADERS,
+  RPC_TRANSPORTS,
+  rpcErrorOf,
+  service,
+  WRITE_TOKEN_HEADERS,
+} from './service.case.ts'
+
+for (const way of Object.keys(RPC_TRANSPORTS)) {
+  test(`${way}: the first publication wins, a write token replaces it, and the publisher becomes a seeder`, async (t) => {
+    const { publish } = await service(t, way)
+    const first = await publish(1, 'A film')
+    assert.equal(first.known, false)
+    assert.equal(first.externalAddress, '8.8.8.1')
+    assert.deepEqual([first.publication?.name, first.publication?.sizeBytes], ['A film', 2n ** 40n])
+    const second = await publish(2, 'Another', READ_TOKEN_HEADERS, hash(1))
+    assert.deepEqual([second.known, second.publication?.name, second.seeders], [true, 'A film', 2])
+    const third = await publish(3, 'Ein Fílm 😀', WRITE_TOKEN_HEADERS, hash(1))
+    assert.deepEqual([third.known, third.publication?.name, third.seeders], [false, 'Ein Fílm 😀', 3])
+  })
+
+  test(`${way}: rejects unauthorized publishers and reports storage failures`, async (t) => {
+    const { replica, publish } = await service(t, way)
+    replica.propose(settingsEntry({ publish: 'token' }))
+    assert.match(await rpcErrorOf(publish(1, 'a')), /^Unauthenticated: publishing requires a token/)
+    assert.match(
+      await rpcErrorOf(publish(1, 'a', READ_TOKEN_HEADERS)),
+      /^PermissionDenied: this token is read-only/,
+    )
+    assert.match(
+      await rpcErrorOf(publish(1, 'a', { authorization: 'Bearer x' })),
+      /^Unauthenticated: invalid/,
+    )
+    assert.equal((await publish(1, 'a', WRITE_TOKEN_HEADERS)).known, false)
+    replica.propose(settingsEntry({ publish: 'nobody' }))
+    assert.match(
+      await rpcErrorOf(publish(1, 'b', WRITE_TOKEN_HEADERS)),
+      /^PermissionDenied: publishing is disabled/,
+    )
+    replica.propose(settingsEntry({ publish: 'anyone' }))
+    replica.propose(accessEntry(DENY, 'add', 0, hash(5)))
+    assert.match(await rpcErrorOf(publish(5, 'a')), /^PermissionDenied: info_hash not allowed/)
+    const bogon = { 'x-forwarded-for': '0.1.2.3' }
+    assert.match(await rpcErrorOf(publish(6, 'a', bogon)), /^PermissionDenied: 0.1.2.3 cannot be/)
+    assert.match(
+      await rpcErrorOf(publish(6, 'a', { 'x-forwarded-for': '' })),
+      /^FailedPrecondition: the proxy/,
+    )
+    replica.outcome = REFUSED
+    assert.match(await rpcErrorOf(publish(7, 'a')), /^Unavailable: tracker cannot store/)
+    replica.outcome = UNKNOWN
+    assert.match(await rpcErrorOf(publish(7, 'a')), /^DeadlineExceeded: tracker could not/)
+  })
+
+  test(`${way}: fails with an explanation if the cluster version is too old for publications`, async (t) => {
+    const { publish } = await service(t, way, { level: 2 })
+    assert.match(
+      await rpcErrorOf(publish(1, 'a')),
+      /^FailedPrecondition: .*cluster version 3, but the cluster is at version 2/,
+    )
+  })
+
+  test(`${way}: rejects empty or overlong names and names with control or bidi characters`, async (t) => {
+    const { publish } = await service(t, way)
+    for (const name of ['', 'a\u202eb', 'a\nb', 'a\x7f', '\u2066a', '\u2028', 'é'.repeat(128)])
+      assert.match(await rpcErrorOf(publish(1, name)), /^InvalidArgument: name: /, JSON.stringify(name))
+    for (const name of ['é'.repeat(127), 'שלום', '👩‍🚀', ' '])
+      assert.equal((await publish(1, name, WRITE_TOKEN_HEADERS)).publication?.name, name)
+  })
+}

@@ -1,0 +1,141 @@
+// Implements the Publish RPC. The caller is announced as a seeder. Its torrent metadata is then committed,
+// unless the torrent is already published; only a write token can replace a publication. Rejects callers that
+// the `publish` setting does not allow, addresses over their rate limit, and all calls if the cluster version
+// is too old.
+
+import type { MessageInitShape } from '@bufbuild/protobuf'
+import { Code, ConnectError } from '@connectrpc/connect'
+import type {
+  PublishRequest,
+  PublishResponseSchema,
+} from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { SwarmRow } from '../../swarm/queries/row.ts'
+import {
+  PUBLICATIONS_FROM,
+  type Publication,
+  publicationOf,
+  publicationRecord,
+} from '../../swarm/table/publications.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import { monotonicMs } from '../../threads/state.ts'
+import type { ClientAddress } from '../http/common/address.ts'
+import type { HttpCounts } from '../http/common/counters.ts'
+import { type AnnounceMessage, publicationMessage, type RpcAnnounce } from './message-codec.ts'
+import { assertMayPublish, type RpcPermission } from './permissions.ts'
+import { AddressTokenBuckets } from './token-buckets.ts'
+
+/** Burst limit of new publications per address and replica. Holders of the control token are exempt. */
+const PUBLICATION_BURST = 1000
+/** An address earns one more publication per this interval, in milliseconds. */
+const PUBLICATION_REFILL_MS = 60_000
+
+/**
+ * Proposes a publication record and returns the outcome. 'early' means that the cluster version is too old.
+ */
+export type Publish = (record: Int32Array) => Promise<'applied' | 'refused' | 'unknown' | 'early'>
+type PublishResult = MessageInitShape<typeof PublishResponseSchema>
+
+export type PublisherOptions = {
+  readonly store: Store
+  readonly publish: Publish
+  readonly counts: HttpCounts
+  /** Maximum time to wait for the commit, in milliseconds. */
+  readonly parkForMs: number
+}
+
+export class Publisher {
+  private readonly o: PublisherOptions
+  private readonly row: SwarmRow
+  private readonly rateLimit = new AddressTokenBuckets(PUBLICATION_BURST, PUBLICATION_REFILL_MS)
+
+  constructor(options: PublisherOptions) {
+    this.o = options
+    this.row = new SwarmRow(options.store)
+  }
+
+  /** Handles one Publish call. `announce` registers the caller as a seeder. Rejects with a ConnectError. */
+  async answer(
+    request: PublishRequest,
+    client: ClientAddress | null,
+    permission: RpcPermission,
+    announce: (fields: RpcAnnounce) => Promise<AnnounceMessage>,
+  ): Promise<PublishResult> {
+    const { store, counts } = this.o
+    counts.publishes++
+    assertMayPublish(permission, store.settings.publish)
+    if (store.level < PUBLICATIONS_FROM) throw clusterVersionError(store.level)
+    const announced = await announce(seederOf(request))
+    const byToken = permission === 'write'
+    const before = this.currentPublication(request.infoHash)
+    if (before !== null && (!byToken || sameMetadata(before, request)))
+      return this.buildResponse(announced, before, true)
+    if (!byToken && !this.rateLimit.take(client!, monotonicMs())) {
+      counts.publishesLimited++
+      throw new ConnectError(
+        `publish rate limit exceeded: an address may publish ${PUBLICATION_BURST} torrents, then one per minute; ` +
+          'calls with an operator token are exempt',
+        Code.ResourceExhausted,
+      )
+    }
+    await this.write(request, byToken)
+    const now = this.currentPublication(request.infoHash)
+    if (now === null) {
+      assertMayPublish(permission, store.settings.publish)
+      throw new ConnectError(
+        'cannot publish: the publication table is full, or the torrent was just denied',
+        Code.Unavailable,
+      )
+    }
+    return this.buildResponse(announced, now, !sameMetadata(now, request))
+  }
+
+  private async write(request: PublishRequest, byToken: boolean): Promise<void> {
+    const { publish, parkForMs, store } = this.o
+    const { name, sizeBytes, pieceLengthBytes, filesCount } = request
+    const metadata = { name, sizeBytes, pieceLengthBytes, filesCount, private: request.private, byToken }
+    const { promise, resolve } = Promise.withResolvers<'unknown'>()
+    const timer = setTimeout(() => resolve('unknown'), parkForMs)
+    const outcome = await Promise.race([publish(publicationRecord(request.infoHash, metadata)), promise])
+    clearTimeout(timer)
+    if (outcome === 'early') throw clusterVersionError(store.level)
+    if (outcome === 'refused')
+      throw new ConnectError('tracker cannot store this now, try again', Code.Unavailable)
+    if (outcome === 'unknown')
+      throw new ConnectError('tracker could not store this in time', Code.DeadlineExceeded)
+  }
+
+  private currentPublication(infoHash: Uint8Array): Publication | null {
+    const { row } = this
+    const words = new Int32Array(Uint8Array.from(infoHash).buffer)
+    const k = row.find(words, 0)
+    return k >= 0 && row.read(k) && row.published ? publicationOf(row.publication) : null
+  }
+
+  private buildResponse(announced: AnnounceMessage, publication: Publication, known: boolean): PublishResult {
+    const { seeders, leechers, completed, intervalSeconds, externalAddress } = announced
+    const counts = { seeders: seeders!, leechers: leechers!, completed: completed! }
+    return {
+      ...{ publication: publicationMessage(publication, this.o.store.timeMs), known, ...counts },
+      ...{ intervalSeconds: intervalSeconds!, externalAddress: externalAddress! },
+    }
+  }
+}
+
+const clusterVersionError = (level: number): ConnectError =>
+  new ConnectError(
+    `publishing requires cluster version ${PUBLICATIONS_FROM}, but the cluster is at version ${level}; ` +
+      'the version is raised automatically a few minutes after all replicas are upgraded (see skep ctl status)',
+    Code.FailedPrecondition,
+  )
+
+function seederOf({ infoHash, peerId, port, key }: PublishRequest): RpcAnnounce {
+  const none = { numwant: 0, left: 0n, downloaded: 0n, uploaded: 0n }
+  return { infoHash, peerId, said: { port, key, ...none, event: 'started' } }
+}
+
+const sameMetadata = (current: Publication, fields: PublishRequest): boolean =>
+  current.name === fields.name &&
+  current.sizeBytes === fields.sizeBytes &&
+  current.pieceLengthBytes === fields.pieceLengthBytes &&
+  current.filesCount === fields.filesCount &&
+  current.private === fields.private

@@ -1,0 +1,208 @@
+// Runs RPCs through ConnectRPC, from request bytes to response bytes, for the gRPC, gRPC-Web and Connect
+// protocols over any HTTP version. Rejects requests that violate the schema, and unknown fields in JSON. The
+// handlers are in tracker-service.ts, and sockets are in tracker/frontend/http/http1-connection.ts and
+// tracker/frontend/http/http2-connection.ts.
+
+import { type DescMessage, fromBinary, type Message } from '@bufbuild/protobuf'
+import { createValidator, violationsToProto } from '@bufbuild/protovalidate'
+import {
+  Code,
+  ConnectError,
+  type ConnectRouter,
+  type ContextValues,
+  createConnectRouter,
+  createContextValues,
+  type Interceptor,
+} from '@connectrpc/connect'
+import type { UniversalHandler } from '@connectrpc/connect/protocol'
+import { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import type { ClientAddress } from '../http/common/address.ts'
+import { acceptDeprecatedNames } from './aliases.ts'
+
+/** Path prefix of the Tracker service's RPCs. */
+export const TRACKER_RPC_PREFIX = `/${Tracker.typeName}/`
+/** Path prefix of the control API's RPCs, which are forwarded to it. */
+export const CLUSTER_RPC_PREFIX = `/${Cluster.typeName}/`
+export const isCall = (path: string): boolean =>
+  path.startsWith(TRACKER_RPC_PREFIX) || path.startsWith(CLUSTER_RPC_PREFIX)
+/** Maximum request size in bytes. A scrape of 256 hex info_hashes takes 11 KiB of JSON. */
+export const MAX_CALL_BYTES = 16 * 1024
+
+export type CallRequest = {
+  readonly httpVersion: string
+  readonly method: string
+  /** The path without the query. */
+  readonly path: string
+  readonly fields: readonly (readonly [string, string])[]
+  readonly body: Uint8Array<ArrayBuffer>
+  /** The client's address. Null if a trusted proxy did not report it. */
+  readonly asker: ClientAddress | null
+  /** True if the request used TLS, directly or according to a trusted proxy. */
+  readonly secure?: boolean
+  /** Aborted when the client disconnects. */
+  readonly signal: AbortSignal
+}
+
+export const arrivedOverTls = (
+  { secure, trusted }: { readonly secure: boolean; readonly trusted: boolean },
+  fields: CallRequest['fields'],
+): boolean =>
+  secure || (trusted && fields.some(([name, value]) => name === 'x-forwarded-proto' && value === 'https'))
+
+type RpcResponse<Body> = {
+  readonly status: number
+  readonly header: Headers
+  readonly body: Body
+  /** The trailers, which are complete once the body has ended. Null for every protocol except gRPC. */
+  readonly trailer: Headers | null
+}
+export type UnaryCallResponse = RpcResponse<Uint8Array<ArrayBuffer>>
+/** A streaming response. Each chunk is produced on demand. */
+export type StreamCallResponse = RpcResponse<AsyncIterable<Uint8Array<ArrayBuffer>>>
+export type CallResponse = UnaryCallResponse | StreamCallResponse
+
+export const isStream = (answer: CallResponse): answer is StreamCallResponse =>
+  !(answer.body instanceof Uint8Array)
+
+export class Service {
+  private readonly handlers = new Map<string, UniversalHandler>()
+
+  constructor(routes: (router: ConnectRouter) => void) {
+    const router = createConnectRouter({
+      interceptors: [validated()],
+      readMaxBytes: MAX_CALL_BYTES,
+      jsonOptions: { ignoreUnknownFields: false, alwaysEmitImplicit: true },
+    })
+    routes(router)
+    acceptDeprecatedNames(router)
+    for (const handler of router.handlers) this.handlers.set(handler.requestPath, handler)
+  }
+
+  async answer(request: CallRequest, context: ContextValues = createContextValues()): Promise<CallResponse> {
+    const { httpVersion, method, path, fields, body, signal } = request
+    const handler = this.handlers.get(path)
+    if (handler === undefined) return errorCallResponse(404, 'unimplemented', `unknown method ${path}`)
+    const header = new Headers()
+    try {
+      for (const [name, value] of fields) if (!name.startsWith(':')) header.append(name, value)
+    } catch {
+      return errorCallResponse(400, 'invalid_argument', 'invalid request header')
+    }
+    const type = header.get('content-type') ?? ''
+    if (httpVersion === '1.1' && /^application\/grpc(?!-web)/i.test(type))
+      return errorCallResponse(
+        505,
+        'unimplemented',
+        'gRPC requires HTTP/2; over HTTP/1.1, use gRPC-Web or Connect',
+      )
+    const { status, ...rest } = await handler({
+      ...{ httpVersion, method, header, signal, url: `http://tracker${path}` },
+      body: once(body),
+      contextValues: context,
+    })
+    const [responseHeader, trailer] = [rest.header ?? new Headers(), rest.trailer ?? null]
+    if (handler.method.methodKind === 'server_streaming' && rest.body !== undefined)
+      return {
+        status,
+        header: responseHeader,
+        body: rest.body as AsyncIterable<Uint8Array<ArrayBuffer>>,
+        trailer,
+      }
+    const chunks: Uint8Array[] = []
+    if (rest.body !== undefined) for await (const chunk of rest.body) chunks.push(chunk)
+    const whole = Buffer.concat(chunks)
+    // Connect reports malformed protobuf as an internal error, so convert it to a client error. In gRPC,
+    // INTERNAL is the standard status for it.
+    if (status === 500 && type === 'application/proto' && !isMessage(handler.method.input, body))
+      return errorCallResponse(
+        400,
+        'invalid_argument',
+        `the request body is not a valid ${handler.method.input.name}`,
+      )
+    return { status, header: responseHeader, body: whole, trailer }
+  }
+}
+
+/**
+ * Returns an error response in Connect's JSON format, for errors that occur before a protocol is selected.
+ */
+export const errorCallResponse = (status: number, code: string, message: string): UnaryCallResponse => ({
+  status,
+  header: new Headers({ 'content-type': 'application/json' }),
+  body: Buffer.from(JSON.stringify({ code, message })),
+  trailer: null,
+})
+
+function isMessage(schema: DescMessage, body: Uint8Array): boolean {
+  try {
+    fromBinary(schema, body)
+    return true
+  } catch {
+    return false
+  }
+}
+
+async function* once(body: Uint8Array<ArrayBuffer>): AsyncGenerator<Uint8Array<ArrayBuffer>> {
+  yield body
+}
+
+type Hashes = {
+  infoHash?: Uint8Array<ArrayBuffer>
+  peerId?: Uint8Array<ArrayBuffer>
+  infoHashes?: Uint8Array<ArrayBuffer>[]
+}
+
+/**
+ * Lets JSON clients send IDs in hex. JSON decodes bytes as base64, so 40 hex digits arrive as 30 bytes, and
+ * these are converted to the 20 bytes that the digits spell. Any other 30-byte value is rejected by schema
+ * validation.
+ */
+function unhex(message: Hashes): void {
+  if (message.infoHash !== undefined) message.infoHash = unhexed(message.infoHash)
+  if (message.peerId !== undefined) message.peerId = unhexed(message.peerId)
+  if (message.infoHashes !== undefined) message.infoHashes = message.infoHashes.map(unhexed)
+}
+
+function unhexed(bytes: Uint8Array<ArrayBuffer>): Uint8Array<ArrayBuffer> {
+  if (bytes.length !== 30) return bytes
+  const digits = Buffer.from(bytes).toString('base64')
+  // Copy into a separate array, as a decoder would. A small Buffer is a view of a shared pool.
+  return /^[0-9a-f]{40}$/i.test(digits) ? new Uint8Array(Buffer.from(digits, 'hex')) : bytes
+}
+
+/**
+ * Returns an interceptor that validates requests against the schema's rules. The error lists each violation
+ * with its field path.
+ */
+function validated(): Interceptor {
+  const validator = createValidator()
+  return (next) => (request) => {
+    const { input } = request.method
+    const json = /json/i.test(request.header.get('content-type') ?? '')
+    const validate = (message: Message): void => {
+      if (json) unhex(message as Hashes)
+      const result = validator.validate(input, message)
+      if (result.kind === 'valid') return
+      if (result.kind === 'error') throw new ConnectError(String(result.error), Code.Internal)
+      const [value, desc] = violationsToProto(result.violations)
+      const [first, ...more] = result.violations
+      const summary = `${first}${more.length === 0 ? '' : ` and ${more.length} more`}`
+      throw new ConnectError(summary, Code.InvalidArgument, undefined, [{ desc, value }])
+    }
+    if (request.stream) return next({ ...request, message: each(request.message, validate) })
+    validate(request.message)
+    return next(request)
+  }
+}
+
+/** Yields each message after passing it to `validate`. */
+async function* each(
+  messages: AsyncIterable<Message>,
+  validate: (message: Message) => void,
+): AsyncGenerator<Message> {
+  for await (const message of messages) {
+    validate(message)
+    yield message
+  }
+}

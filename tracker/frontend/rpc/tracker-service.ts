@@ -1,0 +1,191 @@
+// Implements the Tracker gRPC/Connect service for the HTTP front end. Announces, scrapes and publications
+// follow the same rules as on the other transports. Swarm listings are authorized here and delegated to
+// another thread. Protocol handling is in service.ts, and sockets are in
+// tracker/frontend/http/http1-connection.ts and tracker/frontend/http/http2-connection.ts.
+
+import { ConnectError, createContextKey, createContextValues, type HandlerContext } from '@connectrpc/connect'
+import { KEY_HEADER, NONCE_HEADER, SIGNATURE_HEADER, TIME_HEADER } from '@skep/wire/crypto/signing.ts'
+import {
+  type AnnounceRequest,
+  AnnounceRequest_Event as Event,
+  Tracker,
+} from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { monotonicMs } from '../../threads/state.ts'
+import type { SignedCall } from '../auth/presented-credential.ts'
+import { ANNOUNCE, type HttpTracker, SCRAPE } from '../http/announce/tracker.ts'
+import { addressText, type ClientAddress } from '../http/common/address.ts'
+import type { HttpCounts } from '../http/common/counters.ts'
+import { type Credential, MessageCodec, type RpcAnnounce } from './message-codec.ts'
+import type { NamedPeers } from './peer-names.ts'
+import { mayRead, type RpcPermission, throwReadDenied } from './permissions.ts'
+import type { Publisher } from './publisher.ts'
+import {
+  type CallRequest,
+  type CallResponse,
+  CLUSTER_RPC_PREFIX,
+  isStream,
+  Service,
+  type StreamCallResponse,
+  TRACKER_RPC_PREFIX,
+} from './service.ts'
+
+const CLIENT_ADDRESS = createContextKey<ClientAddress | null>(null)
+const PERMISSION = createContextKey<RpcPermission>('anybody')
+const SIGNED = createContextKey<SignedCall | null>(null)
+const EVENTS = {
+  [Event.EVENT_UNSPECIFIED]: 'none',
+  [Event.EVENT_STARTED]: 'started',
+  [Event.EVENT_STOPPED]: 'stopped',
+  [Event.EVENT_COMPLETED]: 'completed',
+} as const
+/** Paths of the RPCs that the swarm listing thread serves. */
+const LIST_PATHS: readonly string[] = [Tracker.method.listSwarms.name, Tracker.method.watchSwarms.name].map(
+  (name) => TRACKER_RPC_PREFIX + name,
+)
+
+export type CallsOptions = {
+  readonly tracker: HttpTracker
+  readonly publisher: Publisher
+  readonly counts: HttpCounts
+  /** Records the peer names from successful announces. If absent, names are not recorded. */
+  readonly named?: NamedPeers
+  /** Serves the RPCs in `LIST_PATHS`, which are already authorized. Never rejects. */
+  readonly list: (request: CallRequest) => Promise<CallResponse>
+  /** Serves control API calls and authorizes them itself. Never rejects. */
+  readonly cluster: (request: CallRequest) => Promise<CallResponse>
+  /**
+   * Returns the permission of a call, given its `authorization` header ('' if absent) and its source address.
+   */
+  readonly rightOf: (authorization: string, address: string) => RpcPermission
+  /** Called after a request has been passed to the tracker. */
+  readonly worked: () => void
+}
+
+export class Calls {
+  /** Number of calls in progress. */
+  now = 0
+  private readonly o: CallsOptions
+  private readonly service: Service
+
+  constructor(options: CallsOptions) {
+    this.o = options
+    const announce = async (said: RpcAnnounce, passkey: string, context: HandlerContext) =>
+      (
+        await this.dispatch(ANNOUNCE, new MessageCodec(said, [], credentialOf(passkey, context)), context)
+      ).announce()
+    this.service = new Service((router) => {
+      router.rpc(Tracker.method.announce, async (request, context) => {
+        const answer = await announce(announceOf(request), request.passkey, context)
+        if (request.peerName !== '')
+          options.named?.note(request.peerName, answer.externalAddress!, monotonicMs())
+        return answer
+      })
+      router.rpc(Tracker.method.scrape, async ({ infoHashes, passkey }, context) => {
+        const credential = credentialOf(passkey, context)
+        const form = new MessageCodec(null, infoHashes as Uint8Array<ArrayBuffer>[], credential)
+        return (await this.dispatch(SCRAPE, form, context)).scrape()
+      })
+      router.rpc(Tracker.method.publish, (request, context) => {
+        const { values } = context
+        return options.publisher.answer(request, values.get(CLIENT_ADDRESS), values.get(PERMISSION), (said) =>
+          announce(said, request.passkey, context),
+        )
+      })
+      // Only unauthorized calls reach these handlers. Another thread serves the authorized ones.
+      router.rpc(Tracker.method.listSwarms, (_, { values }) => throwReadDenied(values.get(PERMISSION)))
+      // biome-ignore lint/correctness/useYield: it only throws
+      router.rpc(Tracker.method.watchSwarms, async function* (_, { values }) {
+        throwReadDenied(values.get(PERMISSION))
+      })
+    })
+  }
+
+  private dispatch(
+    kind: number,
+    form: MessageCodec,
+    { signal, values }: HandlerContext,
+  ): Promise<MessageCodec> {
+    const { tracker, worked } = this.o
+    return new Promise((resolve, reject) => {
+      form.begin(() => resolve(form))
+      signal.addEventListener('abort', () => {
+        form.gone = true
+        reject(ConnectError.from(signal.reason))
+      })
+      if (tracker.request(kind, '', 0, 0, values.get(CLIENT_ADDRESS), form, monotonicMs())) resolve(form)
+      worked()
+    })
+  }
+
+  async answer(request: CallRequest): Promise<CallResponse> {
+    this.now++
+    try {
+      if (request.path.startsWith(CLUSTER_RPC_PREFIX)) return await this.o.cluster(request)
+      const right = this.rightOf(request)
+      if (LIST_PATHS.includes(request.path) && mayRead(right)) {
+        this.o.counts.lists++
+        const answer = await this.o.list(request)
+        return isStream(answer) ? { ...answer, body: this.whileMayRead(request, answer.body) } : answer
+      }
+      const context = createContextValues().set(CLIENT_ADDRESS, request.asker).set(PERMISSION, right)
+      context.set(SIGNED, signedCall(request))
+      return await this.service.answer(request, context)
+    } finally {
+      this.now--
+    }
+  }
+
+  /** Ends a stream once its token is no longer valid, which happens when network keys are rotated. */
+  private async *whileMayRead(
+    request: CallRequest,
+    body: StreamCallResponse['body'],
+  ): StreamCallResponse['body'] {
+    for await (const chunk of body) {
+      if (!mayRead(this.rightOf(request))) return
+      yield chunk
+    }
+  }
+
+  private rightOf({ fields, asker }: CallRequest): RpcPermission {
+    const credential = fields.find(([name]) => name === 'authorization')?.[1] ?? ''
+    if (credential === '') return 'anybody'
+    const right = this.o.rightOf(credential, asker === null ? '' : addressText(asker))
+    if (right === 'wrong' || right === 'wrong again') this.o.counts.wrongTokens++
+    return right
+  }
+
+  /**
+   * Runs the validation rules once before the first client arrives, because their first use takes about 50
+   * ms.
+   */
+  async warmUp(): Promise<void> {
+    const body = JSON.stringify({ infoHash: '', peerId: '', port: 70_000 })
+    for (const name of ['Announce', 'Scrape', 'Publish'])
+      await this.answer({
+        ...{ httpVersion: '1.1', method: 'POST', path: TRACKER_RPC_PREFIX + name },
+        ...{ fields: [['content-type', 'application/json']], body: Buffer.from(body), asker: null },
+        signal: new AbortController().signal,
+      })
+  }
+}
+
+const credentialOf = (passkey: string, { values }: HandlerContext): Credential => ({
+  ...{ passkey, signed: values.get(SIGNED) },
+})
+
+/** Returns the signature fields of a call, or null if it is not signed. */
+function signedCall({ fields, path, body }: CallRequest): SignedCall | null {
+  const field = (name: string): string => fields.find((each) => each[0] === name)?.[1] ?? ''
+  const mac = field(SIGNATURE_HEADER)
+  if (mac === '') return null
+  return { number: field(KEY_HEADER), at: field(TIME_HEADER), nonce: field(NONCE_HEADER), mac, path, body }
+}
+
+function announceOf(request: AnnounceRequest): RpcAnnounce {
+  const { infoHash, peerId, port, key, numwant, leftBytes, downloadedBytes, uploadedBytes, event } = request
+  const said = {
+    ...{ port, key, numwant: numwant ?? null, left: leftBytes ?? null },
+    ...{ downloaded: downloadedBytes, uploaded: uploadedBytes, event: EVENTS[event as keyof typeof EVENTS] },
+  }
+  return { infoHash, peerId, said }
+}
