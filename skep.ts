@@ -99,7 +99,7 @@ async function completions(args: string[]): Promise<number> {
   const { PUBLISH_WORDS } = await import('./tracker/commands/publish.ts')
   const { startFlags } = await import('./tracker/server/launcher/flags.ts')
   const { SWARMS_WORDS } = await import('./tracker/commands/swarms/main.ts')
-  const { DISCOVER_WORDS, MULTICAST_WORDS } = await import('./tracker/multicast/options.ts')
+  const { DISCOVER_WORDS, MULTICAST_WORDS } = await import('./tracker/multicast/common/options.ts')
   return await completionCommand(args, {
     commands: COMMANDS.map(([name, note]) => [name, note]),
     ...{ configured: ['start', 'tracker'], table: TABLE, own: { start: startFlags() } },

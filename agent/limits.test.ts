@@ -12,7 +12,8 @@ import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import { readMagnet } from '@skep/wire/bittorrent/magnet.ts'
 import type { AgentRequest, Link } from './commands/connection.ts'
 import { namesOf, POSIX_RULES } from './storage/fs/names.ts'
-import { hash, readTorrent } from './session/sources.ts'
+import { readTorrent } from './session/sources.ts'
+import { hash } from './storage/hashing/hash.ts'
 import { agent, folder, seeding, until } from './whole.case.ts'
 
 const DATA = Buffer.from('hello')

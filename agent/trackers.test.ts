@@ -11,7 +11,7 @@ import { json } from 'node:stream/consumers'
 import { type TestContext, test } from 'node:test'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { startFakeTracker } from './discovery/trackers/sim/tracker.ts'
-import { hash } from './session/sources.ts'
+import { hash } from './storage/hashing/hash.ts'
 import { agent, folder, seeding, until } from './whole.case.ts'
 
 test('announces `completed` once after a download, and never for data that already existed', async (t) => {

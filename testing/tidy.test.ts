@@ -187,7 +187,7 @@ const DEPENDENCY_WRAPPERS: Record<string, readonly string[]> = {
   ],
   'string-width': ['cli/terminal/screen.ts'],
   ws: ['tracker/frontend/ws/', 'agent/api/server.ts', 'load/bridge/server.ts', 'pwa/e2e/bench.ts'],
-  idb: ['pwa/state/storage.ts'],
+  idb: ['pwa/storage/indexed-db.ts'],
   uqr: ['agent/commands/qr.ts', 'pwa/components/'],
 }
 

@@ -12,7 +12,7 @@ import { Random } from '@skep/testing/sim/random.ts'
 import { libtorrentPackage } from '@skep/testing/tools/packages.ts'
 import { readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { HashPool } from '../storage/hashing/pool.ts'
-import { hash } from '../session/sources.ts'
+import { hash } from '../storage/hashing/hash.ts'
 import { makeTorrent } from './create.ts'
 
 const FOLDERS = 12

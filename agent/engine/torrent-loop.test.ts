@@ -13,7 +13,7 @@ import { EXTENDED, encodePex } from '@skep/wire/bittorrent/extensions.ts'
 import { Disk } from '../storage/io/disk.ts'
 import type { PeerConnection } from '../peer/peer-connection.ts'
 import { openPeers, type Peers, type PeersOptions } from './peer-manager.ts'
-import { hash } from '../session/sources.ts'
+import { hash } from '../storage/hashing/hash.ts'
 
 const PIECE_BYTES = 256 * 1024
 

@@ -14,7 +14,8 @@ import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import type { Link } from '../commands/connection.ts'
 import { newReach } from '../discovery/address-policy.ts'
 import { agent, folder, seeding, until } from '../whole.case.ts'
-import { findSource, hash, peersOf, readTorrent } from './sources.ts'
+import { findSource, peersOf, readTorrent } from './sources.ts'
+import { hash } from '../storage/hashing/hash.ts'
 
 const DATA = randomBytes(1000)
 

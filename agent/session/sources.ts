@@ -1,11 +1,11 @@
 // Resolves the source of a torrent: a magnet link, a .torrent file, or the URL of one. Rejects invalid input
 // with a reason. Downloads obey the address policy in agent/discovery/address-policy.ts.
 
-import { createHash } from 'node:crypto'
+import { hash } from '../storage/hashing/hash.ts'
 import { isIP } from 'node:net'
 import { setTimeout } from 'node:timers/promises'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
-import { type Contents, type Hash, METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
+import { type Contents, METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import type { Command } from '@skep/wire/agent/control.ts'
 import { magnetLink, readMagnet } from '@skep/wire/bittorrent/magnet.ts'
 import { type Metainfo, readMagnetStub, readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
@@ -15,8 +15,6 @@ import { mayReferTo, type Reach } from '../discovery/address-policy.ts'
 import type { TorrentRecord } from './state/state-store.ts'
 import type { Candidate } from '../torrent/state/events.ts'
 import type { ConcurrencyLimit } from '../discovery/concurrency.ts'
-
-export const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()
 
 /**
  * For the agent's own copies of .torrent files. Metadata from peers can reach `METAINFO_LIMITS` by itself,

@@ -18,7 +18,7 @@ import type { TorrentRecord } from './state/state-store.ts'
 import type { PeerConnection } from '../peer/peer-connection.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
 import type { Peer } from '../torrent/state/peer.ts'
-import { priorityOfPieces } from '../torrent/picking/priorities.ts'
+import { priorityOfPieces } from '../torrent/state/priorities.ts'
 import type { Torrent } from '../torrent/state/torrent.ts'
 import { shownFiles, wantedBytes, wantedFiles } from './state/priorities.ts'
 

@@ -17,7 +17,7 @@ import { defaultPaths } from '../storage/ownership/place.ts'
 import { type Deletion, deleteFiles } from '../storage/ownership/remove.ts'
 import { type DataOptions, loadData, loadResume, type StoreOptions } from '../storage/store.ts'
 import { PieceRoots } from '../torrent/state/piece-layers.ts'
-import { hash } from './sources.ts'
+import { hash } from '../storage/hashing/hash.ts'
 import type { TorrentRecord, TorrentRecordStore } from './state/state-store.ts'
 
 /** Metadata with the v2 piece layers, if they are known. */

@@ -2,6 +2,7 @@
 // other peer has and that have not been uploaded yet, so that peers do not download the same piece at the
 // same time. It stops once every piece has been uploaded or seen elsewhere.
 
+import type { Spread } from './state/torrent.ts'
 import { bytesOfBits, hasBit, setBit } from './state/bitfield.ts'
 import type { Effects } from './state/events.ts'
 import type { Peer } from './state/peer.ts'
@@ -11,14 +12,6 @@ import type { Torrent } from './state/torrent.ts'
 const SUGGESTED = 8
 /** Maximum number of pieces scanned per suggestion. */
 const MAX_SCAN = 256
-
-export type Spread = {
-  /** Bitfield of the pieces that have been uploaded or seen at another peer. */
-  readonly given: Uint8Array
-  left: number
-  /** Scan cursor, shared so that different peers get different suggestions. */
-  next: number
-}
 
 /** Sends the initial suggestions to a peer that is about to be unchoked. */
 export function suggestFirst(t: Torrent, peer: Peer, effects: Effects): void {

@@ -21,15 +21,6 @@ const MAX_UNREQUESTED_BLOCKS = 12
 /** Maximum cost that a peer may cause in ten seconds. A redundant message costs 1. */
 const MAX_FLOOD_COST = 20_000
 
-/** A piece that failed its hash check, with each block's hash and sender. */
-export type HashFailure = {
-  readonly piece: number
-  readonly sums: Uint8Array
-  readonly senders: Uint32Array
-  /** The senders' addresses, since they may disconnect before the failure is resolved. */
-  readonly addresses: ReadonlyMap<PeerNumber, string>
-}
-
 /** Disconnects a peer and bans its address. Pinned peers are exempt. */
 export function ban(t: Torrent, peer: Peer, reason: string, effects: Effects): void {
   if (peer.rank === 'pinned') return

@@ -20,7 +20,7 @@ import { addPeerPiece, applyBitfield, markSeeder, removePeerPiece, updateInteres
 import { measurePeers } from './peer-rates.ts'
 import { DEFAULT_PEER_REQQ, type Peer } from './state/peer.ts'
 import { lost, restore, updateCompletion, verified } from './pieces.ts'
-import { prioritize } from './picking/priorities.ts'
+import { prioritize } from './picking/interest.ts'
 import { onReject, restoreRejected, restoreRejectedIfDue } from './picking/rejects.ts'
 import {
   fillPipeline,

@@ -17,7 +17,7 @@ import { Disk } from '../storage/io/disk.ts'
 import { newReach } from '../discovery/address-policy.ts'
 import { openPeers } from '../engine/peer-manager.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
-import { hash } from '../session/sources.ts'
+import { hash } from '../storage/hashing/hash.ts'
 
 const PIECE_BYTES = 64 * 1024
 const PATHS = [['one & only'], ['sub', 'zwölf.bin'], ['last']]

@@ -10,7 +10,7 @@ import { packetBench } from '@skep/tracker/frontend/udp/fuzz.ts'
 import { UdpPasskeys } from '@skep/tracker/frontend/udp/protocol/passkeys.ts'
 import { Inbox } from '@skep/tracker/frontend/udp/socket/slots.ts'
 import { credentialKeys, credentialNamed } from '@skep/tracker/swarm/credentials/credentials.ts'
-import { addEntry } from '@skep/tracker/swarm/entries/credential-entry.ts'
+import { addEntry } from '@skep/tracker/swarm/credentials/credential-entry.ts'
 import { settingsEntry } from '@skep/tracker/swarm/entries/entry.ts'
 import { encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 

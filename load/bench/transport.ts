@@ -9,7 +9,7 @@ import { MSG_APP, MSG_APP_RESP } from '@skep/raft/message.ts'
 import { pskRing } from '@skep/tracker/replica/transport/auth/psk.ts'
 import type { Security } from '@skep/tracker/replica/transport/auth/security.ts'
 import { TcpTransport } from '@skep/tracker/replica/transport/tcp.ts'
-import type { Address, Receiver } from '@skep/tracker/replica/transport/transport.ts'
+import type { Address, Receiver } from '@skep/tracker/replica/transport/frames/types.ts'
 
 const PAIRS = 10_000
 const ROUNDS = 5

@@ -5,7 +5,7 @@ import { useEffect, useRef } from 'preact/hooks'
 import { keptFiles } from '../state/toast.ts'
 import { messages } from '../state/preferences.ts'
 import '../styles/screens.css'
-import { lazyMessages } from '../locales/lazy.ts'
+import { lazyMessages } from '../state/lazy-messages.ts'
 
 export function KeptFilesDialog({ kept, keptCount }: KeptFiles) {
   const w = lazyMessages.value

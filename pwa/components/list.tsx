@@ -3,7 +3,7 @@
 
 import type { ComponentChildren } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
-import { left } from '../state/view-state.ts'
+import { left } from '../storage/view-state.ts'
 
 /** Number of extra rows rendered beyond each edge. */
 const OVERSCAN = 4

@@ -8,7 +8,7 @@ import { send, showCommandError } from '../state/outbox.ts'
 import { percent } from '../model/format.ts'
 import { language, messages } from '../state/preferences.ts'
 import { paired } from '../state/store.ts'
-import { lazyMessages } from '../locales/lazy.ts'
+import { lazyMessages } from '../state/lazy-messages.ts'
 import { Icon } from './icon.tsx'
 
 const PLAYABLE = /\.(mp4|m4v|webm|mkv|mov|mp3|m4a|ogg|oga|opus|flac|wav)$/i

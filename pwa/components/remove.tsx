@@ -4,7 +4,7 @@ import { useId, useRef, useState } from 'preact/hooks'
 import { send, showCommandError, undoLastCommand } from '../state/outbox.ts'
 import { showToast, TOAST_MS } from '../state/toast.ts'
 import { messages } from '../state/preferences.ts'
-import { lazyMessages } from '../locales/lazy.ts'
+import { lazyMessages } from '../state/lazy-messages.ts'
 import { Icon } from './icon.tsx'
 
 /** `name` is the display name of what is removed. */

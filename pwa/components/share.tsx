@@ -4,10 +4,10 @@ import type { Exported } from '@skep/wire/agent/control.ts'
 import { useRef, useState } from 'preact/hooks'
 import { send, showCommandError } from '../state/outbox.ts'
 import { messages } from '../state/preferences.ts'
-import { lazyMessages } from '../locales/lazy.ts'
+import { lazyMessages } from '../state/lazy-messages.ts'
 import { Icon } from './icon.tsx'
 import { QrCode } from './qr-code.tsx'
-import { Switch } from './forms/switch.tsx'
+import { Switch } from './switch.tsx'
 
 export function Share({ infoHash, name }: { infoHash: string; name: string }) {
   const w = messages.value

@@ -5,7 +5,7 @@ import type { FileChunk } from '@skep/wire/agent/control.ts'
 import { CommandRejectedError, send } from './outbox.ts'
 import { bytes as sizeOf } from '../model/format.ts'
 import { language } from './preferences.ts'
-import { lazyMessages } from '../locales/lazy.ts'
+import { lazyMessages } from './lazy-messages.ts'
 
 /**
  * Maximum file size in bytes. The browser holds the whole file until it is complete, and phones have little

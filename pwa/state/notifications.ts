@@ -7,10 +7,10 @@ import { type Notice, noticeOf } from '@skep/wire/agent/notification.ts'
 import { send } from './outbox.ts'
 import { textOf } from '../model/notification-text.ts'
 import { showToast } from './toast.ts'
-import { read, write } from './storage.ts'
+import { read, write } from '../storage/indexed-db.ts'
 import { torrentChangeHook } from './store.ts'
 import { subscribe } from './subscribe.ts'
-import { lazyMessages } from '../locales/lazy.ts'
+import { lazyMessages } from './lazy-messages.ts'
 import type { OpenRouteMessage } from '../worker/shared.ts'
 
 /** `page` means that there is no push service, so notifications work only while the web UI is open. */

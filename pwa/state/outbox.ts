@@ -6,7 +6,7 @@ import { signal } from '@preact/signals'
 import type { Command, CommandInput, ErrorCode, Reply, Results } from '@skep/wire/agent/control.ts'
 import { showKept, showToast } from './toast.ts'
 import { messages } from './preferences.ts'
-import { all, forget, type OutboxEntry, read, write } from './storage.ts'
+import { all, forget, type OutboxEntry, read, write } from '../storage/indexed-db.ts'
 
 type Without<T, K extends PropertyKey> = T extends unknown ? Omit<T, K> : never
 /** A command as the views submit it, without ID or key. */

@@ -2,7 +2,7 @@
 
 import { PAIRING_PATH, type PairingRefusal, type PairingReply, readPairingCode } from '@skep/wire/agent/pairing.ts'
 import { deviceName } from '../model/device-name.ts'
-import type { Paired } from './storage.ts'
+import type { Paired } from '../storage/indexed-db.ts'
 
 /** The pairing result. `unreachable` means that the code was not delivered and can be tried again. */
 export type PairingResult = Paired | { readonly refused: PairingRefusal | 'unreachable' }

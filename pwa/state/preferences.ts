@@ -2,7 +2,7 @@
 // settings. Languages other than English load on demand.
 
 import { signal } from '@preact/signals'
-import { read, write } from './storage.ts'
+import { read, write } from '../storage/indexed-db.ts'
 import { en, type Messages } from '../locales/en.ts'
 
 const LANGUAGES = { en: 'English', es: 'Español' } as const

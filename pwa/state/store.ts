@@ -4,14 +4,14 @@ import { batch, computed, type Signal, signal } from '@preact/signals'
 import type { AgentRow, Details, FromAgent, TorrentRow } from '@skep/wire/agent/control.ts'
 import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
 import { handleReply, openOutbox, progress, resend } from './outbox.ts'
-import { left } from './view-state.ts'
+import { left } from '../storage/view-state.ts'
 import { connectToOwnAgent, Link, type LinkState, type Socket } from './connection.ts'
 import { codeIn, type Route, routeOf } from '../model/route.ts'
 import { counts, labelsOf, mayMove, type Selection, select } from '../model/selection.ts'
 import { type TransferChanges, Transfers } from '../model/transfers.ts'
 import type { PairingResult } from './pairing.ts'
 import { saver } from './preferences.ts'
-import { all, forget, type Paired, read, write } from './storage.ts'
+import { all, forget, type Paired, read, write } from '../storage/indexed-db.ts'
 
 /** Minimum interval between writes of the cached state, in milliseconds. */
 const CACHE_INTERVAL_MS = 5000

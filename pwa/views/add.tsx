@@ -9,7 +9,7 @@ import { given as files } from '../state/launch.ts'
 import { addressOf } from '../model/route.ts'
 import { type LinkSource, type Source, sourcesOf } from '../model/source.ts'
 import { Icon } from '../components/icon.tsx'
-import { Switch } from '../components/forms/switch.tsx'
+import { Switch } from '../components/switch.tsx'
 import { messages } from '../state/preferences.ts'
 import '../styles/screens.css'
 

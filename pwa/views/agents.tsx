@@ -7,7 +7,7 @@ import { useEffect, useState } from 'preact/hooks'
 import { codeIn } from '../model/route.ts'
 import { Icon } from '../components/icon.tsx'
 import { messages } from '../state/preferences.ts'
-import { forget, type Paired, read, write } from '../state/storage.ts'
+import { forget, type Paired, read, write } from '../storage/indexed-db.ts'
 import { agent, agents, choose, isServedByTracker, nameOf, paired, pairWithCode } from '../state/store.ts'
 
 export function Agents() {

@@ -13,7 +13,7 @@ import { showToast } from '../state/toast.ts'
 import { Icon } from '../components/icon.tsx'
 import { List } from '../components/list.tsx'
 import { language, messages } from '../state/preferences.ts'
-import { type Paired, read } from '../state/storage.ts'
+import { type Paired, read } from '../storage/indexed-db.ts'
 import { agents, choose, dialer, nameOf } from '../state/store.ts'
 import '../styles/screens.css'
 

@@ -2,7 +2,7 @@
 
 import { language } from '../state/preferences.ts'
 import { details } from '../state/store.ts'
-import { lazyMessages } from '../locales/lazy.ts'
+import { lazyMessages } from '../state/lazy-messages.ts'
 
 const DAY_MS = 86_400_000
 

@@ -2,8 +2,8 @@
 
 import { useEffect, useState } from 'preact/hooks'
 import { allow, end, installPrompt, notificationMode, test } from '../state/notifications.ts'
-import { Switch } from '../components/forms/switch.tsx'
-import { lazyMessages } from '../locales/lazy.ts'
+import { Switch } from '../components/switch.tsx'
+import { lazyMessages } from '../state/lazy-messages.ts'
 
 const asApp = matchMedia('not (display-mode: browser)')
 

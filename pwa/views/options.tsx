@@ -5,10 +5,10 @@ import { send } from '../state/outbox.ts'
 import { Browse } from '../components/browse.tsx'
 import { Labels } from '../components/forms/labels.tsx'
 import { Rate } from '../components/forms/rate.tsx'
-import { Switch } from '../components/forms/switch.tsx'
+import { Switch } from '../components/switch.tsx'
 import { messages } from '../state/preferences.ts'
 import { rowOf } from '../state/store.ts'
-import { lazyMessages } from '../locales/lazy.ts'
+import { lazyMessages } from '../state/lazy-messages.ts'
 
 export function Options({ infoHash }: { infoHash: string }) {
   const row = rowOf(infoHash)!.value

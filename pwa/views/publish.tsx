@@ -8,11 +8,11 @@ import { percent } from '../model/format.ts'
 import { addressOf } from '../model/route.ts'
 import { Browse } from '../components/browse.tsx'
 import { Icon } from '../components/icon.tsx'
-import { Switch } from '../components/forms/switch.tsx'
+import { Switch } from '../components/switch.tsx'
 import { messages } from '../state/preferences.ts'
 import { agent } from '../state/store.ts'
 import '../styles/screens.css'
-import { lazyMessages } from '../locales/lazy.ts'
+import { lazyMessages } from '../state/lazy-messages.ts'
 
 export function Publish() {
   const w = messages.value

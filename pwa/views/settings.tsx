@@ -8,7 +8,7 @@ import { Lazy } from '../components/lazy.tsx'
 import { Rate } from '../components/forms/rate.tsx'
 import { Schedule } from '../components/forms/schedule.tsx'
 import { SlowSeeding } from '../components/forms/slow-seeding.tsx'
-import { Switch } from '../components/forms/switch.tsx'
+import { Switch } from '../components/switch.tsx'
 import {
   chooseLanguage,
   chooseSaver,
@@ -23,7 +23,7 @@ import {
 } from '../state/preferences.ts'
 import { agent, linkState } from '../state/store.ts'
 import '../styles/screens.css'
-import { lazyMessages } from '../locales/lazy.ts'
+import { lazyMessages } from '../state/lazy-messages.ts'
 import { Notifications } from './notifications.tsx'
 
 const loadAgents = async () => (await import('./agents.tsx')).Agents

@@ -15,7 +15,7 @@ import { Remove } from '../components/remove.tsx'
 import { Share } from '../components/share.tsx'
 import { language, messages } from '../state/preferences.ts'
 import { details, rowOf, shown } from '../state/store.ts'
-import { lazyMessages } from '../locales/lazy.ts'
+import { lazyMessages } from '../state/lazy-messages.ts'
 import '../styles/screens.css'
 
 const loadTrackers = async () => (await import('./trackers.tsx')).Trackers

@@ -5,7 +5,7 @@ import { useEffect, useState } from 'preact/hooks'
 import { duration } from '../model/format.ts'
 import { messages } from '../state/preferences.ts'
 import { agent, details } from '../state/store.ts'
-import { lazyMessages } from '../locales/lazy.ts'
+import { lazyMessages } from '../state/lazy-messages.ts'
 
 export function Trackers() {
   const trackers = details.value?.trackers ?? []

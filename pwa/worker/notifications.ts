@@ -3,7 +3,7 @@
 
 import type { Notice } from '@skep/wire/agent/notification.ts'
 import { type DisplayedNotification, type NotificationMessages, textOf } from '../model/notification-text.ts'
-import { read } from '../state/storage.ts'
+import { read } from '../storage/indexed-db.ts'
 import { lazyEn } from '../locales/lazy-en.ts'
 import { lazyEs } from '../locales/lazy-es.ts'
 import type { OpenRouteMessage } from './shared.ts'

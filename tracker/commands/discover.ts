@@ -10,7 +10,7 @@ import { parseMilliseconds } from '@skep/cli/options/values.ts'
 import type { Found } from '../multicast/common/discovery-client.ts'
 import { linksNow } from '../multicast/common/links.ts'
 import { discoverTrackers } from '../multicast/discovery/discover.ts'
-import { DISCOVER_KEYS, TABLE } from '../multicast/options.ts'
+import { DISCOVER_KEYS, TABLE } from '../multicast/common/options.ts'
 
 /** Default timeout. It outlasts an election, during which no sidecar responds. */
 const DEFAULT_TIMEOUT = '5s'

@@ -8,7 +8,7 @@ import { manualTables } from '@skep/cli/options/manual.ts'
 import { snakeCase } from '../server/stats/metrics.ts'
 import { MULTICAST_COUNTERS, newCounts } from './common/counters.ts'
 import { multicastMetrics } from './metrics.ts'
-import { TABLE } from './options.ts'
+import { TABLE } from './common/options.ts'
 
 const BEGIN = '<!-- list: written by REWRITE=1 npm test -- tracker/multicast/documents.test.ts -->\n'
 const END = '<!-- end of the list -->'

@@ -7,7 +7,7 @@ import { addFlags, configOf } from '@skep/cli/options/flags.ts'
 import { openLogger } from '@skep/cli/log.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
 import { Listening } from './proxy/main.ts'
-import { inheritReplicaEnvironment, TABLE } from './options.ts'
+import { inheritReplicaEnvironment, TABLE } from './common/options.ts'
 import { exitIfReadsHang } from '../server/startup/exit.ts'
 
 export async function multicastCommand(args: string[]): Promise<number> {

@@ -6,10 +6,10 @@ import { loadCore } from '@skep/raft'
 import type { Source } from './batches/source.ts'
 import { begin } from './log/initialize.ts'
 import type { LogStore } from './log/log.ts'
-import type { Machine, MachineSnapshot } from './machine.ts'
-import type { ReplicaOptions } from './replica.ts'
-import { DONE, IDLE, Replica } from './replica.ts'
-import { restoreSnapshot } from './snapshots.ts'
+import type { Machine, MachineSnapshot } from './ready-loop/state-machine.ts'
+import type { ReplicaOptions } from './ready-loop/replica.ts'
+import { DONE, IDLE, Replica } from './ready-loop/replica.ts'
+import { restoreSnapshot } from './ready-loop/snapshots.ts'
 
 /** State machine that sums the uint32 at the start of each entry and records the calls that it receives. */
 export class Counter implements Machine {

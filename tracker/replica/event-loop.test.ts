@@ -7,7 +7,7 @@ import { entries, OPTIONS } from './log/log.case.ts'
 import { LogWriteFailed } from './log/log.ts'
 import { memoryDisk } from './log/memory.ts'
 import { openLog } from './log/store.ts'
-import { DONE, IDLE, WRITING } from './replica.ts'
+import { DONE, IDLE, WRITING } from './ready-loop/replica.ts'
 
 test('after a failed write outside the loop, the log recovers before the next Ready is taken', async () => {
   const disk = memoryDisk()

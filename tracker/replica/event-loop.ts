@@ -6,7 +6,7 @@ import { histogram, observe } from './histogram.ts'
 import type { LogStore } from './log/log.ts'
 import { LogWriteFailed } from './log/log.ts'
 import type { Member } from './member.ts'
-import { DONE, WRITING } from './replica.ts'
+import { DONE, WRITING } from './ready-loop/replica.ts'
 
 /** Initial delay between log recovery attempts. It doubles up to the maximum below. */
 const INITIAL_RETRY_MS = 100

@@ -2,7 +2,7 @@
 // once and in order. Entries are JSON.
 
 import type { Fed, Feed } from './batches/feed.ts'
-import type { Machine, MachineSnapshot } from './machine.ts'
+import type { Machine, MachineSnapshot } from './ready-loop/state-machine.ts'
 
 type Section = { member: number; incarnation: number; number: number; values: number[] }
 type Batch = { readonly values: number[]; abandoned: boolean }

@@ -3,8 +3,8 @@
 import type { ConfState, Core, Entry } from '@skep/raft'
 import type { Feed } from './batches/feed.ts'
 import type { LogStore } from './log/log.ts'
-import type { Machine } from './machine.ts'
-import type { ClusterTransport } from './transport/transport.ts'
+import type { Machine } from './ready-loop/state-machine.ts'
+import type { ClusterTransport } from './transport/frames/types.ts'
 
 /** The part of the transport that a member uses. */
 export type MemberTransport = Pick<

@@ -16,7 +16,7 @@ import { foreignBatchMessage } from './directory/incarnations.ts'
 import { LeadershipTransfers } from './planned-transfers.ts'
 import { Outgoing } from './outgoing.ts'
 import type { Peers } from './peers.ts'
-import { Replica } from './replica.ts'
+import { Replica } from './ready-loop/replica.ts'
 import { Stall } from './stall.ts'
 import { NOTICE_REFUSED } from './transport/frames/frame-body.ts'
 

@@ -22,7 +22,7 @@ import { checkHeartbeatCommit, IncarnationRejected } from './directory/incarnati
 import type { LeadershipTransfers } from './planned-transfers.ts'
 import { EMPTY_APPEND_BYTES, type Outgoing } from './outgoing.ts'
 import { Peers } from './peers.ts'
-import type { Replica } from './replica.ts'
+import type { Replica } from './ready-loop/replica.ts'
 import type { Stall } from './stall.ts'
 import { raftType } from './transport/frames/echo.ts'
 import { BATCH, type Frame, NOTICE, RAFT, type Stamp } from './transport/frames/frame.ts'

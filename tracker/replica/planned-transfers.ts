@@ -7,7 +7,7 @@ import type { Timeline } from './events.ts'
 import { LeadershipTransfer, successor } from './leadership/transfer.ts'
 import type { ReadyVotes } from './leadership/ready-votes.ts'
 import type { Outgoing } from './outgoing.ts'
-import type { Replica } from './replica.ts'
+import type { Replica } from './ready-loop/replica.ts'
 
 /** Maximum lag, in entries, of an automatically chosen target. */
 const MAX_SUCCESSOR_LAG = 10_000

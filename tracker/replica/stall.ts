@@ -10,7 +10,7 @@ import type { Leading } from './batches/leader.ts'
 import type { Timeline } from './events.ts'
 import type { ReadyVotes } from './leadership/ready-votes.ts'
 import type { MemberTransport } from './member-options.ts'
-import { heartbeat, heartbeatResponse, timeoutNow } from './raft-message.ts'
+import { heartbeat, heartbeatResponse, timeoutNow } from './ready-loop/raft-message.ts'
 
 /**
  * Time allowed for a leader's last appends to arrive before it transfers leadership. TimeoutNow uses another

@@ -4,7 +4,7 @@
 import type { Random } from '@skep/testing/sim/random.ts'
 import type { LogDisk } from '../replica/log/disk.ts'
 import type { LogBatch, LogStore } from '../replica/log/log.ts'
-import type { Machine } from '../replica/machine.ts'
+import type { Machine } from '../replica/ready-loop/state-machine.ts'
 import type { Rejection } from '../replica/transport/frames/frame-body.ts'
 import { Announcer, CHANGE, NONE } from '../swarm/queries/announce.ts'
 import { COMPLETED, KIND_MASK, LEAVE, PUT, SEEDER, STARTED, WORD_HASH } from '../swarm/table/change.ts'

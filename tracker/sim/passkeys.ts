@@ -6,7 +6,7 @@ import type { Random } from '@skep/testing/sim/random.ts'
 import { EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
 import { encodePasskey } from '../frontend/auth/passkey.ts'
 import type { Member } from '../replica/member.ts'
-import { addEntry } from '../swarm/entries/credential-entry.ts'
+import { addEntry } from '../swarm/credentials/credential-entry.ts'
 import {
   CREDENTIALS_FROM,
   credentialKeys,

@@ -41,7 +41,7 @@ import {
   WORD_DETAILS,
   WORD_PASSKEY,
 } from './table/change.ts'
-import { addEntry, revokeEntry } from './entries/credential-entry.ts'
+import { addEntry, revokeEntry } from './credentials/credential-entry.ts'
 import { type Credential, credentialNamed, credentialsOf } from './credentials/credentials.ts'
 import { accessEntry, BatchWriter, batchEntry, bootstrapEntry, settingsEntry } from './entries/entry.ts'
 import { memberAt } from './peers/socket-owners.ts'

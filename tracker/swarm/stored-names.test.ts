@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { addEntry, revokeEntry } from './entries/credential-entry.ts'
+import { addEntry, revokeEntry } from './credentials/credential-entry.ts'
 import { bootstrapEntry, readBootstrapRecord, settingsEntry } from './entries/entry.ts'
 import { limitsFor } from './table/layout.ts'
 import { DEFAULT_SETTINGS } from './table/settings.ts'

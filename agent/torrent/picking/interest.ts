@@ -105,3 +105,10 @@ export function updateInterest(t: Torrent, peer: Peer, effects: Effects): void {
   if (interesting) effects.interested(peer.number)
   else effects.notInterested(peer.number)
 }
+
+/** Applies new file priorities. Pieces already started are finished even if they are no longer wanted. */
+export function prioritize(t: Torrent, files: readonly number[] | null, effects: Effects): void {
+  t.priorities = priorityOfPieces(t.contents, files)
+  t.search()
+  for (const peer of t.peers.values()) updateInterest(t, peer, effects)
+}

@@ -1,6 +1,7 @@
 // In-order piece selection for streaming readers and sequential mode. Nothing is reserved: a peer that has
 // none of these pieces falls back to rarest-first.
 
+import type { Reader } from '../state/torrent.ts'
 import { hasBit } from '../state/bitfield.ts'
 import type { Peer } from '../state/peer.ts'
 import type { Torrent } from '../state/torrent.ts'
@@ -9,9 +10,6 @@ import type { Torrent } from '../state/torrent.ts'
 const READ_AHEAD_PIECES = 64
 /** Maximum number of readers. A new one evicts the oldest. */
 const MAX_READERS = 16
-
-/** The inclusive range of pieces that a reader wants. */
-export type Reader = { first: number; last: number }
 
 /** Sets a reader's range. `last < first` removes the reader. */
 export function read(t: Torrent, reader: number, first: number, last: number): void {

@@ -2,16 +2,13 @@
 // reads it. Time and randomness are injected.
 
 import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
-import type { Reader } from '../picking/sequential.ts'
 import { bytesOfBits, countBits, hasBit } from './bitfield.ts'
-import type { HashFailure } from '../smart-ban.ts'
 import { Candidates } from './candidates.ts'
 import type { PeerNumber, Rank } from './events.ts'
 import { InFlight } from './in-flight.ts'
 import type { Peer } from './peer.ts'
 import { Picker } from './picker.ts'
-import { priorityOfPieces } from '../picking/priorities.ts'
-import type { Spread } from '../initial-seeding.ts'
+import { priorityOfPieces } from './priorities.ts'
 
 export type Settings = {
   /** Number of peers unchoked at once, including the optimistic unchoke. */
@@ -149,3 +146,23 @@ export const newTorrent = (
   random: () => number,
   settings: Partial<Settings> = {},
 ): Torrent => new Torrent(contents, have, random, settings)
+
+/** The inclusive range of pieces that a reader wants. */
+export type Reader = { first: number; last: number }
+
+/** A piece that failed its hash check, with each block's hash and sender. */
+export type HashFailure = {
+  readonly piece: number
+  readonly sums: Uint8Array
+  readonly senders: Uint32Array
+  /** The senders' addresses, since they may disconnect before the failure is resolved. */
+  readonly addresses: ReadonlyMap<PeerNumber, string>
+}
+
+export type Spread = {
+  /** Bitfield of the pieces that have been uploaded or seen at another peer. */
+  readonly given: Uint8Array
+  left: number
+  /** Scan cursor, shared so that different peers get different suggestions. */
+  next: number
+}

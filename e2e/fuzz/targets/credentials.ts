@@ -10,7 +10,7 @@ import { encodePasskey, keySecret } from '@skep/tracker/frontend/auth/passkey.ts
 import { ADMITTED } from '@skep/tracker/frontend/auth/rejections.ts'
 import { PresentedCredential } from '@skep/tracker/frontend/auth/presented-credential.ts'
 import { Apply } from '@skep/tracker/swarm/machine/apply.ts'
-import { addEntry } from '@skep/tracker/swarm/entries/credential-entry.ts'
+import { addEntry } from '@skep/tracker/swarm/credentials/credential-entry.ts'
 import { credentialKeys, credentialsOf } from '@skep/tracker/swarm/credentials/credentials.ts'
 import { bootstrapEntry, settingsEntry } from '@skep/tracker/swarm/entries/entry.ts'
 import { allocate, limitsFor } from '@skep/tracker/swarm/table/layout.ts'

@@ -3,7 +3,7 @@
 import { useId, useState } from 'preact/hooks'
 import { send } from '../../state/outbox.ts'
 import { allLabels } from '../../state/store.ts'
-import { lazyMessages } from '../../locales/lazy.ts'
+import { lazyMessages } from '../../state/lazy-messages.ts'
 import { Icon } from '../icon.tsx'
 
 type Props = { readonly torrents: readonly string[]; readonly labels: readonly string[] }

@@ -2,7 +2,7 @@
 
 import type { Settings } from '@skep/wire/agent/control.ts'
 import { language, messages } from '../../state/preferences.ts'
-import { Switch } from './switch.tsx'
+import { Switch } from '../switch.tsx'
 
 type Times = NonNullable<Settings['alternative']['schedule']>
 type Props = { readonly times: Times | null; readonly choose: (times: Times | null) => void }

@@ -5,7 +5,7 @@ import { useEffect, useRef, useState } from 'preact/hooks'
 import { send, showCommandError } from '../../state/outbox.ts'
 import { messages } from '../../state/preferences.ts'
 import '../../styles/screens.css'
-import { lazyMessages } from '../../locales/lazy.ts'
+import { lazyMessages } from '../../state/lazy-messages.ts'
 import { Rate } from './rate.tsx'
 
 type Props = { readonly alternative: Settings['alternative']; readonly close: () => void }

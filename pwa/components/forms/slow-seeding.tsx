@@ -3,9 +3,9 @@
 
 import type { Settings } from '@skep/wire/agent/control.ts'
 import { language } from '../../state/preferences.ts'
-import { lazyMessages } from '../../locales/lazy.ts'
+import { lazyMessages } from '../../state/lazy-messages.ts'
 import { Rate } from './rate.tsx'
-import { Switch } from './switch.tsx'
+import { Switch } from '../switch.tsx'
 
 type Rule = Settings['slowSeeding']
 type Props = { readonly rule: Rule; readonly choose: (rule: Rule) => void }

@@ -11,7 +11,7 @@ import {
   revokeEntry,
   rotateEntry,
   validateCredential,
-} from '../../swarm/entries/credential-entry.ts'
+} from '../../swarm/credentials/credential-entry.ts'
 import {
   CREDENTIALS_FROM,
   type Credential,

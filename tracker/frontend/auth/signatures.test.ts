@@ -14,7 +14,7 @@ import {
 import { percentEncode, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import { ANNOUNCE_BYTES, decodeUdpResponse, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 import { CredentialLookup, credentialKeys, credentialNamed } from '../../swarm/credentials/credentials.ts'
-import { addEntry, revokeEntry } from '../../swarm/entries/credential-entry.ts'
+import { addEntry, revokeEntry } from '../../swarm/credentials/credential-entry.ts'
 import { settingsEntry } from '../../swarm/entries/entry.ts'
 import { get, setUp } from '../http/client.case.ts'
 import { LocalReplica } from '../http/local-replica.case.ts'

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { addEntry, revokeEntry, rotateEntry } from '../../swarm/entries/credential-entry.ts'
+import { addEntry, revokeEntry, rotateEntry } from '../../swarm/credentials/credential-entry.ts'
 import { credentialKeys, credentialNamed } from '../../swarm/credentials/credentials.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { encodePasskey } from './passkey.ts'

@@ -21,7 +21,7 @@ import { CLOSE } from '@skep/wire/agent/control-socket.ts'
 import { newSecret, noiseRespond, publicOf } from '@skep/wire/crypto/noise.ts'
 import { WebSocket } from 'ws'
 import { AgentSockets } from './relay/sockets.ts'
-import { webCounts } from './counters.ts'
+import { webCounts } from './connection/counters.ts'
 
 class Replica {
   readonly counts = webCounts()

@@ -5,7 +5,7 @@ import { type Budget, budgetOf } from '../../ratelimit/rate-limiter.ts'
 import { WORD_HASH } from '../../swarm/table/change.ts'
 import { maxPeersPerAddress } from '../../swarm/peers/address-limit.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import type { Client } from './peer-registry.ts'
+import type { Client } from './connection/peer-registry.ts'
 
 export class JoinLimiter {
   private readonly store: Store

@@ -15,9 +15,9 @@ import { Sweeper } from '../../threads/sweeper.ts'
 import { isCall } from './relay/forwarding.ts'
 import { AgentGate, type RelayedAgents } from './relay/admission.ts'
 import { AgentSockets } from './relay/sockets.ts'
-import { webCounts } from './counters.ts'
-import { BrowserRegistry } from './peer-registry.ts'
-import { type Handshake, type Share, WebSockets } from './server.ts'
+import { webCounts } from './connection/counters.ts'
+import { BrowserRegistry } from './connection/peer-registry.ts'
+import { type Handshake, type Share, WebSockets } from './connection/server.ts'
 import { WebTracker } from './tracker.ts'
 
 /** Intervals for checking waiting requests and for refreshing connected peers, in milliseconds. */

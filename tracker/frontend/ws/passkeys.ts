@@ -7,7 +7,7 @@ import type { PresentedCredential } from '../auth/presented-credential.ts'
 import { DETAILS, HAS_PASSKEY, WORD_DETAILS, WORD_PASSKEY } from '../../swarm/table/change.ts'
 import { PASSKEYS_OFF } from '../../swarm/credentials/credentials.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import type { AnnouncedState } from './peer-registry.ts'
+import type { AnnouncedState } from './connection/peer-registry.ts'
 
 export class WebPasskeys {
   private readonly gate: Gate

@@ -22,7 +22,7 @@ import { PendingChanges, type PendingCommit } from '../../threads/pending.ts'
 import type { ProducerBuffers } from '../../threads/producer.ts'
 import { RECORD_WORDS, WordRing } from '../../threads/ring.ts'
 import { type Control, STOPPING } from '../../threads/state.ts'
-import type { WebCounts } from './counters.ts'
+import type { WebCounts } from './connection/counters.ts'
 import { JoinLimiter } from './change-limit.ts'
 import { NO_OFFERS, offersOf, WaitingOffers } from './offers.ts'
 import { WebPasskeys } from './passkeys.ts'
@@ -33,7 +33,7 @@ import {
   type Client,
   hasRecentSignalFrom,
   noteSignalFrom,
-} from './peer-registry.ts'
+} from './connection/peer-registry.ts'
 import { CANNOT_STORE, COMMIT_TIMED_OUT, clusterVersionMessage, RATE_LIMITED_MESSAGE } from './failure-messages.ts'
 
 /**

@@ -10,7 +10,7 @@ import { type Endpoint, endpointOf, endpointText } from '@skep/cli/options/value
 import { openQuerySocket } from '../common/discovery-client.ts'
 import { groupsOn, type Link, watchLinks } from '../common/links.ts'
 import { discoverTrackers } from '../discovery/discover.ts'
-import type { MulticastConfig } from '../options.ts'
+import type { MulticastConfig } from '../common/options.ts'
 import { Front, type Sent } from './loopback-proxy.ts'
 
 const TICK_MS = 250

@@ -5,7 +5,7 @@
 import type { ConfState, Entry } from '@skep/raft'
 import { confChangeOf } from '@skep/raft/message.ts'
 import type { Rejection } from '../transport/frames/frame-body.ts'
-import type { Address, Peer } from '../transport/transport.ts'
+import type { Address, Peer } from '../transport/frames/types.ts'
 
 export type Member = {
   readonly id: number

@@ -9,9 +9,9 @@
 import { crc32 } from 'node:zlib'
 import { messageInfo } from '@skep/raft/message.ts'
 import type { LogStore } from '../log/log.ts'
-import type { Replica } from '../replica.ts'
+import type { Replica } from '../ready-loop/replica.ts'
 import { type Hello, type IncarnationInfo, isCount, type Rejection } from '../transport/frames/frame-body.ts'
-import type { AdvertisedAddress, IncarnationState } from '../membership/advertised-addresses.ts'
+import type { AdvertisedAddress, IncarnationState } from './advertised-addresses.ts'
 
 /** The recorded incarnation of a member. */
 export type KnownIncarnation = {

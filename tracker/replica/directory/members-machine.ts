@@ -6,7 +6,7 @@
 
 import { crc32 } from 'node:zlib'
 import type { ConfState, Entry } from '@skep/raft'
-import type { Machine, MachineSnapshot } from '../machine.ts'
+import type { Machine, MachineSnapshot } from '../ready-loop/state-machine.ts'
 import { configured, type Directory } from './directory.ts'
 
 const MAGIC = 0x444d4b53 // "SKMD"

@@ -4,7 +4,7 @@
 // log or a snapshot soon supplies the real directory.
 
 import type { Hello } from '../transport/frames/frame-body.ts'
-import type { Peer } from '../transport/transport.ts'
+import type { Peer } from '../transport/frames/types.ts'
 import { addressOf, type Directory, peersOf } from '../directory/directory.ts'
 
 /** Maximum number of unknown members. The oldest is evicted first. */

@@ -21,7 +21,7 @@ import { openLog } from '../log/store.ts'
 import { decodeIdentity, nextBootstrapStep } from '../membership/bootstrap/decide.ts'
 import { directoryOf } from '../directory/directory.ts'
 import { MembersMachine } from '../directory/members-machine.ts'
-import { restoreSnapshot } from '../snapshots.ts'
+import { restoreSnapshot } from '../ready-loop/snapshots.ts'
 import { checkExport, ExportDamaged, exportOf, readFilePieces, restoreExport, saveExport } from './export.ts'
 
 const FROM = '0123456789abcdef0123456789abcdef'

@@ -4,7 +4,7 @@
 
 import type { LogStore, SnapshotRecord, SnapshotWriter } from '../log/log.ts'
 import type { Rejection } from '../transport/frames/frame-body.ts'
-import type { StreamBegin, StreamSink } from '../transport/transport.ts'
+import type { StreamBegin, StreamSink } from '../transport/frames/types.ts'
 import {
   decodeHead,
   NO_PARTS_NEEDED,

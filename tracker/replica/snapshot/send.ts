@@ -4,8 +4,8 @@
 
 import type { LogStore } from '../log/log.ts'
 import { LogDamaged } from '../log/log.ts'
-import type { ClusterTransport, StreamOut } from '../transport/transport.ts'
-import { StreamFailed } from '../transport/transport.ts'
+import type { ClusterTransport, StreamOut } from '../transport/frames/types.ts'
+import { StreamFailed } from '../transport/frames/types.ts'
 import {
   encodeHead,
   NO_PARTS_NEEDED,

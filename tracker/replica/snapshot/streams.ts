@@ -5,7 +5,7 @@
 // - `only` after each configuration change and when leadership is lost.
 
 import type { Rejection } from '../transport/frames/frame-body.ts'
-import type { StreamBegin, StreamSink } from '../transport/transport.ts'
+import type { StreamBegin, StreamSink } from '../transport/frames/types.ts'
 import { TransferReceiver, type TransferReceiverOptions } from './receive.ts'
 import { TransferSender, type TransferSenderOptions } from './send.ts'
 import type { TransferStatus } from './transfer.ts'

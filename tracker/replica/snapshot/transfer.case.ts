@@ -3,8 +3,8 @@
 
 import type { ConfState } from '@skep/raft'
 import type { LogStore, SnapshotRecord } from '../log/log.ts'
-import type { StreamOut } from '../transport/transport.ts'
-import { StreamFailed } from '../transport/transport.ts'
+import type { StreamOut } from '../transport/frames/types.ts'
+import { StreamFailed } from '../transport/frames/types.ts'
 import { TransferReceiver } from './receive.ts'
 import { TransferSender } from './send.ts'
 import { encodeHead } from './transfer.ts'

@@ -13,7 +13,7 @@ import { admission, type Directory, idsOf, REMOVED_MESSAGE } from '../directory/
 import { admitClusterVersion } from '../membership/cluster-version.ts'
 import { admitIncarnation, IncarnationRegistry, type KnownIncarnation } from '../directory/incarnations.ts'
 import { MembersMachine } from '../directory/members-machine.ts'
-import { restoreSnapshot } from '../snapshots.ts'
+import { restoreSnapshot } from '../ready-loop/snapshots.ts'
 import { Transfers } from '../snapshot/streams.ts'
 import type { Frame } from '../transport/frames/frame.ts'
 import { clusterIdOf } from '../../swarm/machine/apply.ts'

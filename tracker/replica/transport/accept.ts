@@ -28,7 +28,7 @@ import type { RejectionLog } from './rejections.ts'
 import { CA_REMOVAL_GRACE_MS, isCredentialActive, type Security } from './auth/security.ts'
 import { KnownNetworks, networkOf } from './handshake-limits.ts'
 import { IncomingStreams } from './stream.ts'
-import { CHANNELS, type CompetingIncarnation, type StreamBegin, type StreamSink } from './transport.ts'
+import { CHANNELS, type CompetingIncarnation, type StreamBegin, type StreamSink } from './frames/types.ts'
 import { type Counters, newCounters, Wire } from './connection.ts'
 
 /** Maximum size of the queued responses on an accepted connection. */

@@ -10,7 +10,7 @@ import { Random } from '@skep/testing/sim/random.ts'
 import { foreignCa, replicaPem } from '../thread/papers.case.ts'
 import { certifiedClient } from './auth/certificates.ts'
 import { clientTls, pskOf, pskRing } from './auth/psk.ts'
-import { KEY, OTHER_KEY, ring, type TestMember, withMembers } from './transport.case.ts'
+import { KEY, OTHER_KEY, ring, type TestMember, withMembers } from './frames/types.case.ts'
 
 /** Keeps a fixed number of connections open from `localAddress`, reopening each one that is closed. */
 function flood(port: number, localAddress: string, count: number) {

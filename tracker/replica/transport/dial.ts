@@ -7,7 +7,7 @@ import { certifiedClient, type MemberName, rootOf, verifyPeerCertificate } from 
 import { refusedFrame } from './frames/frame-body.ts'
 import { clientTls, isWrongKey, usedPsk } from './auth/psk.ts'
 import type { DialFailure, DialRoute, Proof, Security } from './auth/security.ts'
-import type { Address } from './transport.ts'
+import type { Address } from './frames/types.ts'
 
 /** Time limit for a new connection to authenticate and identify itself. */
 export const HANDSHAKE_TIMEOUT_MS = 5000

@@ -19,8 +19,8 @@ import {
   ring,
   type TestMember,
   withMembers,
-} from './transport.case.ts'
-import { APPENDS, CONTROL } from './transport.ts'
+} from './frames/types.case.ts'
+import { APPENDS, CONTROL } from './frames/types.ts'
 
 const dials = (a: TestMember, b: TestMember, change = {}): void =>
   a.transport.setPeers([{ ...b.peer, ...change }])

@@ -3,7 +3,7 @@
 
 import type { WireClock } from './frames/echo.ts'
 import { clusterDigest, type Head, newStamp } from './frames/frame.ts'
-import type { Receiver, Self } from './transport.ts'
+import type { Receiver, Self } from './frames/types.ts'
 import type { Wire } from './connection.ts'
 
 /** The part of a connection that the writer uses. */

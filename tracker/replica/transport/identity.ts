@@ -1,7 +1,7 @@
 // The identity query, which the transport answers itself. All other queries go to its owner.
 // membership/probe.ts sends it.
 
-import type { Self } from './transport.ts'
+import type { Self } from './frames/types.ts'
 
 export const IDENTITY_QUERY: Uint8Array = new TextEncoder().encode('{"ask":"who"}')
 

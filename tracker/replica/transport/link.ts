@@ -23,7 +23,7 @@ import {
   routesTo,
   type Security,
 } from './auth/security.ts'
-import { type Address, BULK, type Channel, type Peer } from './transport.ts'
+import { type Address, BULK, type Channel, type Peer } from './frames/types.ts'
 import { type Counters, Wire } from './connection.ts'
 
 /** Time limit from the DNS lookup to the WELCOME frame. */

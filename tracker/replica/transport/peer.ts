@@ -24,7 +24,7 @@ import {
   type Peer,
   type PeerState,
   type PeerStatus,
-} from './transport.ts'
+} from './frames/types.ts'
 import { newCounters } from './connection.ts'
 
 /** Queue limit of each channel. Raft keeps at most 8 MiB of appends in flight to a member. */

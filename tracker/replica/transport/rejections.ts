@@ -1,7 +1,7 @@
 // A bounded list of recently rejected connections, incoming and outgoing, to help diagnose a wrong key or
 // cluster. A client's claimed name is untrusted and is kept only if it is a valid replica name.
 
-import type { RefusedDial } from './transport.ts'
+import type { RefusedDial } from './frames/types.ts'
 
 /** Maximum number of records, in total and per address. */
 const MAX_RECORDS = 16

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { MSG_HEARTBEAT } from '@skep/raft/message.ts'
-import { each, message, type TestMember, withMembers } from './transport.case.ts'
-import type { StreamSink } from './transport.ts'
-import { StreamFailed } from './transport.ts'
+import { each, message, type TestMember, withMembers } from './frames/types.case.ts'
+import type { StreamSink } from './frames/types.ts'
+import { StreamFailed } from './frames/types.ts'
 
 const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
 

@@ -25,8 +25,8 @@ import {
   STREAM_REFUSED,
 } from './frames/frame-body.ts'
 import type { FrameSink, FrameWriter } from './frame-writer.ts'
-import type { StreamBegin, StreamOut, StreamSink } from './transport.ts'
-import { StreamFailed } from './transport.ts'
+import type { StreamBegin, StreamOut, StreamSink } from './frames/types.ts'
+import { StreamFailed } from './frames/types.ts'
 import type { Wire } from './connection.ts'
 
 /** The part of a connection that a stream uses. */

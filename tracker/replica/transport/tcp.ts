@@ -21,8 +21,8 @@ import type {
   RefusedDial,
   Self,
   StreamOut,
-} from './transport.ts'
-import { StreamFailed } from './transport.ts'
+} from './frames/types.ts'
+import { StreamFailed } from './frames/types.ts'
 import { identityResponse, isIdentityQuery } from './identity.ts'
 
 export type TcpOptions = {

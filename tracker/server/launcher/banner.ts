@@ -7,7 +7,7 @@ import { shellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import { OPTIONS } from '../../config/options.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { parseAddress } from '../../frontend/http/common/address.ts'
-import { portOffset } from '../../multicast/options.ts'
+import { portOffset } from '../../multicast/common/options.ts'
 import {
   addressClass4,
   addressClass6,

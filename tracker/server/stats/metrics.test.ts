@@ -8,7 +8,7 @@ import { PASSKEY_METRICS } from '../../admin/control/passkey-metrics.ts'
 import { CONTROL_COUNTERS, controlCounts } from '../../admin/control/server.ts'
 import { HTTP_COUNTERS, httpCounts } from '../../frontend/http/common/counters.ts'
 import { sumCounters } from '../../frontend/udp/socket/counters.ts'
-import { WEB_COUNTERS, webCounts } from '../../frontend/ws/counters.ts'
+import { WEB_COUNTERS, webCounts } from '../../frontend/ws/connection/counters.ts'
 import { COUNTERS } from '../../swarm/table/layout.ts'
 import {
   createMetrics,

@@ -8,7 +8,7 @@ import { Counter, Gauge, Registry } from 'prom-client'
 import { CONTROL_COUNTERS } from '../../admin/control/server.ts'
 import { HTTP_COUNTERS } from '../../frontend/http/common/counters.ts'
 import { UDP_COUNTERS } from '../../frontend/udp/socket/counters.ts'
-import { WEB_COUNTERS } from '../../frontend/ws/counters.ts'
+import { WEB_COUNTERS } from '../../frontend/ws/connection/counters.ts'
 import { COUNTERS } from '../../swarm/table/layout.ts'
 import type { BackupStats } from '../backups/periodic.ts'
 

@@ -16,7 +16,7 @@ import {
 import { Cluster } from '../cluster.ts'
 import type { Endpoint } from '../front-end.ts'
 import { peerName } from '../history.ts'
-import { startMember } from '../member.ts'
+import { startMember } from '../member/member.ts'
 import { coreFor, heal, until } from './run.ts'
 import { firstWord, type SimulatedClient, transactionOf, type WorkloadWorld } from '../workload.ts'
 

@@ -5,7 +5,7 @@ import { type Core, loadCore, RaftPanic } from '@skep/raft'
 import { Random } from '@skep/testing/sim/random.ts'
 import { Cluster } from '../cluster.ts'
 import { describePlan, drawPlan, type Fault, Faults } from './faults.ts'
-import { startMember } from '../member.ts'
+import { startMember } from '../member/member.ts'
 import type { Canary } from '../host.ts'
 import type { EventKind } from '../env/trace.ts'
 

@@ -10,7 +10,7 @@ import {
   revokeEntry,
   rotateEntry,
   validateCredential,
-} from '../entries/credential-entry.ts'
+} from './credential-entry.ts'
 import {
   CredentialLookup,
   credentialKeys,

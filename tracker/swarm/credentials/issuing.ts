@@ -3,7 +3,7 @@
 // and ignored, and the proposer checks the result. To stay deterministic, it uses neither randomness nor the
 // local clock.
 
-import { type CredentialChange, fromStoredKind } from '../entries/credential-entry.ts'
+import { type CredentialChange, fromStoredKind } from './credential-entry.ts'
 import {
   CREDENTIALS_FROM,
   credentialsRevision,

@@ -7,7 +7,7 @@
 //     section      member ID (low, high), incarnation, batch number, total words, number of parts
 //     part         producer | type << 16, first sequence, count, payload words, then the payload
 //     payload      type 0: change records (tracker/swarm/table/change.ts)
-//                  type 1: packed refreshes (tracker/swarm/peers/refreshes.ts)
+//                  type 1: packed refreshes (tracker/swarm/entries/refreshes.ts)
 //                  type 2: publications (tracker/swarm/table/publications.ts), from cluster version 3
 //   RESTORE_CHUNK  word 3: chunk number from 0; words 4-5: restore ID; then the chunk (tracker/swarm/snapshot/restore-chunks.ts)
 //   REPLACE        word 3: number of chunks; words 4-5: restore ID
@@ -16,13 +16,13 @@
 //   NETWORKS       word 3: operation; word 4: revision; then five words per network
 //   other kinds    word 3: length in bytes, then JSON (these are rare, and JSON is easy to extend)
 //
-// RESTORE_CHUNK and REPLACE require cluster version 3. Credential entries are built in credential-entry.ts.
+// RESTORE_CHUNK and REPLACE require cluster version 3. Credential entries are built in tracker/swarm/credentials/credential-entry.ts.
 
 import type { AccessList, AccessOperation } from '../table/access.ts'
 import { compact, loggedWords } from '../table/change.ts'
 import type { Limits } from '../table/layout.ts'
 import type { Settings } from '../table/settings.ts'
-import { MAX_REFRESH_BYTES, PADDING, packRefreshes } from '../peers/refreshes.ts'
+import { MAX_REFRESH_BYTES, PADDING, packRefreshes } from './refreshes.ts'
 
 export const BATCH = 1
 export const SETTINGS = 2

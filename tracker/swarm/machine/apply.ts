@@ -5,7 +5,7 @@
 import { type AccessList, changeAccess } from '../table/access.ts'
 import { AWAY, IPV6, KIND_MASK, LEAVE, loggedWords } from '../table/change.ts'
 import { WINDOW_MS } from '../credentials/connection-id.ts'
-import type { CredentialChange } from '../entries/credential-entry.ts'
+import type { CredentialChange } from '../credentials/credential-entry.ts'
 import {
   ACCESS,
   BATCH,
@@ -68,7 +68,7 @@ import { Staging } from '../snapshot/staging.ts'
 import type { Store } from '../table/store.ts'
 import { Table } from '../peers/table.ts'
 import { FIRST_LEVEL } from '../peers/torrent-index.ts'
-import { unpackRefreshes } from '../peers/refreshes.ts'
+import { unpackRefreshes } from '../entries/refreshes.ts'
 
 /** Maximum advance of cluster time per entry, in milliseconds. */
 export const MAX_STEP_MS = 2000

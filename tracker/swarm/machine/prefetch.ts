@@ -9,7 +9,7 @@ import * as sets from '../table/family.ts'
 import * as layout from '../table/layout.ts'
 import * as pages from '../table/pages.ts'
 import type { Store } from '../table/store.ts'
-import { REFRESH_IPV6, refreshedUnit } from '../peers/refreshes.ts'
+import { REFRESH_IPV6, refreshedUnit } from '../entries/refreshes.ts'
 
 const { IPV6, SEEDER } = change
 const { formOf, sizeOf, slotOf } = sets

@@ -15,7 +15,7 @@ import * as layout from '../table/layout.ts'
 import { freePublication, isByToken, mayPublish, writePublication } from '../table/publications.ts'
 import { bufferNumber, lock, type Store } from '../table/store.ts'
 import { insertIndex, removeIndex } from './torrent-index.ts'
-import { REFRESH_IPV6, refreshedUnit, refreshWordOf } from './refreshes.ts'
+import { REFRESH_IPV6, refreshedUnit, refreshWordOf } from '../entries/refreshes.ts'
 import { type Found, findTagged, forgetTag, rememberTag, tagOf } from './dual-stack.ts'
 import { clearWeb, hasWeb, putWeb, releaseOwner, removeWeb } from './web-peers.ts'
 
@@ -306,7 +306,7 @@ export class Table {
   }
 
   /**
-   * Applies a refresh word (refreshes.ts). A stale one is dropped. The peer's next announce makes up for it,
+   * Applies a refresh word (tracker/swarm/entries/refreshes.ts). A stale one is dropped. The peer's next announce makes up for it,
    * because a peer lives for at least two intervals.
    */
   touch(word: number): void {

@@ -11,7 +11,7 @@ import { type Family, sizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
 import { OPEN, publicationKind, UNPUBLISHED } from '../table/publications.ts'
 import { lock, type Store } from '../table/store.ts'
-import { refreshWordOf } from '../peers/refreshes.ts'
+import { refreshWordOf } from '../entries/refreshes.ts'
 import { tagOf } from '../peers/dual-stack.ts'
 import { PeerSelector } from './peer-selection.ts'
 

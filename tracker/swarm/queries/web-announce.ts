@@ -9,7 +9,7 @@ import { sizeOf } from '../table/family.ts'
 import { socketOwnerBit } from '../peers/socket-owners.ts'
 import { BUCKET_MS, C_BUCKET, E_WEB_LEECHERS } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
-import { refreshWordOf } from '../peers/refreshes.ts'
+import { refreshWordOf } from '../entries/refreshes.ts'
 import { firstBytesOf, isOtherPeer, ownersOf, webSetAt } from '../peers/web-peers.ts'
 
 /** Maximum number of peers in one result. */

@@ -21,7 +21,6 @@ import {
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { counted, rounded, size } from '@skep/wire/format.ts'
 import { memberEndpoints, type Ports, portsOf, tiersOf } from '../announce-list.ts'
-import type { Finding } from '../doctor/check-result.ts'
 
 const SCHEMAS = {
   status: StatusResponseSchema,
@@ -226,8 +225,3 @@ export function settingsTable(settings: Settings): string {
 }
 
 const MARKS = { good: 'ok  ', fair: 'note', bad: 'BAD ' } as const
-
-export const findingsTable = (findings: readonly Finding[]): string =>
-  findings
-    .map(({ verdict, what, mend }) => `${MARKS[verdict]}  ${what}${mend === '' ? '' : `\n      ${mend}`}`)
-    .join('\n')

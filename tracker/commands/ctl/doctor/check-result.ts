@@ -26,3 +26,8 @@ export function readNumber(path: string): number | null {
   const text = readText(path)
   return text === null || text.trim() === '' || Number.isNaN(Number(text)) ? null : Number(text)
 }
+
+export const findingsTable = (findings: readonly Finding[]): string =>
+  findings
+    .map(({ verdict, what, mend }) => `${MARKS[verdict]}  ${what}${mend === '' ? '' : `\n      ${mend}`}`)
+    .join('\n')

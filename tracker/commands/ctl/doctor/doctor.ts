@@ -15,7 +15,7 @@ import type { CtlContext, CtlSubcommand } from '../common/subcommand.ts'
 import type { ClusterClient } from '../common/client.ts'
 import { bad, type Finding, fair, good, readNumber, readText } from './check-result.ts'
 import { clock, conntrack, memory, mtuFinding, receiveFinding, sync } from './host-checks.ts'
-import { findingsTable } from '../common/format.ts'
+import { findingsTable } from './check-result.ts'
 
 export const DOCTOR_CALLS: readonly CtlSubcommand[] = [
   {

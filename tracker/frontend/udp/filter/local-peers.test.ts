@@ -13,7 +13,7 @@ import {
 } from '@skep/wire/tracker/udp-tracker.ts'
 import { encodePasskey } from '../../auth/passkey.ts'
 import { ALLOW, changeAccess } from '../../../swarm/table/access.ts'
-import { addEntry } from '../../../swarm/entries/credential-entry.ts'
+import { addEntry } from '../../../swarm/credentials/credential-entry.ts'
 import { credentialKeys, credentialNamed } from '../../../swarm/credentials/credentials.ts'
 import { clusterVersionEntry, settingsEntry } from '../../../swarm/entries/entry.ts'
 import { MAX_CLUSTER_VERSION } from '../../../swarm/table/cluster-version.ts'

@@ -7,7 +7,7 @@ import { AUTH_FAILURE_MESSAGES } from '../../auth/rejections.ts'
 import { NO_CREDENTIAL, PresentedCredential } from '../../auth/presented-credential.ts'
 import { recordOf } from '../../../swarm/credentials/credentials.ts'
 import type { Store } from '../../../swarm/table/store.ts'
-import type { Handshake } from '../server.ts'
+import type { Handshake } from '../connection/server.ts'
 
 export type RelayedAgents = 'nobody' | 'passkey' | 'anyone'
 

@@ -20,8 +20,8 @@ import { KEY_BYTES, noiseInitiate } from '@skep/wire/crypto/noise.ts'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
 import { AgentCalls } from './forwarding.ts'
 import { type Callee, type ConnectedAgent, ConnectedAgents, parseCallTarget } from './connections.ts'
-import type { WebCounts } from '../counters.ts'
-import type { Handshake, Share } from '../server.ts'
+import type { WebCounts } from '../connection/counters.ts'
+import type { Handshake, Share } from '../connection/server.ts'
 
 /** Maximum numbers of agents and of web UI clients per replica. */
 const MAX_AGENTS = 1000

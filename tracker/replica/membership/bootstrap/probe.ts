@@ -16,7 +16,7 @@ import {
   routesTo,
   type Security,
 } from '../../transport/auth/security.ts'
-import type { Address, Self } from '../../transport/transport.ts'
+import type { Address, Self } from '../../transport/frames/types.ts'
 import { IDENTITY_QUERY } from '../../transport/identity.ts'
 import { MAX_HANDSHAKE_BODY_BYTES, newCounters, Wire } from '../../transport/connection.ts'
 import type { ProbeResult } from './decide.ts'

@@ -5,7 +5,7 @@
 import { loggedWords } from '../../../swarm/table/change.ts'
 import { CHANGES, PART_WORDS, PUBLICATIONS, REFRESHES, SECTION_WORDS } from '../../../swarm/entries/entry.ts'
 import { publicationWords } from '../../../swarm/table/publications.ts'
-import { areValidRefreshes } from '../../../swarm/peers/refreshes.ts'
+import { areValidRefreshes } from '../../../swarm/entries/refreshes.ts'
 
 /**
  * Returns the reason why `section` is not a well-formed batch `number` of that member and incarnation, or

@@ -10,7 +10,7 @@ import {
   type AdvertisedAddress,
   AdvertisedAddresses,
   type IncarnationState,
-} from '../../membership/advertised-addresses.ts'
+} from '../../directory/advertised-addresses.ts'
 import type { Frame, Stamp } from '../../transport/frames/frame.ts'
 import type { Hello, IncarnationInfo, Rejection } from '../../transport/frames/frame-body.ts'
 import type { Credentials } from '../../transport/auth/security.ts'
@@ -25,7 +25,7 @@ import {
   type Self,
   type StreamBegin,
   type StreamSink,
-} from '../../transport/transport.ts'
+} from '../../transport/frames/types.ts'
 import { monotonicMs } from '../../../threads/state.ts'
 import type { ClusterOptions } from './messages.ts'
 

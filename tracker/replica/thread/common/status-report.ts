@@ -4,7 +4,7 @@
 
 import { type KnownIncarnation, parseIncarnations } from '../../directory/incarnations.ts'
 import { MAX_MEMBER_NUMBER } from '../../directory/numbers.ts'
-import type { AdvertisedAddress } from '../../membership/advertised-addresses.ts'
+import type { AdvertisedAddress } from '../../directory/advertised-addresses.ts'
 import { KEEPALIVE } from '../../transport/frames/frame.ts'
 
 /** Interval between status reports. */

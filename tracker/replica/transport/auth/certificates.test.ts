@@ -10,7 +10,7 @@ import { clusterCa, foreignCa, replicaPem } from '../../thread/papers.case.ts'
 import { certifiedClient, namesMatchMember, type Pem } from './certificates.ts'
 import { pskOf, serverTls } from './psk.ts'
 import { CA_REMOVAL_GRACE_MS, type Certificates, type Credentials, nextRoute, routesTo } from './security.ts'
-import { CLUSTER, KEY, message, OTHER_KEY, ring, type TestMember, withMembers } from '../transport.case.ts'
+import { CLUSTER, KEY, message, OTHER_KEY, ring, type TestMember, withMembers } from '../frames/types.case.ts'
 
 const certified = (pem: Pem | (() => Pem), required = false, key = KEY): { security: Credentials } => {
   const certificates: Certificates = {

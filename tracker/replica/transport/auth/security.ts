@@ -7,7 +7,7 @@
 
 import { type Pem, rootsOf } from './certificates.ts'
 import type { Psk } from './psk.ts'
-import type { Address } from '../transport.ts'
+import type { Address } from '../frames/types.ts'
 
 export type Certificates = {
   /** Returns the active certificate and trusted CAs. Called for each handshake. */

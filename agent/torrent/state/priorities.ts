@@ -1,9 +1,6 @@
 // Derives piece priorities from the user's file priorities.
 
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
-import type { Effects } from '../state/events.ts'
-import { updateInterest } from './interest.ts'
-import type { Torrent } from '../state/torrent.ts'
 
 /**
  * Returns each piece's priority, which is the highest of the files that it overlaps. Returns null if `files`
@@ -20,11 +17,4 @@ export function priorityOfPieces(contents: Contents, files: readonly number[] | 
       if (priorities[piece]! < priority) priorities[piece] = priority
   })
   return priorities
-}
-
-/** Applies new file priorities. Pieces already started are finished even if they are no longer wanted. */
-export function prioritize(t: Torrent, files: readonly number[] | null, effects: Effects): void {
-  t.priorities = priorityOfPieces(t.contents, files)
-  t.search()
-  for (const peer of t.peers.values()) updateInterest(t, peer, effects)
 }

@@ -22,13 +22,13 @@ import type {
   Status,
 } from '@skep/raft'
 import { ENTRY_NORMAL } from '@skep/raft'
-import { type Outcome, Proposals } from './batches/proposals.ts'
-import type { Source } from './batches/source.ts'
-import { newestEntries } from './log/initialize.ts'
-import type { LogStore, SnapshotRecord } from './log/log.ts'
-import type { Machine } from './machine.ts'
+import { type Outcome, Proposals } from '../batches/proposals.ts'
+import type { Source } from '../batches/source.ts'
+import { newestEntries } from '../log/initialize.ts'
+import type { LogStore, SnapshotRecord } from '../log/log.ts'
+import type { Machine } from './state-machine.ts'
 import { restoreSnapshot, Snapshots } from './snapshots.ts'
-import type { Transport } from './transport/transport.ts'
+import type { Transport } from '../transport/frames/types.ts'
 
 /** Result of `turn`: there was nothing to do. */
 export const IDLE = 0

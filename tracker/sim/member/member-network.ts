@@ -3,10 +3,10 @@
 // real rules. TLS is not simulated.
 
 import { MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
-import type { Directory } from '../replica/directory/directory.ts'
-import { UnknownMembers } from '../replica/membership/unknown-members.ts'
-import { type AdvertisedAddress, AdvertisedAddresses } from '../replica/membership/advertised-addresses.ts'
-import { raftType, WireClock } from '../replica/transport/frames/echo.ts'
+import type { Directory } from '../../replica/directory/directory.ts'
+import { UnknownMembers } from '../../replica/membership/unknown-members.ts'
+import { type AdvertisedAddress, AdvertisedAddresses } from '../../replica/directory/advertised-addresses.ts'
+import { raftType, WireClock } from '../../replica/transport/frames/echo.ts'
 import {
   BATCH,
   clusterDigest,
@@ -20,17 +20,17 @@ import {
   STREAM_CHUNK,
   type Stamp,
   writeHeader,
-} from '../replica/transport/frames/frame.ts'
-import { encodeBatchHead, type IncarnationInfo, type Rejection } from '../replica/transport/frames/frame-body.ts'
-import { FrameDecoder } from '../replica/transport/frames/frame-decoder.ts'
-import { FrameWriter } from '../replica/transport/frame-writer.ts'
-import type { StreamWire } from '../replica/transport/stream.ts'
-import { APPENDS, BULK, type Self, type StreamOut } from '../replica/transport/transport.ts'
-import type { NetworkHandler } from '../replica/thread/common/network.ts'
-import { canarySections } from './canaries.ts'
-import { type Frame, KEEPALIVE_MS, MISSED, type NodeEnvironment } from './host.ts'
+} from '../../replica/transport/frames/frame.ts'
+import { encodeBatchHead, type IncarnationInfo, type Rejection } from '../../replica/transport/frames/frame-body.ts'
+import { FrameDecoder } from '../../replica/transport/frames/frame-decoder.ts'
+import { FrameWriter } from '../../replica/transport/frame-writer.ts'
+import type { StreamWire } from '../../replica/transport/stream.ts'
+import { APPENDS, BULK, type Self, type StreamOut } from '../../replica/transport/frames/types.ts'
+import type { NetworkHandler } from '../../replica/thread/common/network.ts'
+import { canarySections } from '../canaries.ts'
+import { type Frame, KEEPALIVE_MS, MISSED, type NodeEnvironment } from '../host.ts'
 import { isStream, Streams } from './streams.ts'
-import { OWN_TYPES } from './env/trace.ts'
+import { OWN_TYPES } from '../env/trace.ts'
 
 /** The identity and incarnation of a message's sender. */
 type Sender = {
@@ -64,7 +64,7 @@ type Content =
   | { readonly kind: 'question'; readonly number: number; readonly bytes: Uint8Array }
   | { readonly kind: 'answer'; readonly number: number; readonly bytes: Uint8Array }
 
-/** Message types for the trace, in the order of env/trace.ts. */
+/** Message types for the trace, in the order of tracker/sim/env/trace.ts. */
 const BATCHES = OWN_TYPES
 const NOTICES = OWN_TYPES + 1
 const KEEPALIVES = OWN_TYPES + 2

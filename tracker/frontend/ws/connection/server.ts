@@ -6,7 +6,7 @@
 import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
-import { PresentedCredential } from '../auth/presented-credential.ts'
+import { PresentedCredential } from '../../auth/presented-credential.ts'
 import type { WebCounts } from './counters.ts'
 import type { Browser, Client, Origin } from './peer-registry.ts'
 

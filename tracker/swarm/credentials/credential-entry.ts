@@ -2,8 +2,8 @@
 // JSON. The proposer generates the secrets, so that every member applies the same ones. Rejects names that
 // are empty, too long or not printable.
 
-import { type CredentialKind, MAX_CREDENTIAL_NAME_BYTES, type Role } from '../credentials/credentials.ts'
-import { CREDENTIAL, jsonEntry } from './entry.ts'
+import { type CredentialKind, MAX_CREDENTIAL_NAME_BYTES, type Role } from './credentials.ts'
+import { CREDENTIAL, jsonEntry } from '../entries/entry.ts'
 
 /**
  * Upper bound on a passkey's peer limit. Admitting a new peer scans all of the passkey's peers in the

@@ -1,10 +1,10 @@
 // Wraps a simulated member's state machine to report each applied entry and restored snapshot to the
 // checkers, and to inject the selected canary.
 
-import type { Machine } from '../replica/machine.ts'
-import type { Replica } from '../replica/replica.ts'
-import { canaryMachine, canaryOrder } from './canaries.ts'
-import type { NodeEnvironment } from './host.ts'
+import type { Machine } from '../../replica/ready-loop/state-machine.ts'
+import type { Replica } from '../../replica/ready-loop/replica.ts'
+import { canaryMachine, canaryOrder } from '../canaries.ts'
+import type { NodeEnvironment } from '../host.ts'
 
 /** `member` returns null during startup, when a restore is of the member's own snapshot. */
 export const observedMachine = (

@@ -4,8 +4,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { IncarnationInfo } from '../transport/frames/frame-body.ts'
-import { directoryOf } from '../directory/directory.ts'
-import { IncarnationRegistry } from '../directory/incarnations.ts'
+import { directoryOf } from './directory.ts'
+import { IncarnationRegistry } from './incarnations.ts'
 import { type AdvertisedAddress, AdvertisedAddresses } from './advertised-addresses.ts'
 
 const HERE = directoryOf([

@@ -1,9 +1,9 @@
-// The transport interfaces between replicas, implemented by tcp.ts and by the simulator. Raft messages may be
+// The transport interfaces between replicas, implemented by tracker/replica/transport/tcp.ts and by the simulator. Raft messages may be
 // lost, duplicated and reordered. Batches keep their order on a connection and are never lost silently:
 // either `sendBatch` returns false or `down` is called.
 
-import type { Frame, Stamp } from './frames/frame.ts'
-import type { Hello, IncarnationInfo, Rejection } from './frames/frame-body.ts'
+import type { Frame, Stamp } from './frame.ts'
+import type { Hello, IncarnationInfo, Rejection } from './frame-body.ts'
 
 /** The minimal transport that the Raft loop needs. */
 export interface Transport {

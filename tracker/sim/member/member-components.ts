@@ -1,18 +1,18 @@
 // Builds a simulated member's feed, status reports and membership view in the same way as production.
 
-import type { LogStore } from '../replica/log/log.ts'
-import type { Member } from '../replica/member.ts'
-import type { Identity } from '../replica/membership/bootstrap/decide.ts'
-import type { IncarnationRegistry } from '../replica/directory/incarnations.ts'
-import type { MembersMachine } from '../replica/directory/members-machine.ts'
-import { type View, viewFromMember } from '../replica/membership/view.ts'
-import { MAX_OBSERVED_ADDRESSES, MemberReports } from '../replica/thread/common/status-report.ts'
-import { type PendingRingBatch, RingFeed } from '../replica/thread/changes/feed.ts'
-import { desiredNumbersOf } from '../replica/thread/view.ts'
-import { type BootstrapRecord, bootstrapEntry } from '../swarm/entries/entry.ts'
-import type { SwarmMachine } from '../swarm/machine/machine.ts'
+import type { LogStore } from '../../replica/log/log.ts'
+import type { Member } from '../../replica/member.ts'
+import type { Identity } from '../../replica/membership/bootstrap/decide.ts'
+import type { IncarnationRegistry } from '../../replica/directory/incarnations.ts'
+import type { MembersMachine } from '../../replica/directory/members-machine.ts'
+import { type View, viewFromMember } from '../../replica/membership/view.ts'
+import { MAX_OBSERVED_ADDRESSES, MemberReports } from '../../replica/thread/common/status-report.ts'
+import { type PendingRingBatch, RingFeed } from '../../replica/thread/changes/feed.ts'
+import { desiredNumbersOf } from '../../replica/thread/view.ts'
+import { type BootstrapRecord, bootstrapEntry } from '../../swarm/entries/entry.ts'
+import type { SwarmMachine } from '../../swarm/machine/machine.ts'
 import type { SimulatedNetwork } from './member-network.ts'
-import { KEEPALIVE_MS, MISSED, type NodeEnvironment } from './host.ts'
+import { KEEPALIVE_MS, MISSED, type NodeEnvironment } from '../host.ts'
 
 export const feedOf = (
   place: NodeEnvironment,

@@ -2,8 +2,8 @@
 // time, and its chunks are written between loop iterations. Also restores the snapshot at startup.
 
 import type { ConfState, Core } from '@skep/raft'
-import type { LogStore, SnapshotRecord } from './log/log.ts'
-import type { Machine } from './machine.ts'
+import type { LogStore, SnapshotRecord } from '../log/log.ts'
+import type { Machine } from './state-machine.ts'
 
 /**
  * Number of entries kept before the snapshot index, so that a slightly lagging follower needs no snapshot.

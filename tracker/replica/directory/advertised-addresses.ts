@@ -1,9 +1,9 @@
 // Tracks advertised addresses that differ from the directory. A replica that restarts at a new address
-// advertises it when it connects, its peers pass it on, and the leader updates the directory (see plan.ts).
+// advertises it when it connects, its peers pass it on, and the leader updates the directory (see tracker/replica/membership/plan.ts).
 // Until then both addresses are dialed. Each address belongs to one incarnation and is trusted once the
 // leader confirms that incarnation (see tracker/replica/directory/incarnations.ts), because it might come from a copy.
 
-import { addressOf, type Directory, MAX_MEMBERS } from '../directory/directory.ts'
+import { addressOf, type Directory, MAX_MEMBERS } from './directory.ts'
 
 export type AdvertisedAddress = {
   readonly id: number

@@ -8,12 +8,12 @@ import {
   STREAM_BEGIN,
   STREAM_CHUNK,
   STREAM_END,
-} from '../replica/transport/frames/frame.ts'
-import type { Rejection } from '../replica/transport/frames/frame-body.ts'
-import { FrameDecoder } from '../replica/transport/frames/frame-decoder.ts'
-import type { FrameWriter } from '../replica/transport/frame-writer.ts'
-import { IncomingStreams, OutgoingStreams, type StreamWire } from '../replica/transport/stream.ts'
-import type { StreamBegin, StreamOut, StreamSink } from '../replica/transport/transport.ts'
+} from '../../replica/transport/frames/frame.ts'
+import type { Rejection } from '../../replica/transport/frames/frame-body.ts'
+import { FrameDecoder } from '../../replica/transport/frames/frame-decoder.ts'
+import type { FrameWriter } from '../../replica/transport/frame-writer.ts'
+import { IncomingStreams, OutgoingStreams, type StreamWire } from '../../replica/transport/stream.ts'
+import type { StreamBegin, StreamOut, StreamSink } from '../../replica/transport/frames/types.ts'
 
 /** The incoming streams from one member over one connection. */
 type Incoming = {

@@ -1,6 +1,6 @@
 // Encodes peer refreshes in a log entry. They are sorted by unit and stored as deltas in LEB128 (DWARF 5,
 // section 7.6). That takes two or three bytes per refresh instead of four, and lets the state machine walk
-// the table in one direction. table.ts applies them.
+// the table in one direction. tracker/swarm/peers/table.ts applies them.
 
 import type { Family } from '../table/family.ts'
 

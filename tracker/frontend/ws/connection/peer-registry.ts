@@ -2,7 +2,7 @@
 // knows the others' peer IDs, so it must resist impersonation. The first connection of a peer is never
 // evicted, the one that announced last receives offers, and all of them receive answers.
 
-import type { PresentedCredential } from '../auth/presented-credential.ts'
+import type { PresentedCredential } from '../../auth/presented-credential.ts'
 
 /** Maximum number of peers per replica. Each takes about 300 bytes. */
 const MAX_BROWSERS = 262_144

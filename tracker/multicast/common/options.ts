@@ -4,8 +4,8 @@
 import { keysOf, type Option, type OptionTable } from '@skep/cli/options/options.ts'
 import { ENDPOINT, type Endpoint, group, HOST, INTERFACES, LOOPBACKS, PORT } from '@skep/cli/options/values.ts'
 import { DISCOVERY_GROUP_4, DISCOVERY_GROUP_6, DISCOVERY_PORT } from '@skep/wire/tracker/discovery.ts'
-import { OPTIONS as TRACKER } from '../config/options.ts'
-import type { TrackerConfig } from '../config/types.ts'
+import { OPTIONS as TRACKER } from '../../config/options.ts'
+import type { TrackerConfig } from '../../config/types.ts'
 
 /** The port offset between replicas and the maximum number of replicas in `skep start --replicas`. */
 const PORT_STEP = 10

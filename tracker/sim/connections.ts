@@ -4,9 +4,9 @@
 import type { VirtualClock } from '@skep/testing/sim/clock.ts'
 import { Network, RELIABLE_CONDITIONS } from '@skep/testing/sim/network.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
-import { CHANNELS } from '../../replica/transport/transport.ts'
-import type { Frame, Member } from '../host.ts'
-import type { Trace } from './trace.ts'
+import { CHANNELS } from '../replica/transport/frames/types.ts'
+import type { Frame, Member } from './host.ts'
+import type { Trace } from './env/trace.ts'
 
 /** Interval between reconnection attempts. */
 const DIAL_MS = 150
