@@ -23,7 +23,7 @@ export function reportError(error: unknown, commandName: string, write = STANDAR
     return error.exitCode
   }
   if (error instanceof CommanderError || isParseArgsError(error)) {
-    complain(`${usageText(error as Error)}; ${commandName} --help says what there is`, write)
+    complain(`${usageText(error as Error)}; see ${commandName} --help`, write)
     return USAGE
   }
   complain(error instanceof Error ? (error.stack ?? error.message) : String(error), write)
@@ -52,8 +52,8 @@ const isParseArgsError = (error: unknown): boolean =>
 /** Returns a user-facing description of a file read error. */
 export function describeFileError(error: unknown): string {
   const { code } = error as NodeJS.ErrnoException
-  if (code === 'ENOENT') return 'the file is not there'
-  if (code === 'EACCES') return 'this user may not read it'
-  if (code === 'EISDIR') return 'it is a folder'
+  if (code === 'ENOENT') return 'no such file'
+  if (code === 'EACCES') return 'permission denied'
+  if (code === 'EISDIR') return 'it is a directory'
   return error instanceof Error ? error.message : String(error)
 }

@@ -29,13 +29,13 @@ export const REMOVED = 78
 const EXIT_CODES: readonly (readonly [number, string])[] = [
   [OK, 'done'],
   [FAILURE, 'failed; the reason is on stderr'],
-  [USAGE, 'wrong flag, variable or configuration file'],
-  [COPY, 'the data folder is an older copy, or a copy of one that is in use'],
-  [UNAVAILABLE, 'a port is taken, or the control API does not answer'],
-  [INTERNAL, 'a bug, or a panic of the Raft core'],
-  [IO, 'disk error, damaged log, or a data folder in use'],
-  [TEMPORARY, 'try again later: the disk is full, or it is not known whether it was done'],
-  [NO_PERMISSION, 'this user may not write the data folder'],
+  [USAGE, 'invalid flag, environment variable or configuration file'],
+  [COPY, 'the data directory is an outdated copy, or a copy of one that is in use'],
+  [UNAVAILABLE, 'a port is in use, or the control API is unreachable'],
+  [INTERNAL, 'internal error, or a panic in the Raft core'],
+  [IO, 'disk error, corrupt log, or the data directory is in use'],
+  [TEMPORARY, 'temporary failure: the disk is full, or the outcome of the operation is unknown'],
+  [NO_PERMISSION, 'no permission to write to the data directory'],
   [REMOVED, 'the replica was removed from its cluster'],
 ]
 

@@ -35,7 +35,7 @@ export function openLogger(options: LogOptions, output: LogOutput = STANDARD_OUT
     stream,
   )
   if (output === STANDARD_OUTPUT)
-    STANDARD_OUTPUT.again = (lines, why) => log.warn({ lines, why }, 'lines of this log were lost')
+    STANDARD_OUTPUT.again = (lines, why) => log.warn({ lines, why }, 'log lines were dropped')
   return log
 }
 

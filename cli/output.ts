@@ -25,7 +25,7 @@ export class Output {
   }
 
   write(text: string): void {
-    if (this.stream.writableLength > MAX_BUFFERED_BYTES) this.drop('its reader does not read')
+    if (this.stream.writableLength > MAX_BUFFERED_BYTES) this.drop('the reader of standard output is too slow')
     else
       this.stream.write(text, (error) => {
         if (error == null) this.onWritten()
@@ -49,7 +49,7 @@ export class Output {
 
 const reasonOf = (error: unknown): string => {
   const { code, message } = error as NodeJS.ErrnoException
-  return code === 'EPIPE' ? 'its reader has gone (EPIPE)' : (code ?? message)
+  return code === 'EPIPE' ? 'the reader of standard output has exited (EPIPE)' : (code ?? message)
 }
 
 export const STANDARD_OUTPUT = new Output(process.stdout)

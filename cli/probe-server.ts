@@ -28,7 +28,7 @@ export const serve = (host: string, port: number, handlers: ProbeHandlers): Prom
         (text) => respond(200, text, handlers.metricsType),
         (error: unknown) => respond(500, `${String(error)}\n`),
       )
-    else respond(404, 'there are /livez, /readyz and /metrics\n')
+    else respond(404, 'not found; the endpoints are /livez, /readyz and /metrics\n')
   })
   server.requestTimeout = 10_000
   return new Promise((resolve, reject) => {

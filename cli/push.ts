@@ -54,7 +54,7 @@ export async function push(
   { keys, contact, refusal }: PushOptions,
 ): Promise<PushResult> {
   const url = URL.parse(subscription.endpoint)
-  if (url?.protocol !== 'https:') return failed('a push service is asked by https:// only')
+  if (url?.protocol !== 'https:') return failed('the URL of a push service must start with https://')
   const host = url.hostname.replace(/^\[(.*)\]$/, '$1')
   const port = Number(url.port || 443)
   const refused = isIP(host) === 0 ? null : refusal(host, host, port)
@@ -72,7 +72,7 @@ export async function push(
         else if (first === undefined)
           done(
             new ForbiddenAddressError(
-              `${name} leads to ${found[0]?.address}, which ${refusal(found[0]!.address, host, port)}`,
+              `${name} resolves to ${found[0]?.address}, which ${refusal(found[0]!.address, host, port)}`,
             ),
             '',
           )
@@ -107,7 +107,7 @@ function sendRequest(url: URL, { headers, body, lookup }: PushRequest): Promise<
     sent.on('error', (error) => {
       const timedOut = error.name === 'AbortError' || error.name === 'TimeoutError'
       if (error instanceof ForbiddenAddressError) resolve(failed(error.message))
-      else later(timedOut ? `no answer within ${TIMEOUT_MS / 1000} s` : error.message)
+      else later(timedOut ? `no response within ${TIMEOUT_MS / 1000} s` : error.message)
     })
     sent.on('response', (response) => {
       const status = response.statusCode ?? 0
@@ -119,7 +119,7 @@ function sendRequest(url: URL, { headers, body, lookup }: PushRequest): Promise<
           .replaceAll(/[\p{C}\s]+/gu, ' ')
           .slice(0, MAX_RESPONSE_BYTES)
           .trim()
-        const reason = `${url.host} answered ${status}${detail === '' ? '' : `: ${detail}`}`
+        const reason = `${url.host} responded with HTTP status ${status}${detail === '' ? '' : `: ${detail}`}`
         if (status >= 200 && status < 300) resolve({ kind: 'sent' })
         else if (GONE.includes(status)) resolve({ kind: 'gone' })
         else resolve({ kind: status === 429 || status >= 500 ? 'later' : 'failed', reason })

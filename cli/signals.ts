@@ -46,10 +46,10 @@ function listen(): Signals {
       first.resolve(signal)
       opening.abort()
     } else if (forcesExit(signal, nowMs - firstMs, process.stdin.isTTY === true))
-      second.reject(new ForcedExitError(`${signal} for the second time: ended at once`))
+      second.reject(new ForcedExitError(`received a second ${signal}; exiting immediately`))
   }
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => onSignal(signal))
   // Also shut down when the parent's IPC channel closes, so that child replicas exit with their parent.
-  process.once('disconnect', () => onSignal('the process that started it has ended'))
+  process.once('disconnect', () => onSignal('the parent process exited'))
   return { first: first.promise, second: second.promise, opening: opening.signal }
 }

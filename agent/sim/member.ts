@@ -92,7 +92,7 @@ export class Member {
       buffer = new Uint32Array(Math.ceil(this.torrent.contents.pieceLengthBytes / BLOCK_BYTES))
       this.buffers.set(piece, buffer)
       if (this.buffers.size > this.options.buffers)
-        this.world.fail(`${this.name} needs more buffers than it has`)
+        this.world.fail(`${this.name} exceeded its buffer limit`)
     }
     buffer[begin / BLOCK_BYTES] = data
     this.hear(event)

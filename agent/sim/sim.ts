@@ -5,17 +5,7 @@ import { parseArgs } from 'node:util'
 import { costOfBlock } from './speed.ts'
 import { type Outcome, SWARM, Swarm } from './swarm.ts'
 
-const USAGE = `npm run sim -- agent [--seeds 3] [--from 1] [--agents 200] [--pieces 512] [--liars 0]
-
---seeds N    swarms to simulate
---from N     the first seed
---agents N   in each; some break off and come back, some leave when they have all
---pieces N   of 64 KiB
---liars N    of the agents, those that send wrong blocks
---in-order   everybody takes pieces in their order: must fail
---stays      the seeder does not leave
---trace      print why connections ended
-`
+const USAGE = `npm run sim -- agent [--seeds 3] [--from 1] [--agents 200] [--pieces 512] [--liars 0]\n\n--seeds N    number of swarms to simulate\n--from N     first random seed\n--agents N   agents per swarm; some crash and restart, and some leave when complete\n--pieces N   number of 64 KiB pieces\n--liars N    number of agents that send corrupt blocks\n--in-order   all agents download sequentially; the run is expected to fail\n--stays      the seeder does not leave\n--trace      print why each connection closed\n`
 
 const DEFAULTS = { seeds: '3', from: '1', agents: `${SWARM.agents}`, pieces: `${SWARM.pieces}`, liars: '0' }
 const stringOption = (value: string): { type: 'string'; default: string } => ({
@@ -70,7 +60,7 @@ function main(): number {
     costOfBlock(peers, 1024)
     const { nanoseconds, bytes } = costOfBlock(peers, 16_384)
     print(
-      `a block costs ${nanoseconds.toFixed(0)} ns and ${bytes.toFixed(0)} bytes to decide about, with ${peers} peers`,
+      `scheduling a block takes ${nanoseconds.toFixed(0)} ns and allocates ${bytes.toFixed(0)} bytes, with ${peers} peers`,
     )
   }
   print(`agent sim: ${seeds - failed} passed, ${failed} failed`)
@@ -80,7 +70,7 @@ function main(): number {
 const formatOutcome = (o: Outcome): string =>
   [
     `${o.seconds === null ? 'not all finished' : `all finished after ${o.seconds} s`}`,
-    o.copies === null ? 'the seeder stayed' : `${o.copies} copies or more when the seeder left`,
+    o.copies === null ? 'the seeder stayed' : `at least ${o.copies} copies of each piece when the seeder left`,
     `sent ${o.sentMedian.toFixed(2)} (median) to ${o.sentMost.toFixed(2)} copies`,
     `${(100 * o.wasted).toFixed(2)} % wasted`,
     `${o.crashes} crashes`,

@@ -226,11 +226,11 @@ export class Swarm {
     const unfinished = agents.filter(({ finishedMs }) => finishedMs === null).length
     if (seconds === null) faults.push(`${unfinished} agents have not finished`)
     if (copies !== null && copies < MIN_COPIES)
-      faults.push(`a piece had ${copies} copies when the seeder left: ${MIN_COPIES} are to be there`)
-    if (wasted > MAX_WASTED) faults.push(`${(100 * wasted).toFixed(1)} % of what came was worth nothing`)
+      faults.push(`a piece had ${copies} copies when the seeder left; expected at least ${MIN_COPIES}`)
+    if (wasted > MAX_WASTED) faults.push(`${(100 * wasted).toFixed(1)} % of the downloaded bytes were wasted`)
     if (sentMost > MAX_COPIES_SENT) faults.push(`an agent sent ${sentMost.toFixed(1)} copies`)
     if (sentMedian < MIN_MEDIAN_COPIES_SENT)
-      faults.push(`half of the agents sent ${sentMedian.toFixed(2)} copies`)
+      faults.push(`the median agent uploaded ${sentMedian.toFixed(2)} copies`)
     return { faults, seconds, copies, wasted, sentMedian, sentMost, crashes }
   }
 }

@@ -123,7 +123,7 @@ export class Store implements MemoryConsumer {
       has: (piece: number) => this.has(piece),
       hashed: (piece: number) => hasBit(this.hashed, piece),
       all: disk.recheckAll,
-      wrong: (piece: number) => this.lose(piece, 'it reads back as other bytes than were written'),
+      wrong: (piece: number) => this.lose(piece, 'the data read back differs from the data written'),
       changed: on.changed,
       over: () => {
         this.changed(SAVE_COMPLETE_MS)
@@ -317,7 +317,7 @@ export class Store implements MemoryConsumer {
         if (error instanceof FileChanged && !this.closing.signal.aborted) this.on.changed(error.path)
         if (!waiting && this.retrying++ === 0) this.on.failed(describe(error))
         waiting = true
-        if (!(await pause(RETRY_MS, this.closing.signal))) throw new Closed('closed while the disk refused')
+        if (!(await pause(RETRY_MS, this.closing.signal))) throw new Closed('the torrent was closed during a disk error')
       }
     } finally {
       if (waiting && --this.retrying === 0 && !this.closing.signal.aborted) this.on.ready()
@@ -383,6 +383,6 @@ function countSetBits(bits: Uint8Array): number {
 /** Returns an actionable message for a disk error. */
 function describe(error: NodeJS.ErrnoException): string {
   if (error.code === 'ENOSPC' || error.code === 'EDQUOT')
-    return 'the disk is full: the download goes on by itself once there is room'
+    return 'the disk is full; the download resumes automatically when space is available'
   return error.message
 }

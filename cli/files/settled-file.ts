@@ -65,7 +65,7 @@ export class SettledFile {
           const read = await this.bounded(readWhole(this.path, this.maxBytes), signal)
           if (read.whole && read.stamp === now.stamp) return { kind: 'text', ...read }
         }
-        if (performance.now() > until) return errorResult('it is being written all the time', true)
+        if (performance.now() > until) return errorResult('the file keeps changing', true)
         before = now
       }
     })
@@ -100,8 +100,8 @@ export class SettledFile {
       if (error instanceof ReadTimeoutError) return errorResult(TIMEOUT_MESSAGE, true)
       if (error instanceof UnsupportedFileError) return errorResult(error.message)
       const { code, message } = error as NodeJS.ErrnoException
-      if (code === 'EACCES') return errorResult('this user may not read it')
-      return errorResult(code === 'ENOENT' ? 'the file is not there' : message)
+      if (code === 'EACCES') return errorResult('permission denied')
+      return errorResult(code === 'ENOENT' ? 'no such file' : message)
     }
   }
 
@@ -144,7 +144,7 @@ export class SettledFile {
 
 class ReadTimeoutError extends Error {}
 class UnsupportedFileError extends Error {}
-const TIMEOUT_MESSAGE = `its file system has not answered for ${READ_TIMEOUT_MS / 1000} s`
+const TIMEOUT_MESSAGE = `the file system did not respond within ${READ_TIMEOUT_MS / 1000} s`
 
 /** True if the modification time is not recent. A future time indicates clock skew and also counts. */
 const isQuiet = (mtimeMs: number): boolean => Math.abs(Date.now() - mtimeMs) >= QUIET_MS
@@ -156,10 +156,10 @@ async function stampOf(path: string, maxBytes: number): Promise<FileStamp> {
 function describe(found: BigIntStats, maxBytes: number): FileStamp {
   if (!found.isFile())
     throw new UnsupportedFileError(
-      `it is ${found.isDirectory() ? 'a folder' : found.isFIFO() ? 'a named pipe' : 'a device'}, and only files are read`,
+      `it is ${found.isDirectory() ? 'a directory' : found.isFIFO() ? 'a named pipe' : 'a device'}, not a regular file`,
     )
   if (found.size > maxBytes)
-    throw new UnsupportedFileError(`the file has ${found.size} bytes, at most ${maxBytes} are read`)
+    throw new UnsupportedFileError(`the file has ${found.size} bytes; the limit is ${maxBytes}`)
   const { ino, size, mtimeNs, ctimeNs, mode, uid } = found
   return {
     stamp: `${ino} ${size} ${mtimeNs} ${ctimeNs}`,
@@ -199,7 +199,7 @@ async function bytesOf(file: FileHandle, maxBytes: number): Promise<string> {
     const { bytesRead } = await file.read(chunk, 0, chunk.length)
     if (bytesRead === 0) return Buffer.concat(chunks).toString()
     bytes += bytesRead
-    if (bytes > maxBytes) throw new UnsupportedFileError(`the file has more than ${maxBytes} bytes`)
+    if (bytes > maxBytes) throw new UnsupportedFileError(`the file is larger than the limit of ${maxBytes} bytes`)
     chunks.push(chunk.subarray(0, bytesRead))
   }
 }

@@ -43,7 +43,7 @@ export function completion<C>(shell: string, program: Program<C>): string {
   if (shell === 'bash') return bash(program)
   if (shell === 'zsh') return zsh(program)
   if (shell === 'fish') return fish(program)
-  throw new UsageError(`completion is there for ${SHELLS.join(', ')}, not for ${shell}`)
+  throw new UsageError(`no completion for the shell ${shell}; expected one of ${SHELLS.join(', ')}`)
 }
 
 /** Returns the completions of the commands that do not use the option table. */
@@ -65,8 +65,8 @@ const rows = <C>({ table }: Program<C>): Row[] => [
     const note = `${sentence} ${type.limits}; default ${defaultText(table, key)}`
     return { flag, note, choices: type.choices ?? [], path: type.path === true, bare: type.bare === true }
   }),
-  { flag: 'config', note: 'YAML or JSON file with the same names', choices: [], path: true, bare: false },
-  { flag: 'print-config', note: 'print all options, and end', choices: [], path: false, bare: true },
+  { flag: 'config', note: 'read options from a YAML or JSON file', choices: [], path: true, bare: false },
+  { flag: 'print-config', note: 'print all options and exit', choices: [], path: false, bare: true },
   { flag: 'help', note: 'show the help', choices: [], path: false, bare: true },
 ]
 

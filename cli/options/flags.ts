@@ -106,7 +106,7 @@ const attributeOf = (flag: string): string =>
 export function readConfigFile(path: string, name = path): string {
   try {
     const text = readFileSync(path, 'utf8')
-    if (text.length > CONFIG_FILE_BYTES) throw new Error(`it has more than ${CONFIG_FILE_BYTES} bytes`)
+    if (text.length > CONFIG_FILE_BYTES) throw new Error(`the file is larger than the limit of ${CONFIG_FILE_BYTES} bytes`)
     return text
   } catch (cause) {
     throw new UsageError(`${name}: ${describeFileError(cause)}`, { cause })

@@ -89,7 +89,7 @@ function fileKeys<C>(
   warnings: string[],
 ): [Key<C>, unknown][] {
   if (Buffer.byteLength(text) > CONFIG_FILE_BYTES) {
-    faults.push(`${path} has more than ${CONFIG_FILE_BYTES} bytes`)
+    faults.push(`${path} is larger than the limit of ${CONFIG_FILE_BYTES} bytes`)
     return []
   }
   let document: unknown
@@ -101,7 +101,7 @@ function fileKeys<C>(
   }
   if (document === null || document === undefined) return []
   if (typeof document !== 'object' || Array.isArray(document)) {
-    faults.push(`${path} must hold keys and values, such as "udp-port: 6969"`)
+    faults.push(`${path} must contain keys and values, such as "udp-port: 6969"`)
     return []
   }
   const entries = entriesOf(table, path, document, faults)
@@ -139,7 +139,7 @@ function entriesOf<C>(
   const own = (document as Record<string, unknown>)[section]
   if (own === null) return []
   if (typeof own === 'object' && !Array.isArray(own)) return Object.entries(own)
-  faults.push(`${path} must hold its options below "${section}:", such as "${section}: { data-dir: ./data }"`)
+  faults.push(`${path} must have its options under "${section}:", such as "${section}: { data-dir: ./data }"`)
   return []
 }
 

@@ -27,8 +27,8 @@ export function printConfig<C>(
   file: string | null,
 ): string {
   const lines = [
-    `# Options of ${table.programs}. A flag is stronger than a variable, a variable than the file,`,
-    '# the file than the default. This text is itself a valid file for --config.',
+    `# Options of ${table.programs}. Order of precedence: flag, environment variable, file, default.`,
+    '# This output is a valid file for --config.',
   ]
   const indent = table.section === undefined ? '' : '  '
   if (table.section !== undefined) lines.push(`${table.section}:`)
@@ -39,16 +39,16 @@ export function printConfig<C>(
       if (own !== group) continue
       const source = sources.get(key) ?? 'default'
       const from = {
-        page: 'the page, which changed it',
+        page: 'changed in the web UI',
         flag: `--${flag}`,
         environment: variableOf(table, flag),
-        file: file ?? 'the file',
-        default: 'the default',
+        file: file ?? 'configuration file',
+        default: 'default',
       }
       lines.push(
         '',
         `${indent}# ${sentence}`,
-        `${indent}# It is ${type.limits}. Default: ${defaultText(table, key)}. This value: ${from[source]}.`,
+        `${indent}# Must be ${type.limits}. Default: ${defaultText(table, key)}. Source: ${from[source]}.`,
       )
       lines.push(
         indent +
@@ -68,7 +68,7 @@ export function printConfig<C>(
 export function manualTables<C>(table: OptionTable<C>): string[] {
   const lines: string[] = []
   for (const [group, title] of Object.entries(table.groups)) {
-    lines.push('', `## ${title}`, '', '| option | value | default | what for |', '| --- | --- | --- | --- |')
+    lines.push('', `## ${title}`, '', '| Option | Value | Default | Description |', '| --- | --- | --- | --- |')
     for (const key of keysOf(table)) {
       const { flag, type, sentence, group: own } = optionOf(table, key)
       const limits = type.limits.replaceAll('|', '\\|')

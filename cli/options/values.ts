@@ -222,7 +222,7 @@ const list = (
   isValid: (item: string) => boolean,
 ): OptionType<readonly string[]> => ({
   placeholder,
-  limits: `${min} to ${MAX_LIST_ITEMS} ${what}, with commas between them`,
+  limits: `${min} to ${MAX_LIST_ITEMS} ${what}, separated by commas`,
   schema: v.pipe(
     v.union([v.array(v.string()), v.string()]),
     v.transform((raw) => (typeof raw === 'string' ? raw.split(',') : raw.flatMap((item) => item.split(',')))),
@@ -263,7 +263,7 @@ export const INTERFACES = list('interface,...', 'network interfaces such as eth0
 /** Tracker announce URLs. */
 export const TRACKERS = list(
   'url,...',
-  'announce URLs of trackers by UDP, HTTP or HTTPS',
+  'UDP, HTTP or HTTPS announce URLs',
   0,
   (item) => /^(udp|https?):\/\/[^\s/]+/.test(item) && URL.canParse(item),
 )
@@ -271,7 +271,7 @@ export const TRACKERS = list(
 /** HTTP(S) URLs of tracker clusters, optionally announce URLs with a passkey. */
 export const RELAYS = list(
   'url,...',
-  'URLs of trackers by HTTP or HTTPS',
+  'HTTP or HTTPS tracker URLs',
   0,
   (item) => /^https?:\/\/[^\s/]+/.test(item) && URL.canParse(item),
 )
@@ -279,7 +279,7 @@ export const RELAYS = list(
 /** HTTPS origins: scheme, host and port. */
 export const ORIGINS = list(
   'url,...',
-  'URLs of https:// with a host and no path',
+  'https:// URLs without a path',
   0,
   (item) => URL.parse(item)?.origin === item.replace(/\/$/, '') && /^https:/i.test(item),
 )
@@ -287,7 +287,7 @@ export const ORIGINS = list(
 /** A contact URL: `mailto:` or `https://`. */
 export const CONTACT: OptionType<string> = {
   placeholder: 'mailto:address',
-  limits: 'mailto: with a mail address, or a URL of https://',
+  limits: 'a mailto: or https:// URL',
   schema: v.pipe(v.string(), v.maxLength(200), v.regex(/^(mailto:[^\s@]+@[^\s@]+|https:\/\/\S+)$/)),
   show: (value) => value,
 }
@@ -339,7 +339,7 @@ export const ENDPOINT: OptionType<Endpoint> = endpoint(
 
 /** A multicast endpoint of the given address family. `off` parses to null. */
 export const group = (family: 4 | 6): OptionType<Endpoint | null> =>
-  endpoint(`a multicast address of IPv${family} and a port, or off`, (text) => {
+  endpoint(`an IPv${family} multicast address and a port, or off`, (text) => {
     const found = endpointOf(text)
     const isValid = (family === 4 ? /^(22[4-9]|23\d)\./ : /^ff/i).test(found?.host ?? '')
     return text === 'off' ? null : isValid ? found : undefined

@@ -37,7 +37,7 @@ export class CertificateAuthority {
     this.cert = new X509Certificate(pair.cert)
     const curve = this.key.asymmetricKeyDetails?.namedCurve
     if (!this.cert.ca || !this.cert.checkPrivateKey(this.key) || curve !== 'prime256v1')
-      throw new Error('the certificate is not that of an authority with this key on P-256')
+      throw new Error('the certificate is not a P-256 CA certificate for this key')
   }
 
   /** Issues a certificate for both server and client authentication, since replicas need both. */

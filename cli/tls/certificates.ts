@@ -74,7 +74,7 @@ export async function openCertificate(
     for (const { path, file } of all) {
       const read = await (settled ? file.text(signal) : file.now(signal))
       if (read.kind === 'fault') throw new CertificateError(`TLS file ${path}: ${read.fault}`, read.passes)
-      if (read.kind !== 'text') throw new CertificateError('told to stop', true)
+      if (read.kind !== 'text') throw new CertificateError('shutting down', true)
       texts.push(read.text)
       stamps.push(read.stamp)
     }
@@ -158,7 +158,7 @@ export class WatchedCertificate {
   /** Returns warnings for the operator, or an empty list. */
   warnings(): string[] {
     const { fault, value, files } = this
-    const warnings = fault === '' ? [] : [`${fault}; the certificate that was read before stays in force`]
+    const warnings = fault === '' ? [] : [`${fault}; the previous certificate stays active`]
     const days = (value.expiresAt - Date.now()) / DAY_MS
     if (days < WARN_DAYS)
       warnings.push(`TLS certificate ${files.cert}: ${validityError(value) || expiryMessage(days)}`)
@@ -191,7 +191,7 @@ function validityError({ beginsAt, expiresAt }: Certificate): string {
   const now = Date.now()
   if (now >= expiresAt) return `it expired on ${new Date(expiresAt).toISOString()}`
   return now < beginsAt
-    ? `it is not valid before ${new Date(beginsAt).toISOString()}; is the clock right?`
+    ? `it is not valid before ${new Date(beginsAt).toISOString()}; check the system clock`
     : ''
 }
 
@@ -204,8 +204,8 @@ function certificateOf(files: CertificateFiles, [cert = '', key = '', ca]: reado
     const position = chain.findIndex((each) => each.checkPrivateKey(own)) + 1
     throw new CertificateError(
       position === 0
-        ? `TLS key ${files.key} is not that of the certificate ${files.cert}`
-        : `TLS file ${files.cert}: the certificate of the key is number ${position} in it, and must be the first`,
+        ? `TLS key ${files.key} does not match the certificate ${files.cert}`
+        : `TLS file ${files.cert}: the certificate that matches the key is number ${position} in the file; it must be the first`,
     )
   }
   // Re-encode the chain, because OpenSSL rejects certificates joined without a newline.
@@ -233,10 +233,10 @@ const END = '-----END CERTIFICATE-----'
 export function certificatesOf(path: string, text: string): X509Certificate[] {
   const pieces = text.split(BEGIN).slice(1)
   if (pieces.length === 0)
-    throw new CertificateError(`TLS file ${path}: there is no certificate in it (PEM: ${BEGIN})`)
+    throw new CertificateError(`TLS file ${path}: no PEM certificate found (expected ${BEGIN})`)
   return pieces.map((piece, i) => {
     try {
-      if (!piece.includes(END)) throw new Error('its end is missing')
+      if (!piece.includes(END)) throw new Error('the certificate is truncated')
       return new X509Certificate(`${BEGIN}${piece.slice(0, piece.indexOf(END))}${END}`)
     } catch (error) {
       const which = pieces.length === 1 ? '' : `, certificate ${i + 1} of ${pieces.length}`
@@ -248,11 +248,11 @@ export function certificatesOf(path: string, text: string): X509Certificate[] {
 function keyOf(path: string, text: string): KeyObject {
   if (text.includes('ENCRYPTED'))
     throw new CertificateError(
-      `TLS key ${path} needs a passphrase; write one without: openssl pkey -in ${path} -out plain.key`,
+      `TLS key ${path} is encrypted; remove the passphrase with: openssl pkey -in ${path} -out plain.key`,
     )
   try {
     return createPrivateKey(text)
   } catch {
-    throw new CertificateError(`TLS key ${path}: there is no private key in it (PEM), or only a part of one`)
+    throw new CertificateError(`TLS key ${path}: no complete PEM private key found`)
   }
 }

@@ -44,7 +44,7 @@ class PinnedAgent extends Agent {
       if (presented !== undefined && this.known().some((pem) => isSame(pem, presented))) {
         socket.off('error', failed)
         done?.(null, socket)
-      } else socket.destroy(new Error(`${host}:${port} shows another certificate than the one that is known`))
+      } else socket.destroy(new Error(`the certificate of ${host}:${port} does not match the pinned certificate`))
     })
     return undefined
   }

@@ -158,3 +158,7 @@ export interface Member {
   readonly nonce: string
 }
 export type StartMember = (environment: NodeEnvironment) => Member
+
+export const addressOfMember = (number: number): string => `h${number}:5560`
+
+export const numberOfAddress = (address: string): number => Number(/^h(\d+):/.exec(address)?.[1] ?? 0)

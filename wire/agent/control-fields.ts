@@ -11,19 +11,19 @@ const MAX_TEXT_LENGTH = 4096
 export const text = v.pipe(v.string(), v.minLength(1), v.maxLength(MAX_TEXT_LENGTH))
 export const infoHash = v.pipe(
   v.string(),
-  v.regex(/^[0-9a-f]{40}$/, 'an infoHash has 40 hexadecimal digits in small letters'),
+  v.regex(/^[0-9a-f]{40}$/, 'an infoHash must be 40 lowercase hex digits'),
 )
 export const torrents = v.pipe(v.array(infoHash), v.minLength(1), v.maxLength(MAX_TORRENTS_PER_COMMAND))
 export const amount = v.pipe(v.number(), v.safeInteger(), v.minValue(0))
 /** A rate limit in bytes per second, or null for no limit. */
 export const rate = v.nullable(
-  v.pipe(v.number(), v.safeInteger(), v.minValue(1024, 'a limit is 1024 bytes a second or more')),
+  v.pipe(v.number(), v.safeInteger(), v.minValue(1024, 'a limit must be at least 1024 bytes per second')),
 )
 /** `ADDRESS:PORT`, with an IPv6 address in brackets, as in `PeerRow.peer`. */
 export const peer = v.pipe(
   v.string(),
   v.maxLength(64),
-  v.regex(/^(\[[0-9a-f:.]+\]|[0-9.]+):\d{1,5}$/i, 'a peer is ADDRESS:PORT, an IPv6 address in brackets'),
+  v.regex(/^(\[[0-9a-f:.]+\]|[0-9.]+):\d{1,5}$/i, 'a peer must be ADDRESS:PORT, with an IPv6 address in brackets'),
   v.check(
     (value) => {
       const [, ipv6, ipv4 = '', port] = /^(?:\[(.*)\]|(.*)):(\d+)$/.exec(value) ?? []
@@ -38,7 +38,7 @@ const label = v.pipe(
   v.string(),
   v.regex(
     /^[^\s\p{C},](?:[^\p{C},]{0,48}[^\s\p{C},])?$/u,
-    'a label has 1 to 50 characters, no comma, and no space around it',
+    'a label must have 1 to 50 characters, no comma, and no leading or trailing space',
   ),
 )
 export const labels = v.pipe(v.array(label), v.maxLength(20))
@@ -95,7 +95,7 @@ export const settings = {
     v.strictObject({
       ratio: v.pipe(v.number(), v.minValue(0.1), v.maxValue(1000)),
       /** Upload limit per torrent, in bytes per second. */
-      up: v.pipe(v.number(), v.safeInteger(), v.minValue(1024, 'a limit is 1024 bytes a second or more')),
+      up: v.pipe(v.number(), v.safeInteger(), v.minValue(1024, 'a limit must be at least 1024 bytes per second')),
     }),
   ),
 }

@@ -229,7 +229,7 @@ export function readCommand(message: string): ReadCommand {
   try {
     raw = JSON.parse(message)
   } catch {
-    return { ok: false, id: null, reason: 'no JSON' }
+    return { ok: false, id: null, reason: 'invalid JSON' }
   }
   const read = v.safeParse(Command, raw, { abortEarly: true })
   if (read.success) return { ok: true, command: read.output }

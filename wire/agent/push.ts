@@ -21,5 +21,5 @@ export function pushRefusal(
   return (address, host, port) =>
     scopeOf(address) === 'global' || configured.has(`${host.includes(':') ? `[${host}]` : host} ${port}`)
       ? null
-      : 'is no address of the Internet; --push-services allows a push service of your own'
+      : 'is not a public address; allow a private push service with --push-services'
 }

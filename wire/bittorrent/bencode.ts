@@ -292,7 +292,7 @@ class Writer {
     this.reserve(text.length)
     for (let i = 0; i < text.length; i++) {
       const code = text.charCodeAt(i)
-      if (code > 255) throw new RangeError(`a key of characters above 255: ${text}`)
+      if (code > 255) throw new RangeError(`cannot encode a key with characters above U+00FF: ${text}`)
       this.bytes[this.at++] = code
     }
   }

@@ -282,23 +282,23 @@ export class PeerDecoder {
     if (available < 4) return 4
     const length = wordAt(bytes, at)
     if (length === 0) return 4
-    if (length > this.maxMessageBytes) return this.fail(`a message of ${length} bytes`)
+    if (length > this.maxMessageBytes) return this.fail(`invalid message length: ${length} bytes`)
     if (available < 5) return 5
     const kind = bytes[at + 4]!
     const exact = LENGTHS[kind]!
     if (exact === UNKNOWN) return 5
     if (exact !== VARIES)
-      return length === exact ? 4 + length : this.fail(`a message ${kind} of ${length} bytes`)
+      return length === exact ? 4 + length : this.fail(`invalid length for message type ${kind}: ${length} bytes`)
     if (kind === MESSAGE.piece) {
       if (length > 9 && length <= 9 + MAX_BLOCK_BYTES) return BLOCK_HEAD_BYTES
-      return this.fail(`a block of ${length - 9} bytes`)
+      return this.fail(`invalid block length: ${length - 9} bytes`)
     }
     if (kind === MESSAGE.bitfield && length - 1 > this.maxBitfieldBytes)
-      return this.fail(`a bitfield of ${length - 1} bytes`)
+      return this.fail(`invalid bitfield length: ${length - 1} bytes`)
     if (kind === MESSAGE.hashes && (length < 49 || length > MAX_HASHES_BYTES))
-      return this.fail(`hashes of ${length} bytes`)
+      return this.fail(`invalid length of a hash message: ${length} bytes`)
     if (kind === MESSAGE.extended && (length < 2 || length - 1 > MAX_EXTENDED_BYTES))
-      return this.fail(`an extended message of ${length - 1} bytes`)
+      return this.fail(`invalid length of an extension message: ${length - 1} bytes`)
     return 4 + length
   }
 

@@ -134,7 +134,7 @@ export class EncryptedChannel {
     this.parts.push(part)
     this.partBytes += part.length
     if (this.partBytes > this.o.mostBytes) {
-      this.close(1009, 'this message is too long')
+      this.close(1009, 'the message is too large')
       return
     }
     this.received += part.length

@@ -255,7 +255,7 @@ class Writer {
       }
       if (this.bytes.length < 0x4000 && before === undefined) this.known.set(rest, this.bytes.length)
       const label = encoder.encode(labels[i]!)
-      if (label.length > MAX_LABEL_BYTES) throw new RangeError(`a label of ${label.length} bytes`)
+      if (label.length > MAX_LABEL_BYTES) throw new RangeError(`invalid DNS label length: ${label.length} bytes`)
       this.bytes.push(label.length, ...label)
     }
     this.bytes.push(0)
@@ -306,14 +306,14 @@ function writeData(writer: Writer, record: DnsRecord): void {
     case 'TXT':
       // An empty TXT record has one empty string (RFC 6763 section 6.1).
       for (const text of record.strings.length === 0 ? [''] : record.strings) {
-        if (text.length > 255) throw new RangeError(`a text of ${text.length} bytes`)
+        if (text.length > 255) throw new RangeError(`TXT string too long: ${text.length} bytes`)
         writer.bytes.push(text.length, ...Array.from(text, (character) => character.charCodeAt(0) & 0xff))
       }
       return
     case 'A':
     case 'AAAA': {
       const address = record.type === 'A' ? parseIPv4(record.address) : parseIPv6(record.address)
-      if (address === null) throw new RangeError(`${record.address}: no address of an ${record.type} record`)
+      if (address === null) throw new RangeError(`${record.address} is not a valid address for an ${record.type} record`)
       writer.bytes.push(...address)
       return
     }

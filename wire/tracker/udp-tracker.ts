@@ -127,7 +127,7 @@ export function encodeRequest(request: Request): Uint8Array {
       return encodeAnnounce(request)
     case 'scrape': {
       if (request.infoHashes.length > MAX_SCRAPE_HASHES)
-        throw new RangeError('more info_hashes than a scrape holds')
+        throw new RangeError('too many info-hashes for one scrape')
       const bytes = new Uint8Array(SCRAPE_HEAD_BYTES + 20 * request.infoHashes.length)
       const view = viewOf(bytes)
       view.setBigUint64(0, request.connectionId)
@@ -163,7 +163,7 @@ function encodeAnnounce(request: AnnounceRequest): Uint8Array {
 }
 
 function putHash(bytes: Uint8Array, at: number, hash: Uint8Array): void {
-  if (hash.length !== 20) throw new RangeError(`${hash.length} bytes instead of 20`)
+  if (hash.length !== 20) throw new RangeError(`invalid hash length: ${hash.length} bytes; expected 20`)
   bytes.set(hash, at)
 }
 

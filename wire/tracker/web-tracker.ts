@@ -59,12 +59,12 @@ export function readWebRequest(text: string): WebRequest | WebRequestError {
   try {
     message = JSON.parse(text)
   } catch {
-    return requestError('this is no JSON')
+    return requestError('invalid JSON')
   }
-  if (typeof message !== 'object' || message === null) return requestError('this is no message of a client')
+  if (typeof message !== 'object' || message === null) return requestError('the message is not a JSON object')
   const fields = message as Fields
   if (fields.action === 'scrape') return scrapeOf(fields)
-  if (fields.action !== 'announce') return requestError('action is neither announce nor scrape')
+  if (fields.action !== 'announce') return requestError('action must be announce or scrape')
   const { info_hash: infoHash, peer_id: peerId } = fields
   if (!isHash(infoHash)) return requestError('info_hash must have 20 bytes', 'announce')
   if (!isHash(peerId)) return requestError('peer_id must have 20 bytes', 'announce', infoHash)
@@ -118,16 +118,16 @@ function answerOf(fields: Fields, infoHash: string, peerId: string): WebRequest 
   const offer = offerOf(fields.answer, 'answer', fields.offer_id)
   if (!isHash(to)) return requestError('to_peer_id must have 20 bytes', 'announce', infoHash)
   if (offer === null)
-    return requestError('the answer is none of WebRTC, or has no offer_id', 'announce', infoHash)
+    return requestError('answer must be a WebRTC answer and needs an offer_id', 'announce', infoHash)
   return { kind: 'answer', infoHash, peerId, to, offer }
 }
 
 function scrapeOf({ info_hash: named }: Fields): WebRequest | WebRequestError {
   const infoHashes: unknown[] = Array.isArray(named) ? named : [named]
   if (infoHashes.length === 0 || !infoHashes.every(isHash))
-    return requestError('info_hash must be one of 20 bytes, or a list of such', 'scrape')
+    return requestError('info_hash must be a 20-byte string or a list of them', 'scrape')
   if (infoHashes.length > MAX_WEB_SCRAPE_HASHES)
-    return requestError(`a scrape may name ${MAX_WEB_SCRAPE_HASHES} torrents`, 'scrape')
+    return requestError(`a scrape can have at most ${MAX_WEB_SCRAPE_HASHES} info-hashes`, 'scrape')
   return { kind: 'scrape', infoHashes: infoHashes as string[] }
 }
 

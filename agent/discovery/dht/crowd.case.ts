@@ -180,7 +180,7 @@ export function assertPeersFoundUnderAttack(seed: number, nodesCount: number, to
       const startedAt = clock.now()
       const outcome = search(world, searcher.node, hash, null)
       while (!outcome.ended && clock.now() < startedAt + MINUTE) clock.advance(100)
-      assert.ok(outcome.ended, `seed ${seed}: a search that does not end`)
+      assert.ok(outcome.ended, `seed ${seed}: the search did not end`)
       const { address } = seeder.at
       assert.ok(searcher === seeder || outcome.found.has(`${address}|7000`), `seed ${seed}: not found`)
     }

@@ -17,7 +17,7 @@ type Thread = {
 }
 type QueuedJob = { readonly job: HashJob; readonly answer: (hashes: Hashes | Error) => void }
 
-const closedError = (): Error => new Error('no more is hashed')
+const closedError = (): Error => new Error('the hash pool is closed')
 
 export class HashPool {
   /** Maximum number of concurrent jobs. */
@@ -80,7 +80,7 @@ export class HashPool {
       if (this.waiting.length > 0 && this.threads.size === 0) this.next(this.spawnThread())
     }
     worker.on('error', ended)
-    worker.on('exit', () => ended(new Error('a hashing thread has ended')))
+    worker.on('exit', () => ended(new Error('a hashing thread exited unexpectedly')))
     return thread
   }
 

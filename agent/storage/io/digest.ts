@@ -66,7 +66,7 @@ export function createPieceVerifier(
       right: (piece, sum) => sum !== null && Buffer.compare(sum, expected(piece)) === 0,
     }
   }
-  if (roots === null) throw new Error('a torrent of version 2 without the roots of its pieces')
+  if (roots === null) throw new Error('a v2 torrent needs its piece layers')
   return {
     sums: 'tree',
     blockSum,

@@ -246,7 +246,7 @@ async function transfer(
       ? file.readv(rest, offsetBytes + done)
       : file.writev(rest, offsetBytes + done))
     const moved = 'bytesRead' in result ? result.bytesRead : result.bytesWritten
-    if (moved === 0) throw failure('ENODATA', 'a file is shorter than the torrent says')
+    if (moved === 0) throw failure('ENODATA', 'a file is shorter than its length in the torrent')
     done += moved
   }
 }

@@ -196,7 +196,7 @@ function requireData(
   const changed = [edited, touched].find((files) => files.length > 0) ?? failing
   if (changed.length > 0)
     throw unavailable(
-      `its files have changed since it was published: ${describe(changed)}. Restore them, or remove the torrent and publish them again`,
+      `the torrent's files have changed since it was published: ${describe(changed)}. Restore them, or remove the torrent and publish them again`,
       changed,
     )
 }

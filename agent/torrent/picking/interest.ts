@@ -2,6 +2,7 @@
 // and finished, so the picker never searches a peer that has nothing to offer.
 
 import type { PartialPiece } from '../state/partial-piece.ts'
+import { priorityOfPieces } from '../state/priorities.ts'
 import { bytesOfBits, clearBit, hasBit, isValidBitfield, setBit } from '../state/bitfield.ts'
 import type { Effects } from '../state/events.ts'
 import type { Peer } from '../state/peer.ts'

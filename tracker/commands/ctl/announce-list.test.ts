@@ -4,7 +4,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { create } from '@bufbuild/protobuf'
 import { StatusResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { memberEndpoints, parseAnnounceEndpoint, recordsOf, tiersOf } from './announce-list.ts'
+import { parseAnnounceEndpoint, recordsOf } from './announce-list.ts'
+import { memberEndpoints, tiersOf } from './common/endpoints.ts'
 import { statusTable } from './common/format.ts'
 
 const PORTS = { udp: 6969, http: 8168 }

@@ -3,9 +3,15 @@
 // a host name's second address, so failover needs a separate URL for each replica. Without host arguments,
 // the replicas' internal addresses are used.
 
+import { tiersOf } from './common/endpoints.ts'
+import type { Protocol } from './common/endpoints.ts'
+import { PROTOCOLS } from './common/endpoints.ts'
+import { memberEndpoints } from './common/endpoints.ts'
+import { portsOf } from './common/endpoints.ts'
+import type { AnnounceEndpoint } from './common/endpoints.ts'
+import type { Ports } from './common/endpoints.ts'
 import { UsageError } from '@skep/cli/command.ts'
 import { FAILURE } from '@skep/cli/exit-codes.ts'
-import type { StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { type TrackerPort, trackerRecord } from '@skep/wire/tracker/tracker-records.ts'
 import { type CtlContext, type CtlSubcommand, KEYS } from './common/subcommand.ts'
 
@@ -34,13 +40,6 @@ export const ANNOUNCE_LIST_CALLS: readonly CtlSubcommand[] = [
 
 /** TTL of the printed DNS records. */
 const RECORD_TTL_SECONDS = 3600
-
-/** A replica's client ports. `secure` means that HTTP and WebSocket require TLS. */
-export type Ports = { readonly udp: number; readonly http: number; readonly secure?: boolean }
-export type AnnounceEndpoint = Ports & { readonly host: string }
-type Member = { readonly id: bigint; readonly name: string; readonly address: string }
-/** The cluster membership as reported by one replica. */
-type Membership = { readonly members: readonly Member[]; readonly memberId: bigint }
 
 async function announceList(
   { client, configured, json, options, print, note }: CtlContext,
@@ -104,44 +103,6 @@ function hostOf(text: string): string | undefined {
   // Reject abbreviated IPv4 addresses such as 10.1, which only some clients accept.
   return url === null || (/^[\d.]+$/.test(text) && url.hostname !== text) ? undefined : url.hostname
 }
-
-/** Returns the client ports from a replica's status. */
-export const portsOf = (status: Pick<StatusResponse, 'udpPort' | 'httpPort' | 'httpsOnly'>): Ports => ({
-  ...{ udp: status.udpPort, http: status.httpPort, secure: status.httpsOnly },
-})
-
-/**
- * Returns the client endpoints of all members. `ports` are those of the queried replica. Members on the same
- * host are assumed to have all ports shifted by the same offset, as with `skep start --replicas`.
- */
-export function memberEndpoints(raft: Membership | undefined, ports: Ports): AnnounceEndpoint[] {
-  const { members, memberId } = raft ?? { members: [], memberId: 0n }
-  const own = split(members.find((m) => m.id === memberId)?.address ?? '')
-  const named = [...members].sort((a, b) => (a.name < b.name ? -1 : 1))
-  return named.flatMap(({ address }) => {
-    const at = split(address)
-    if (at === null) return []
-    const offset = own !== null && own.host === at.host ? at.port - own.port : 0
-    return [{ ...ports, host: at.host, udp: ports.udp + offset, http: ports.http + offset }]
-  })
-}
-
-const split = (address: string): { host: string; port: number } | null => {
-  const m = /^(.+):(\d+)$/.exec(address)
-  return m === null ? null : { host: m[1]!, port: Number(m[2]) }
-}
-
-const PROTOCOLS = ['udp', 'http', 'ws'] as const
-type Protocol = (typeof PROTOCOLS)[number]
-
-export const tiersOf = (endpoints: readonly AnnounceEndpoint[], only?: Protocol): string[][] =>
-  PROTOCOLS.filter((protocol) => (only ?? protocol) === protocol).flatMap((protocol) =>
-    endpoints.map(({ host, udp, http, secure }) => [
-      protocol === 'udp'
-        ? `udp://${host}:${udp}/announce`
-        : `${protocol}${secure ? 's' : ''}://${host}:${http}/announce`,
-    ]),
-  )
 
 /** Returns the BEP 34 TXT record for each host name. IP addresses are skipped. */
 export function recordsOf(endpoints: readonly AnnounceEndpoint[], only?: Protocol): Map<string, string> {

@@ -7,27 +7,8 @@
 
 import { nameOf } from '../directory/directory.ts'
 import { renumber } from './renumber.ts'
-import {
-  addressChangeStep,
-  alive,
-  bestLeader,
-  byName,
-  caughtUp,
-  changeTo,
-  checkQuorum,
-  evenText,
-  isLearner,
-  isVoter,
-  joint,
-  lagText,
-  memberOf,
-  names,
-  oddUpTo,
-  promotable,
-  type Step,
-  type View,
-  wait,
-} from './view.ts'
+import { addressChangeStep, alive, bestLeader, byName, caughtUp, changeTo, checkQuorum, evenText, isLearner, isVoter, joint, lagText, memberOf, names, promotable, type Step, type View, wait } from './view.ts'
+import { oddUpTo } from '../directory/voters.ts'
 
 /**
  * Returns the next automatic step, or null if there is nothing to do. A `wait` step gives the reason for the

@@ -7,32 +7,8 @@
 
 import { addressOf, MAX_MEMBERS, type Member, nameOf } from '../directory/directory.ts'
 import { numberForNewMember } from './renumber.ts'
-import {
-  addressChangeStep,
-  alive,
-  bestLeader,
-  byName,
-  caughtUp,
-  changeTo,
-  checkQuorum,
-  done,
-  evenText,
-  find,
-  isLearner,
-  isVoter,
-  joint,
-  lagText,
-  MAX_VOTERS,
-  memberOf,
-  names,
-  promotable,
-  refuse,
-  rejectPermanently,
-  type Step,
-  silenceText,
-  type View,
-  wait,
-} from './view.ts'
+import { addressChangeStep, alive, bestLeader, byName, caughtUp, changeTo, checkQuorum, done, evenText, find, isLearner, isVoter, joint, lagText, memberOf, names, promotable, refuse, rejectPermanently, type Step, silenceText, type View, wait } from './view.ts'
+import { MAX_VOTERS } from '../directory/voters.ts'
 
 export type MembershipRequest =
   /** A replica asks to join. With `learner`, it stays a learner permanently. */

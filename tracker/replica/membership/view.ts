@@ -54,9 +54,6 @@ export const viewFromMember = (
     ...{ leader: replica.status.leader, lastIndex: replica.status.lastIndex, progress: replica.progress() },
   }
 }
-
-/** Maximum number of voters. Seven tolerate three failures, and more would only add latency. */
-export const MAX_VOTERS = 7
 /** Maximum lag, in entries, at which a member counts as caught up. */
 export const CAUGHT_UP_ENTRIES = 256
 
@@ -221,6 +218,3 @@ export const promotable = (v: View): number[] =>
       return m.learner !== true && !hasSameName && caughtUp(v, id)
     }),
   )
-
-/** Returns the largest odd number up to `n`, at least 1. */
-export const oddUpTo = (n: number): number => Math.max(1, n % 2 === 1 ? n : n - 1)

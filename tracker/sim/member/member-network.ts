@@ -2,6 +2,7 @@
 // of sockets. Frames use the real encoding, and connections and admission follow simplified versions of the
 // real rules. TLS is not simulated.
 
+import { numberOfAddress } from '../host.ts'
 import { MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
 import type { Directory } from '../../replica/directory/directory.ts'
 import { UnknownMembers } from '../../replica/membership/unknown-members.ts'
@@ -83,9 +84,6 @@ const DEAD_MS = KEEPALIVE_MS * (MISSED + 1)
 
 /** Timeout of a query. */
 const QUERY_TIMEOUT_MS = 1000
-
-export const addressOfMember = (number: number): string => `h${number}:5560`
-export const numberOfAddress = (address: string): number => Number(/^h(\d+):/.exec(address)?.[1] ?? 0)
 
 export class SimulatedNetwork {
   private readonly place: NodeEnvironment

@@ -20,7 +20,7 @@ import {
   TopResponseSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { counted, rounded, size } from '@skep/wire/format.ts'
-import { memberEndpoints, type Ports, portsOf, tiersOf } from '../announce-list.ts'
+import { memberEndpoints, type Ports, portsOf, tiersOf } from './endpoints.ts'
 
 const SCHEMAS = {
   status: StatusResponseSchema,
@@ -223,5 +223,3 @@ export function settingsTable(settings: Settings): string {
     ['passkeys', PasskeyMode[settings.passkeys]?.toLowerCase() ?? '-'],
   ])
 }
-
-const MARKS = { good: 'ok  ', fair: 'note', bad: 'BAD ' } as const

@@ -31,3 +31,5 @@ export const findingsTable = (findings: readonly Finding[]): string =>
   findings
     .map(({ verdict, what, mend }) => `${MARKS[verdict]}  ${what}${mend === '' ? '' : `\n      ${mend}`}`)
     .join('\n')
+
+const MARKS = { good: 'ok  ', fair: 'note', bad: 'BAD ' } as const

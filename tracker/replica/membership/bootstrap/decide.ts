@@ -14,7 +14,7 @@
 // member with a new ID.
 
 import type { Member } from '../../directory/directory.ts'
-import { MAX_VOTERS, oddUpTo } from '../view.ts'
+import { MAX_VOTERS, oddUpTo } from '../../directory/voters.ts'
 
 /**
  * A replica's identity, stored in the log's identity record. Its IDs and name are fixed once it is a member.
