@@ -254,6 +254,21 @@ describe('sharing and adoption', CONCURRENT, () => {
     assert.equal((await f.checked(torrent)).state, 'failed')
   })
 
+  test('remove deletes a second download of a file whose creation a crash left unrecorded', async (t) => {
+    const [f, torrent] = [await Fixture.start(t), album()]
+    await f.download(torrent)
+    await f.run('pause', torrent)
+    fs.rmSync(f.path('album/one.flac'))
+    await f.run('verify', torrent)
+    await f.stop()
+    f.write({ 'album/one.flac': Buffer.alloc(0) })
+    await f.restart()
+    await f.run('resume', torrent)
+    await f.fetch(torrent)
+    await f.removeData(torrent)
+    f.assertFiles({})
+  })
+
   test('the next start finishes a remove with data that a crash has interrupted', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.download(torrent)

@@ -1,7 +1,14 @@
 // Decides what a torrent may do with the file that it finds at one of its paths. This module is pure; the
 // facts come from inspect.ts.
 
-import { type FileState, fileTimeOf, hasId, isUnchanged, type Mark, sameSizeAndTime } from '../fs/file-state.ts'
+import {
+  type FileState,
+  fileTimeOf,
+  hasId,
+  isUnchanged,
+  type Mark,
+  sameSizeAndTime,
+} from '../fs/file-state.ts'
 import { type FileRecord, isWritable, type Role } from '../guard/ledger.ts'
 
 /** What the pieces that overlap a file reveal about it. */
@@ -56,8 +63,11 @@ export function decide(facts: Facts): Decision {
   const complete = now.sizeBytes === length && !evidence.incomplete
   if (record.role === 'published') return complete ? 'published' : 'changed'
   if (isStillOwned(facts)) return record.role as Decision
-  // A crash between the creation of a file and its ledger record leaves an empty file.
-  const isUnrecorded = record.role === 'none' && facts.reserved && now.sizeBytes === 0n && !now.symlink
+  // A crash between the creation of a file and its ledger record leaves an empty file. If the file is
+  // downloaded for a second time, the record still describes its deleted predecessor.
+  const isOutdated = record.id !== undefined && !hasId(now, record.id) && facts.saved === null
+  const isUnrecorded =
+    (record.role === 'none' || isOutdated) && facts.reserved && now.sizeBytes === 0n && !now.symlink
   if (complete) return isUnrecorded ? 'created' : 'adopted'
   if (facts.overwrite && exclusive) return record.role === 'created' ? 'created' : 'overwrite'
   if (now.sizeBytes > length) return 'conflict'

@@ -37,7 +37,11 @@ async function runBatch(first: number, size: number, folder: string, counts: Cou
     if (!restartAt.includes(++steps)) return
     const signal = steps === restartAt[0] && random.chance(0.3) ? 'SIGTERM' : 'SIGKILL'
     count(`agent: ${signal}`)
-    restarts = restarts.then(() => sleep(random.below(20))).then(() => host.restart(signal))
+    restarts = restarts.then(async () => {
+      await sleep(random.below(20))
+      for (const { trace } of running) trace.push(`(${signal})`)
+      await host.restart(signal)
+    })
   }
   const context = { host, seeder, directories, count, onStep }
   const running = new Set(Array.from({ length: size }, (_, i) => new Sequence(first + i, context)))

@@ -14,8 +14,8 @@ import {
   testTorrent,
 } from '@skep/agent/seeder.case.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { type Bencode, decode } from '@skep/wire/bittorrent/bencode.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
+import { type Bencode, decode } from '@skep/wire/bittorrent/bencode.ts'
 import { type Directories, type Host, Interrupted, Rejected, TIMEOUT_MS } from './host.ts'
 import { lstat, UserFiles } from './user-files.ts'
 
@@ -154,7 +154,8 @@ export class Sequence {
       const fault = finished.includes(torrent) && !this.disturbed && (await this.inspect(torrent))
       if (fault) throw new Error(`${this.label(torrent)} lost its data: ${fault}`)
       this.trace.push(`remove --data ${this.label(torrent)}`)
-      await this.ask({ command: 'remove', torrents: [torrent], data: true })
+      const removed = await this.ask({ command: 'remove', torrents: [torrent], data: true })
+      this.trace.push(`  ${JSON.stringify(removed)}`)
     }
     await this.check()
     if (this.mayLeaveFiles) return
