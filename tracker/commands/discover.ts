@@ -35,21 +35,21 @@ export async function discoverCommand(args: string[]): Promise<number> {
   if (links.length === 0) {
     complain(
       config.interfaces.length === 0
-        ? 'no interface has the default route: --interface names the one to ask on'
+        ? 'no interface has a default route; select one with --interface'
         : `--interface ${config.interfaces.join(',')}: no such interface is up`,
     )
     return UNAVAILABLE
   }
-  let why = `no tracker answers on ${names}`
+  let why = `no tracker responded on ${names}`
   const found = await discoverTrackers(links, config, timeoutMs).catch((error: Error) => {
-    why = `nothing can be sent on ${names}: ${error.message}`
+    why = `cannot send on ${names}: ${error.message}`
     return []
   })
   if (json === true) process.stdout.write(`${JSON.stringify(found, null, 2)}\n`)
   else process.stdout.write(found.map(formatCluster).join('\n'))
   if (found.length > 0) return OK
   complain(
-    `${why}. Each replica needs a sidecar there (${skepCommand()} multicast); --interface asks elsewhere; a firewall here must let in UDP from port ${(config.group ?? config.group6)?.port}`,
+    `${why}. Check that each replica has a sidecar on that network (${skepCommand()} multicast) and that this machine's firewall allows UDP from port ${(config.group ?? config.group6)?.port}, or try another --interface`,
   )
   return UNAVAILABLE
 }
@@ -59,5 +59,5 @@ function formatCluster({ cluster, leader, leaderId, members, announceList }: Fou
   const names = members.join(', ')
   if (cluster === '') return `tracker ${names}, found by DNS-SD\n${urls}`
   const who = leaderId === 0 ? leader : `${leader} (ID ${leaderId})`
-  return `cluster ${cluster}: ${leader === '' ? `${names}, found by DNS-SD` : `${who} leads, of ${names}`}\n${urls}`
+  return `cluster ${cluster}: ${leader === '' ? `${names}, found by DNS-SD` : `leader ${who}, members ${names}`}\n${urls}`
 }

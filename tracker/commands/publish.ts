@@ -70,7 +70,7 @@ export async function publishCommand(args: string[]): Promise<number> {
   addFlagAliases(command, ALIASES.publish).parse(args, { from: 'user' })
   for (const warning of flagWarnings(command)) complain(warning)
   const options = command.opts<Options>()
-  if (command.args.length > MAX_FILES) throw new UsageError(`at most ${MAX_FILES} files at once`)
+  if (command.args.length > MAX_FILES) throw new UsageError(`at most ${MAX_FILES} files can be published at once`)
   const outcomes: Outcome[] = []
   try {
     const publisher = await openPublisher(connectionOptionsOf(command, process.env), options)
@@ -96,7 +96,7 @@ export async function publishCommand(args: string[]): Promise<number> {
 function warnIfLoopback(urls: readonly string[]): void {
   if (urls.every((url) => /^(localhost|127\..*|\[::1\])$/.test(new URL(url).hostname)))
     complain(
-      'the magnet link leads to this machine: --http HOST:PORT with the name that others know the tracker by makes one for them',
+      "the magnet link works only on this machine; for a link to share, set --http HOST:PORT to the tracker's public address",
     )
 }
 
@@ -146,7 +146,7 @@ async function publishUnlessKnown(
   const existing = swarms.find(({ infoHash }) => Buffer.from(infoHash).equals(request.infoHash))?.publication
   if (existing !== undefined && !matchesPublication(request, existing))
     throw new CallError(
-      `somebody else has published it, as ${JSON.stringify(existing.name)}; --replace changes that`,
+      `this torrent is already published as ${JSON.stringify(existing.name)}; use --replace to overwrite that`,
       FAILURE,
       Code.AlreadyExists,
     )
@@ -176,7 +176,7 @@ async function publishFile(
     if (json !== true) process.stdout.write(`${lines.join('\n')}\n  ${magnet}\n`)
     if (metainfo.tiers.length === 0)
       complain(
-        `${file} names no tracker: who has the file alone, without the magnet link, does not ask this one`,
+        `${file} lists no tracker, so clients will announce to this one only if they use the magnet link`,
       )
     return { exitCode: OK, json: results }
   } catch (error) {

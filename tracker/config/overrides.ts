@@ -75,7 +75,7 @@ export class Setup {
     const values = new Map(Object.entries(JSON.parse(readOverrides({ dataDir })?.text ?? '{}') as object))
     for (const { name, value } of changes) {
       if (!CHANGEABLE.some((key) => OPTIONS[key].flag === name))
-        return `--${name} cannot be changed here, only ${CHANGEABLE.map((key) => `--${OPTIONS[key].flag}`).join(', ')}`
+        return `--${name} cannot be changed through the control API; the changeable options are ${CHANGEABLE.map((key) => `--${OPTIONS[key].flag}`).join(', ')}`
       if (value === undefined) values.delete(name)
       else values.set(name, value)
     }

@@ -16,7 +16,7 @@ function tableError(config: TrackerConfig): string | null {
     return `--numwant-default (${config.numwantDefault}) is above --numwant-max (${config.numwantMax})`
   for (const key of ['saveEveryMs', 'saveKeep', 'saveDropAfterMs'] as const)
     if (config.saveTo === null && config[key] !== OPTIONS[key].default)
-      return `--${OPTIONS[key].flag} needs --backup-dir FOLDER: nothing is saved without it`
+      return `--${OPTIONS[key].flag} needs --backup-dir FOLDER, which enables periodic backups`
   return null
 }
 
@@ -29,12 +29,12 @@ function portError(config: TrackerConfig): string | null {
     const { flag } = OPTIONS[key]
     const other = taken.get(config[key])
     if (other !== undefined && config[key] !== 0)
-      return `--${other} and --${flag} are both ${config[key]}: each needs a TCP port of its own`
+      return `--${other} and --${flag} are both ${config[key]}, but must be different TCP ports`
     taken.set(config[key], flag)
   }
   const { proxiedUdpPort, udpPort } = config
   if (proxiedUdpPort !== 0 && proxiedUdpPort === udpPort)
-    return `--udp-port and --proxied-udp-port are both ${udpPort}: each needs a UDP port of its own`
+    return `--udp-port and --proxied-udp-port are both ${udpPort}, but must be different UDP ports`
   return null
 }
 
@@ -45,16 +45,16 @@ function portError(config: TrackerConfig): string | null {
 const MAX_UNFRAGMENTED_BYTES = 1232
 
 function engineError({ udpEngine, udpInterface, udpPort, udpAnswerBytes }: TrackerConfig): string | null {
-  if (udpEngine !== 'xdp') return udpInterface === null ? null : '--udp-interface is for --udp-engine xdp'
+  if (udpEngine !== 'xdp') return udpInterface === null ? null : '--udp-interface needs --udp-engine xdp'
   if (udpInterface === null) return '--udp-engine xdp needs --udp-interface NAME, such as eth0'
   if (udpAnswerBytes > MAX_UNFRAGMENTED_BYTES)
-    return `--udp-engine xdp sends whole datagrams only: --udp-max-response-size is at most ${MAX_UNFRAGMENTED_BYTES} with it`
+    return `--udp-engine xdp cannot fragment datagrams, so --udp-max-response-size must be at most ${MAX_UNFRAGMENTED_BYTES}`
   return udpPort === 0 ? '--udp-engine xdp needs a --udp-port that is not 0' : null
 }
 
 function tlsError({ tls, tlsCert, tlsKey, hsts }: TrackerConfig): string | null {
   if ((tlsCert === null) !== (tlsKey === null))
-    return `--tls-cert and --tls-key belong together: --tls-${tlsCert === null ? 'cert' : 'key'} is missing`
+    return `--tls-cert and --tls-key must be set together: --tls-${tlsCert === null ? 'cert' : 'key'} is missing`
   if (tlsCert !== null) return null
   if (tls === 'required') return '--tls required needs --tls-cert FILE and --tls-key FILE'
   return hsts ? '--hsts needs --tls-cert FILE and --tls-key FILE' : null
@@ -82,18 +82,18 @@ function replicasError(config: TrackerConfig): string | null {
   for (const what of ['name', 'address'] as const) {
     const all = initialMembers.map((member) => member[what])
     const twice = all.find((one, i) => all.indexOf(one) !== i)
-    if (twice !== undefined) return `--initial-members has the ${what} ${twice} twice`
+    if (twice !== undefined) return `--initial-members lists the ${what} ${twice} twice`
   }
   if (
     initialMembers.length > 0 &&
     join.length === 0 &&
     !initialMembers.some((member) => member.name === name)
   )
-    return `--initial-members does not name this replica (--name ${name}): it must be one of those that form the cluster`
+    return `--initial-members must include this replica (--name ${name})`
   if (replicaAddressOf(config) === null)
-    return `${option} needs --replica-address HOST:PORT: where the other replicas reach this one`
+    return `${option} needs --replica-address HOST:PORT, the address at which other replicas reach this one`
   if (networkKeyFile === null)
-    return `${option} needs --network-key-file: all replicas share one key. Make it once with (umask 077; openssl rand -hex 32 > network.key) and give each replica a copy`
+    return `${option} needs --network-key-file, because all replicas share one key. Generate it with (umask 077; openssl rand -hex 32 > network.key) and copy it to each replica`
   return null
 }
 
@@ -102,10 +102,10 @@ function certificatesError(config: TrackerConfig): string | null {
   const given = keys.filter((key) => config[key] !== null)
   const missing = keys.find((key) => config[key] === null)
   if (given.length > 0 && missing !== undefined)
-    return `--${OPTIONS[given[0]!].flag} needs --${OPTIONS[missing].flag}: replicas know each other by certificate, key and authority`
+    return `--${OPTIONS[given[0]!].flag} needs --${OPTIONS[missing].flag}: TLS between replicas requires a certificate, its key and a CA`
   if (config.tlsCert !== null && config.tlsCert === config.replicaTlsCert)
-    return `--replica-tls-cert and --tls-cert are both ${config.tlsCert}: the certificate that the public sees opens nothing between replicas`
+    return `--replica-tls-cert and --tls-cert are both ${config.tlsCert}; the public certificate must not be used between replicas`
   if (given.length === 0 && config.replicaTls === 'required')
-    return '--replica-tls required needs --replica-tls-cert, --replica-tls-key and --replica-tls-ca: nothing else would open a connection'
+    return '--replica-tls required needs --replica-tls-cert, --replica-tls-key and --replica-tls-ca'
   return null
 }

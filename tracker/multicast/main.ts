@@ -29,7 +29,7 @@ export async function multicastCommand(args: string[]): Promise<number> {
     try {
       await listening.open()
     } catch (error) {
-      log.fatal(`--listen: ${(error as Error).message}; perhaps a replica runs here, or another port is free`)
+      log.fatal(`--listen: ${(error as Error).message}; if a replica uses this port, choose another one`)
       listening.stop()
       return await exitIfReadsHang(UNAVAILABLE)
     }
@@ -47,7 +47,7 @@ export async function multicastCommand(args: string[]): Promise<number> {
     await sidecar.listen()
   } catch (error) {
     log.fatal(
-      `port ${config.healthPort} of ${config.healthHost} cannot be opened: ${(error as Error).message}; --health-port and --health-host move it`,
+      `cannot open port ${config.healthPort} of ${config.healthHost}: ${(error as Error).message}; change it with --health-port or --health-host`,
     )
     await sidecar.stop()
     return await exitIfReadsHang(UNAVAILABLE)

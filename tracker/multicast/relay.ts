@@ -66,7 +66,7 @@ export class Relay {
     this.parts = parts
     const { link, replica, groups } = parts
     this.link = link
-    if (groups.length === 0) throw new SocketError(`${link.name} has no address of the group's family`)
+    if (groups.length === 0) throw new SocketError(`${link.name} has no address in the multicast group's IP family`)
     const networks = link.addresses.map(({ address, prefix }) => `${address}/${prefix}`)
     this.onLink = new Networks([...networks, 'fe80::/10'])
     this.upstream = new ReplicaUpstream(replica)

@@ -109,19 +109,19 @@ export class Sidecar {
   /** Returns why multicast requests do not reach the replica, or '' if they do. */
   fault(): string {
     if (this.keys.fault !== '')
-      return `${this.keys.fault}; name the replica's folder by --data-dir, or its key by --network-key-file`
+      return `${this.keys.fault}; set --data-dir to the replica's data directory, or --network-key-file to its key`
     if (this.replica.facts === null) return this.replica.fault
-    if (!this.lock.passed) return 'another sidecar on this machine serves the replica'
+    if (!this.lock.passed) return 'another sidecar on this machine already serves the replica'
     if (this.links.length === 0) {
       const { interfaces } = this.config
       return interfaces.length === 0
-        ? 'there is no default route that would name an interface: --interface does'
-        : `no interface is up of those that --interface names: ${interfaces.join(', ')}`
+        ? 'no interface has a default route; select one with --interface'
+        : `none of the interfaces in --interface is up: ${interfaces.join(', ')}`
     }
     if (this.relays.length === 0) return [...this.linkErrors.values()].join('; ')
     this.clocks.read()
     if (this.relays.every(({ silent }) => silent))
-      return `nothing answers at --replica: the replica's --proxied-udp-port is another one, or closed`
+      return "no response from --replica; check that it matches the replica's --proxied-udp-port and that the port is open"
     return ''
   }
 
@@ -172,7 +172,7 @@ export class Sidecar {
   }
 
   private lost(relay: Relay, error: unknown): void {
-    this.log.warn({ interface: relay.link.name, why: (error as Error).message }, 'a link is lost')
+    this.log.warn({ interface: relay.link.name, why: (error as Error).message }, 'network interface lost')
     this.relays = this.relays.filter((one) => one !== relay)
   }
 
@@ -189,13 +189,13 @@ export class Sidecar {
   private logState(): void {
     const fault = this.fault()
     const where = this.relays.map(({ link }) => link.name)
-    const now = fault === '' ? `serves ${where.join(', ')}` : fault
+    const now = fault === '' ? `serving ${where.join(', ')}` : fault
     const transient = fault !== '' && fault !== this.lastError
     this.lastError = fault
     if (now === this.lastLogged || transient) return
     this.lastLogged = now
-    if (fault === '') this.log.info({ interfaces: where }, 'in the group: requests go to the replica')
-    else this.log.warn(`waits: ${fault}`)
+    if (fault === '') this.log.info({ interfaces: where }, 'joined the multicast group; forwarding requests to the replica')
+    else this.log.warn(`waiting: ${fault}`)
   }
 
   /**
@@ -207,7 +207,7 @@ export class Sidecar {
     this.foreignClusterLogged = true
     this.log.warn(
       { cluster },
-      'another cluster uses this group: clients get an answer of each; --group and --group6 give one of them another',
+      'another cluster uses this multicast group, so clients get responses from both; give one of them a different --group and --group6',
     )
   }
 }

@@ -22,7 +22,7 @@ export const XSKMAP = 17
 export class BpfError extends Error {
   readonly code: string
   constructor(step: string, code: string, more = '') {
-    super(`${step} says ${code}${more}`)
+    super(`${step} failed with ${code}${more}`)
     this.code = code
   }
 }
@@ -54,7 +54,7 @@ export const readEntry = (map: number, key: ArrayBufferView, value: ArrayBufferV
 
 /** The parameters keep the key and value alive during the system call. */
 function entry(command: number, map: number, key: ArrayBufferView, value: ArrayBufferView): void {
-  bpf('an entry of a map', command, (words) => {
+  bpf('accessing a BPF map entry', command, (words) => {
     words[0] = map
     putAddress(words, 2, addressOf(key))
     putAddress(words, 4, addressOf(value))
@@ -62,7 +62,7 @@ function entry(command: number, map: number, key: ArrayBufferView, value: ArrayB
 }
 
 export function deleteEntry(map: number, key: ArrayBufferView): void {
-  bpf('an entry of a map', MAP_DELETE, (words) => {
+  bpf('accessing a BPF map entry', MAP_DELETE, (words) => {
     words[0] = map
     putAddress(words, 2, addressOf(key))
   })
@@ -73,7 +73,7 @@ export function loadProgram(code: Uint8Array): number {
   const license = Buffer.from('Dual MIT/GPL\0')
   const log = Buffer.alloc(LOG_BYTES)
   try {
-    return bpf('the program', PROG_LOAD, (words) => {
+    return bpf('loading the XDP program', PROG_LOAD, (words) => {
       words[0] = PROG_TYPE_XDP
       words[1] = code.length / 8
       putAddress(words, 2, addressOf(code))
@@ -85,7 +85,7 @@ export function loadProgram(code: Uint8Array): number {
   } catch (error) {
     if (!(error instanceof BpfError)) throw error
     const verifierLog = log.toString('latin1').replace(/\0+$/, '').trim()
-    throw new BpfError('the program', error.code, verifierLog === '' ? '' : `:\n${verifierLog}`)
+    throw new BpfError('loading the XDP program', error.code, verifierLog === '' ? '' : `:\n${verifierLog}`)
   }
 }
 
@@ -94,6 +94,6 @@ export function loadProgram(code: Uint8Array): number {
  * happens if the process is killed.
  */
 export const attachXdp = (program: number, interfaceIndex: number, flags: number): number =>
-  bpf('attaching the program', LINK_CREATE, (words) =>
+  bpf('attaching the XDP program', LINK_CREATE, (words) =>
     words.set([program, interfaceIndex, ATTACH_XDP, flags]),
   )

@@ -8,7 +8,7 @@ import koffi from 'koffi'
 
 if (process.platform !== 'linux' || !['x64', 'arm64'].includes(process.arch) || endianness() !== 'LE')
   throw new Error(
-    `system calls are made on Linux on x64 and arm64, not ${process.platform} on ${process.arch}`,
+    `native system calls require Linux on x64 or arm64, not ${process.platform} on ${process.arch}`,
   )
 
 const libc = koffi.load(null)

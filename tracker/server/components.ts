@@ -41,7 +41,7 @@ const MAX_WEB_QUEUED_REFRESHES = 16_384
 export async function sharedMemoryOf(config: TrackerConfig) {
   if (config.udpEngine === 'mmsg' && !(await nativeUdp()))
     throw new UdpEngineUnavailable(
-      'batched system calls are not to be had on this machine: use --udp-engine auto',
+      '--udp-engine mmsg is not available on this machine; use --udp-engine auto',
     )
   const useDgram = config.udpEngine === 'dgram'
   const buffer = controlBuffer()
@@ -116,25 +116,25 @@ const xdpWarnings = (config: TrackerConfig, { queues, faults }: UdpWorkers['xdp'
     ? []
     : queues === 0
       ? [
-          `--udp-engine xdp is not in force, ordinary sockets answer: ${[...faults, why].find((fault) => fault !== '')}`,
+          `--udp-engine xdp is not active, using ordinary sockets: ${[...faults, why].find((fault) => fault !== '')}`,
         ]
       : [
-          `announces to UDP port ${config.udpPort} at ${config.udpInterface} do not pass this machine's firewall, ` +
-            'connection tracking or NetworkPolicies (--udp-engine xdp), only the connects before them do; --deny-networks holds for all',
+          `with --udp-engine xdp, announces to UDP port ${config.udpPort} on ${config.udpInterface} bypass this machine's firewall, ` +
+            'connection tracking and NetworkPolicies; connect requests do not, and --deny-networks applies to all requests',
           ...(queues < config.udpWorkers
             ? [
-                `${config.udpInterface} has ${queues} queues for ${config.udpWorkers} workers: the others answer what comes by sockets`,
+                `${config.udpInterface} has ${queues} queues for ${config.udpWorkers} workers; the remaining workers serve only ordinary sockets`,
               ]
             : []),
-          ...faults.map((fault) => `an ordinary socket has ${fault}`),
+          ...faults.map((fault) => `using an ordinary socket for ${fault}`),
         ]
 
 const proxiedWarnings = (config: TrackerConfig, port: number): string[] =>
   config.proxiedUdpPort === port
     ? []
     : [
-        `UDP port ${config.proxiedUdpPort}, that of proxies, is taken; until it is free and this replica starts anew ` +
-          'none is served, nor the multicast sidecar; --proxied-udp-port gives them another one',
+        `the proxied UDP port ${config.proxiedUdpPort} is already in use, so proxies and the multicast sidecar are not served; ` +
+          'free the port and restart this replica, or choose another port with --proxied-udp-port',
       ]
 
 /** Returns the cluster options, or null for a standalone replica, which opens no replica port. */
@@ -232,10 +232,10 @@ export function bootstrapWarnings(
   for (const key of Object.keys(wanted) as (keyof Settings)[])
     if (sources.get(key) !== 'default' && wanted[key] !== active[key] && active.intervalSeconds > 0)
       warnings.push(
-        `--${OPTIONS[key].flag} says ${wanted[key]}, the cluster's log ${active[key]}: the log wins; change it with skep ctl settings set`,
+        `--${OPTIONS[key].flag} is ${wanted[key]}, but the cluster setting ${active[key]} takes precedence; change it with skep ctl settings set`,
       )
   if (sources.get('peerDetails') !== 'default' && config.peerDetails !== store.buffers.limits.details)
-    warnings.push('--peer-details differs from what this cluster was born with; what it was born with stays')
+    warnings.push('--peer-details is ignored, because it differs from the value that was fixed at bootstrap')
   if (config.memoryBytes > totalmem())
     warnings.push(
       `--memory ${showBytes(config.memoryBytes)} is more than the machine has (${showBytes(totalmem())})`,
@@ -247,7 +247,7 @@ function bufferWarnings(config: TrackerConfig, granted: readonly number[]): stri
   const smallest = Math.min(...granted)
   if (smallest >= config.udpReceiveBufferBytes) return []
   return [
-    `the UDP receive buffer is ${showBytes(smallest)}, ${showBytes(config.udpReceiveBufferBytes)} were asked for: ` +
-      `datagrams are lost in bursts. Raise it with: sysctl -w net.core.rmem_max=${config.udpReceiveBufferBytes}`,
+    `the UDP receive buffer is ${showBytes(smallest)} instead of the requested ${showBytes(config.udpReceiveBufferBytes)}, ` +
+      `so datagrams may be dropped during bursts. Raise it with: sysctl -w net.core.rmem_max=${config.udpReceiveBufferBytes}`,
   ]
 }

@@ -63,7 +63,7 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
   /** Records the current error and logs it only if it differs from the previous one. */
   const reportError = (fault: string): void => {
     if (fault !== lastError && fault !== '')
-      log.warn({ file: path }, `${options.option} ${path}: ${fault}; the list stays as it is`)
+      log.warn({ file: path }, `${options.option} ${path}: ${fault}; keeping the current list`)
     lastError = fault
   }
 
@@ -84,7 +84,7 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
     await options.commit(hashes)
     committed = hashes.digest
     await saveCommittedDigest(options, committed)
-    log.info({ file: path, entries: hashes.count }, `${options.option}: list in force`)
+    log.info({ file: path, entries: hashes.count }, `${options.option}: list applied`)
   }
 
   // Checks run one at a time. All callers that arrive during a check share the next one.
@@ -97,7 +97,7 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
         ? Promise.resolve()
         : checkOnce().catch((error: unknown) => {
             if (stopped) return
-            lastError = `${error instanceof Error ? error.message : String(error)}; tried again`
+            lastError = `${error instanceof Error ? error.message : String(error)}; retrying`
             log.warn({ file: path }, `${options.option} ${path}: ${lastError}`)
             void wait(RETRY_MS, undefined, { ref: false, signal: stopping.signal }).then(look, () => {})
           })
@@ -174,6 +174,6 @@ type DigestLocation = Pick<AccessFileOptions, 'memory' | 'scope'>
 export function parseListFile(text: string, entries: number, of: ListEntryType): ListParseResult {
   if (text !== '' || entries === 0) return readInfoHashes(text, of)
   // A zero-byte file is most likely about to be rewritten, or the disk is full.
-  const why = `the file is empty, the list in force has ${counted(entries, 'entry', 'entries')}; a line with # alone empties it`
+  const why = `the file is empty, but the active list has ${counted(entries, 'entry', 'entries')}; to clear the list, write a single # to the file`
   return { ok: false, faults: [why] }
 }

@@ -133,7 +133,7 @@ async function readInitialList(
 
 const NO_HASHES: InfoHashes = { bytes: new Uint8Array(0), count: 0, digest: '' }
 const UNREADABLE_LIST_HINT =
-  'Nothing is served with a list that cannot be read: mend it, or leave the option out'
+  'The replica cannot start with this list: fix the file or remove the option'
 
 const aborted = (signal: AbortSignal): Promise<void> =>
   new Promise((resolve) => {
@@ -179,7 +179,7 @@ async function commitInitialList(
     if (givesUp) {
       log.warn(
         { file: path },
-        `${option} ${path}: the leader has not taken this list; what the cluster has stays`,
+        `${option} ${path}: the leader did not apply this list; keeping the cluster's current list`,
       )
       return
     }
@@ -187,5 +187,5 @@ async function commitInitialList(
   }
   if (signal.aborted) return
   await saveCommittedDigest(seen, hashes.digest)
-  log.info({ file: path, entries: hashes.count }, `${option}: list in force`)
+  log.info({ file: path, entries: hashes.count }, `${option}: list applied`)
 }

@@ -49,20 +49,20 @@ export function authenticate(
   open: boolean,
 ): AuthResult {
   if (!hostAllowed(headers.host, names))
-    return refused(403, 'permission_denied', 'this host name is not of this replica: ask by its IP address')
+    return refused(403, 'permission_denied', "the Host header does not name this replica; use the replica's IP address")
   if (headers.origin !== undefined && !hostAllowed(headers.origin.replace(/^\w+:\/\//, ''), names))
-    return refused(403, 'permission_denied', 'web pages of other origins may not ask the control API')
+    return refused(403, 'permission_denied', 'cross-origin requests to the control API are not allowed')
   if (open) return { kind: 'open' }
   const given = parseBearerToken(headers.authorization)
   if (given === null)
-    return refused(401, 'unauthenticated', 'the control API needs its token (authorization: Bearer ...)')
+    return refused(401, 'unauthenticated', 'the control API requires a token (Authorization: Bearer TOKEN)')
   const shown = find(given)
   return shown === null
     ? refused(401, 'unauthenticated', INVALID_TOKEN_MESSAGE, true)
     : { kind: 'known', shown }
 }
 
-const INVALID_TOKEN_MESSAGE = 'wrong token: it was revoked, has expired, or is of another cluster'
+const INVALID_TOKEN_MESSAGE = 'invalid token: it was revoked, has expired or belongs to another cluster'
 
 const refused = (status: number, code: string, message: string, wrongToken = false): Refusal => ({
   kind: 'refused',

@@ -73,7 +73,7 @@ export function refusalOf({ name, role }: Caller, method: DescMethod): ConnectEr
   const needed = ruleOf(method)?.role
   if (needed !== undefined && hasRole(role, needed)) return null
   return new ConnectError(
-    `${method.name} needs the role ${needed ?? 'admin'}, and the token "${name}" has the role ${role}`,
+    `${method.name} requires the ${needed ?? 'admin'} role, but token "${name}" has the ${role} role`,
     Code.PermissionDenied,
   )
 }

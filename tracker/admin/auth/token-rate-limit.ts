@@ -58,6 +58,6 @@ export class WrongTokens {
     const since = this.now() - WARN_MS
     return [...this.buckets]
       .filter(([, w]) => w.room < 0 && w.atMs >= since)
-      .map(([network, w]) => `${network} asked ${this.what} with wrong tokens ${w.count} times`)
+      .map(([network, w]) => `${network} sent ${w.count} invalid tokens to ${this.what}`)
   }
 }

@@ -104,7 +104,7 @@ export function changesOf(
         if (expectedRevision !== null && expectedRevision !== before.revision)
           return {
             kind: 'conflict',
-            why: `the list has revision ${before.revision} by now, not ${expectedRevision}`,
+            why: `the list is at revision ${before.revision}, not the expected revision ${expectedRevision}`,
           }
         if (list === DENIED_NETWORKS) {
           if (store.level < NETWORKS_FROM) return { kind: 'refused', why: clusterVersionTooLow(store.level) }
@@ -120,7 +120,7 @@ export function changesOf(
         if (adding > 0 && kept + adding > limit)
           return {
             kind: 'full',
-            why: `both lists together hold at most ${limit} info_hashes, this would be ${kept + adding}`,
+            why: `the allow list and deny list can hold ${limit} info_hashes in total, but this change needs ${kept + adding}`,
           }
         return await commit(accessEntry(list, operation, before.revision + 1, hashes))
       }),
@@ -135,11 +135,11 @@ function resultOf(outcome: 'committed' | 'refused' | 'unknown', leaderHint: stri
   if (outcome === 'refused')
     return {
       kind: 'refused',
-      why: leaderHint || 'this replica cannot store changes now, its disk is full; try again',
+      why: leaderHint || 'this replica cannot store changes because its disk is full; free some space and try again',
     }
   return {
     kind: 'unknown',
-    why: 'the change was sent but not committed in time: look whether it is there before trying again',
+    why: 'the change was not committed in time and may still be applied; check its result before you retry',
   }
 }
 

@@ -81,7 +81,7 @@ export const clusterRoutes =
       throw new ConnectError(
         replica.stopped()
           ? `this replica is stopped: ${replica.awaits()}`
-          : `this replica is no member of a cluster yet, and only tells its status: ${replica.awaits()}`,
+          : `this replica is not a cluster member yet and can only report its status: ${replica.awaits()}`,
         Code.Unavailable,
       )
     }
@@ -143,7 +143,7 @@ export const clusterRoutes =
       },
       stop({ purge, keepControl }) {
         if (keepControl && purge)
-          throw new ConnectError('purge and keep_control do not go together', Code.InvalidArgument)
+          throw new ConnectError('purge and keep_control cannot be combined', Code.InvalidArgument)
         if (purge && replica.stopped())
           throw new ConnectError(
             'this replica is stopped and cannot leave its cluster: start it first (skep ctl start)',
@@ -163,7 +163,7 @@ export const clusterRoutes =
       changeConfiguration({ changes }) {
         if (!replica.stopped())
           throw new ConnectError(
-            'this replica runs: stop it first, and keep its control API (skep ctl stop --standby)',
+            'options can be changed only while the replica is stopped; run skep ctl stop --standby first',
             Code.FailedPrecondition,
           )
         const problem = replica.setup.change(changes)
@@ -177,5 +177,5 @@ function listOf(list: AccessList): AnyList {
   if (list === AccessList.ALLOW) return ALLOW
   if (list === AccessList.DENY) return DENY
   if (list === AccessList.NETWORKS) return DENIED_NETWORKS
-  throw new ConnectError('list must be allow or deny, or networks', Code.InvalidArgument)
+  throw new ConnectError('list must be allow, deny or networks', Code.InvalidArgument)
 }

@@ -48,7 +48,7 @@ export function credentialCalls(cluster: () => Credentials): Calls {
   ) => {
     if (!/^\d{0,5}$/.test(pageToken))
       throw new ConnectError(
-        'page_token: the next_page_token of the page before is needed',
+        'page_token must be the next_page_token of the previous page',
         Code.InvalidArgument,
       )
     const { found, next } = cluster().page(kind, Number(pageToken), pageSize || undefined)
@@ -65,7 +65,7 @@ export function credentialCalls(cluster: () => Credentials): Calls {
       const text = cluster().textOf(passkey)
       if (text !== null) return { passkey: passkeyMessage(passkey), text }
       throw new ConnectError(
-        'this cluster began with a saved table, and has no passkey key yet: skep ctl passkeys rotate draws one',
+        'this cluster was restored from a backup and has no passkey signing key yet; create one with skep ctl passkeys rotate',
         Code.FailedPrecondition,
       )
     },

@@ -116,7 +116,7 @@ export class Credentials {
       if (problem !== null) return { kind: 'invalid', why: problem }
       if (this.named(kind, name) !== null) return nameTaken(kind, name)
       if (kind === 'token' && this.list(kind).length >= MAX_TOKENS)
-        return { kind: 'full', why: `there are ${MAX_TOKENS} tokens, which is the most: revoke some` }
+        return { kind: 'full', why: `the limit of ${MAX_TOKENS} tokens is reached; revoke unused tokens` }
       const mark = randomBytes(4).readUInt32LE()
       const result = await commit(addEntry({ ...candidate, madeSeconds, mark, spare: randomBytes(64) }))
       if (result.kind !== 'done') return result
@@ -124,7 +124,7 @@ export class Credentials {
       if (credential === null)
         return {
           kind: 'full',
-          why: `there are ${MAX_CREDENTIALS} credentials, which is the most: revoke some`,
+          why: `the limit of ${MAX_CREDENTIALS} credentials is reached; revoke unused credentials`,
         }
       if (credential.mark !== mark) return nameTaken(kind, name)
       // Adding a credential generates the cluster's keys if there were none.
@@ -172,19 +172,19 @@ export const tokenLookup =
 /** Normalizes a name to Unicode NFC, so that composed and decomposed forms of é are equal. */
 const normalizeName = (name: string): string => name.normalize()
 
-const ROOT_NAME_RESERVED = `${ROOT} is the name of the tokens that are made from the network key: choose another one`
+const ROOT_NAME_RESERVED = `the name ${ROOT} is reserved for tokens derived from the network key; choose another name`
 
 const nameTaken = (kind: CredentialKind, name: string): ChangeFailure => ({
   kind: 'conflict',
-  why: `there is a ${kind} called ${name} already: revoke it first, or choose another name`,
+  why: `a ${kind} named ${name} already exists; revoke it first or choose another name`,
 })
 
 export const missing = (kind: CredentialKind, name: string): ChangeFailure => ({
   kind: 'missing',
-  why: `there is no ${kind} called ${name}`,
+  why: `there is no ${kind} named ${name}`,
 })
 
 /** Returns the error message for a feature that needs a higher cluster version. */
 export const clusterVersionTooLow = (level: number): string =>
-  `the cluster works at level ${level}, and cannot do this yet: its level rises when every replica has run ` +
-  'this version for a while (skep ctl status)'
+  `cluster version ${level} does not support this operation; the cluster version is raised automatically ` +
+  'some time after all replicas are upgraded (see skep ctl status)'

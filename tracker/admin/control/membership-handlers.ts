@@ -22,7 +22,7 @@ const EVENT_POLL_MS = 200
 const MAX_FAULT_MS = 600_000
 const MAX_DELAY_MS = 60_000
 
-const NOT_ALLOWED = 'faults are not allowed here: start this replica with --allow-faults'
+const NOT_ALLOWED = 'fault injection is disabled; start this replica with --allow-faults'
 
 const CUTS = { [Cut.OUT]: 'out', [Cut.IN]: 'in', [Cut.BOTH]: 'both' } as const
 
@@ -58,14 +58,14 @@ export function memberCalls(replica: () => MemberCalls): Calls {
       }
       if (durationMs > MAX_FAULT_MS || delayMs > MAX_DELAY_MS || !(loss >= 0 && loss <= 1))
         throw new ConnectError(
-          `a fault has duration_ms up to ${MAX_FAULT_MS}, delay_ms up to ${MAX_DELAY_MS}, and loss from 0 to 1`,
+          `duration_ms must be at most ${MAX_FAULT_MS}, delay_ms at most ${MAX_DELAY_MS}, and loss from 0 to 1`,
           Code.InvalidArgument,
         )
       if (own !== OwnFault.UNSPECIFIED) {
         const alone = member === '' && cut === Cut.UNSPECIFIED && loss === 0
         if (!alone || (own === OwnFault.PAUSE) !== (delayMs === 0))
           throw new ConnectError(
-            'own goes without member, cut and loss, and with delay_ms where it is OWN_FAULT_SLOW_DISK',
+            'own cannot be combined with member, cut or loss, and takes delay_ms if and only if it is OWN_FAULT_SLOW_DISK',
             Code.InvalidArgument,
           )
         const slow = { kind: 'slow disk', delayMs, forMs: durationMs } as const
@@ -78,7 +78,7 @@ export function memberCalls(replica: () => MemberCalls): Calls {
       const { members } = await replica().status()
       const other = members.find((m) => !m.self && [m.name, String(m.number), String(m.id)].includes(member))
       if (other === undefined)
-        throw new ConnectError(`there is no other member called ${member}`, Code.InvalidArgument)
+        throw new ConnectError(`there is no other member named ${member}`, Code.InvalidArgument)
       if (!(await replica().fault(other.id, durationMs === 0 ? null : fault)))
         throw new ConnectError(NOT_ALLOWED, Code.FailedPrecondition)
       return {}
@@ -88,7 +88,7 @@ export function memberCalls(replica: () => MemberCalls): Calls {
 
 function requireMembers(members: readonly string[]): readonly string[] {
   if (members.length > 0 && members.every((member) => member !== '')) return members
-  throw new ConnectError('a member must be named', Code.InvalidArgument)
+  throw new ConnectError('a member name or ID is required', Code.InvalidArgument)
 }
 
 /** Returns a message that names the leader to contact, or '' if this replica is the leader. */

@@ -31,7 +31,7 @@ export type Restore = (requests: AsyncIterable<RestoreRequest>) => Promise<Chang
 export function createRestore(store: Store, propose: Propose, leaderHint: () => Promise<string>): Restore {
   let busy = false
   return async (requests) => {
-    if (busy) return { kind: 'refused', why: 'another restore is under way here: wait for its end' }
+    if (busy) return { kind: 'refused', why: 'another restore is in progress on this replica; wait for it to finish' }
     busy = true
     try {
       return await new Restoring(store, propose, leaderHint).run(requests)
@@ -69,18 +69,18 @@ class Restoring {
         if (chunkCount === number) return await this.activate(number, replace === '')
         return {
           kind: 'invalid',
-          why: `${chunkCount} sheets were announced, ${number} came: nothing was replaced`,
+          why: `expected ${chunkCount} chunks but received ${number}; nothing was replaced`,
         }
       }
       const words = new Int32Array(Uint8Array.from(chunk.subarray(0, chunk.length & ~3)).buffer)
-      const problem = chunk.length % 4 === 0 ? this.reader.fault(words) : 'a sheet that ends within a word'
+      const problem = chunk.length % 4 === 0 ? this.reader.fault(words) : 'its length is not a multiple of 4 bytes'
       if (problem !== null)
-        return { kind: 'invalid', why: `sheet ${number}: ${problem}; nothing was replaced` }
+        return { kind: 'invalid', why: `chunk ${number}: ${problem}; nothing was replaced` }
       const outcome = await this.proposeWithRetry(restoreChunkEntry(this.id, number, words), () => false)
       if (outcome !== '') return { kind: 'refused', why: `nothing was replaced: ${outcome}` }
       number++
     }
-    return { kind: 'invalid', why: 'the sheets end in the middle: nothing was replaced' }
+    return { kind: 'invalid', why: 'the upload ended before the last chunk; nothing was replaced' }
   }
 
   /** Returns why the restore cannot start, or null if it can. */
@@ -92,18 +92,18 @@ class Restoring {
       return {
         kind: 'refused',
         why:
-          `the cluster works at level ${store.level}, and takes a table from level ${REPLACED_FROM} on: it rises ` +
-          'when every replica has run this version for a while (skep ctl status)',
+          `a restore requires cluster version ${REPLACED_FROM}, but the cluster is at version ${store.level}; it is raised ` +
+          'automatically some time after all replicas are upgraded (see skep ctl status)',
       }
     if (replace !== '' && replace !== clusterIdOf(store))
       return {
         kind: 'invalid',
-        why: `${replace} is not the ID of this cluster, and nothing was replaced: skep ctl status shows it`,
+        why: `${replace} is not the ID of this cluster (see skep ctl status); nothing was replaced`,
       }
     if (replace === '' && store.torrentCount > 0)
       return {
         kind: 'conflict',
-        why: 'the cluster has torrents, which would be forgotten: name it by its ID, which skep ctl status shows',
+        why: 'the restore would replace existing torrents; confirm it with the cluster ID from skep ctl status',
       }
     return null
   }
@@ -116,13 +116,13 @@ class Restoring {
     if (outcome !== '')
       return {
         kind: 'unknown',
-        why: `${outcome}; the last entry was sent and may still take effect: see whether it has (--dry-run)`,
+        why: `${outcome}; the restore may still take effect, so check the result with --dry-run`,
       }
     return {
       kind: 'conflict',
       why: onlyEmpty
-        ? 'torrents have come meanwhile: nothing was replaced'
-        : 'what had come was given up, since the cluster stood still for too long: nothing was replaced; try again',
+        ? 'torrents were added during the restore; nothing was replaced'
+        : 'the cluster stalled for too long and discarded the uploaded chunks; nothing was replaced, so try again',
     }
   }
 
@@ -135,7 +135,7 @@ class Restoring {
       const outcome = await this.propose(entry)
       if (outcome === 'committed' || done()) return ''
       const leader = await this.leaderHint()
-      if (leader !== '') return `leadership has moved: ${leader}`
+      if (leader !== '') return `the leader changed: ${leader}`
       if (monotonicMs() > untilMs) return 'the cluster cannot store changes now'
       await wait(RETRY_MS)
     }

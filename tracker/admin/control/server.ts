@@ -274,7 +274,7 @@ class ControlListener {
   /** Checks a request. Returns the response to send directly, or null if the request may proceed. */
   private check(connection: Connection, request: Request): DirectResponse | null {
     if (this.options.tls?.mode === 'required' && !connection.secure && !LOOPBACK.test(connection.address)) {
-      const message = 'only TLS is spoken here: ask by https (--tls required)'
+      const message = 'this replica requires TLS (--tls required); connect with HTTPS'
       return { status: 403, body: { code: 'permission_denied', message } }
     }
     const path = (request.url ?? '').replace(/\?.*$/, '')
@@ -290,11 +290,11 @@ class ControlListener {
     }
     if (this.markAuthenticated(connection, result.shown)) {
       const from = String(request.headers[RELAYED_HEADER] ?? '')
-      const address = isIP(from) === 0 ? connection.address : `${from} by ${connection.address}`
+      const address = isIP(from) === 0 ? connection.address : `${from} via ${connection.address}`
       this.callers.set(request, { caller: result.shown.caller, address })
       return null
     }
-    const message = `${MAX_AUTHENTICATED} connections with the token are open, which is the most: close some`
+    const message = `the limit of ${MAX_AUTHENTICATED} authenticated connections is reached; close unused connections`
     return { status: 503, body: { code: 'unavailable', message } }
   }
 
@@ -304,7 +304,7 @@ class ControlListener {
     const { seconds, holdMs } = this.wrong.another(connection.address)
     if (seconds === 0) return { status, body: { code, message } }
     this.counts.wrongTokensLimited++
-    const more = `too many wrong tokens from ${connection.address}: show the right one, or wait ${seconds} s`
+    const more = `too many invalid tokens from ${connection.address}; send a valid token or wait ${seconds} s`
     return {
       status: 429,
       body: { code: 'resource_exhausted', message: more },

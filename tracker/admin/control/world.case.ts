@@ -42,7 +42,7 @@ export async function world(t: TestContext, { level = 4, status = {}, leads = tr
     if (leads) log.apply(entry)
     return leads ? 'committed' : 'refused'
   }
-  const changes = changesOf(store, propose, async () => (leads ? '' : 'ask r1'))
+  const changes = changesOf(store, propose, async () => (leads ? '' : 'the leader is r1'))
   const audits: AuditRecord[] = []
   const tokens = new Tokens()
   tokens.setRoot([ROOT])

@@ -129,33 +129,33 @@ const FORBIDDEN = /EACCES|EPERM|Permission denied|Operation not permitted/i
 export function folderError(path: string, at: string, error: unknown): FolderError {
   let text = ''
   for (let e = error; e instanceof Error; e = e.cause) text += `${e.message}\n`
-  const subject = `data folder ${path}`
+  const subject = `data directory ${path}`
   if (FULL.test(text))
     return new FolderError(
-      `${subject}: the disk is full or a quota is used up (${freeText(path)}). Nothing is lost: make room, and start it again`,
+      `${subject}: the disk is full or a quota is exceeded (${freeText(path)}). No data is lost: free some space and start the replica again`,
       TEMPORARY,
     )
   if (OUT_OF_RESOURCES.test(text))
-    return new FolderError(`${subject}: the system has no files or memory left: ${text.trim()}`, TEMPORARY)
+    return new FolderError(`${subject}: the system is out of file descriptors or memory: ${text.trim()}`, TEMPORARY)
   if (READ_ONLY.test(text))
     return new FolderError(
-      `${subject} lies on a read-only file system: mount it for writing (the kernel's log says whether a fault of the disk did it), or name another folder with --data-dir`,
+      `${subject} is on a read-only file system. Check the kernel log for disk errors and remount it read-write, or choose another directory with --data-dir`,
       NO_PERMISSION,
     )
   if (FORBIDDEN.test(text))
     return new FolderError(
-      `${subject}: user ${process.getuid?.() ?? ''} may not use ${at}${ownerText(at)}. Give it to that user (chown -R), start as its owner, or name another folder with --data-dir`,
+      `${subject}: user ${process.getuid?.() ?? ''} may not access ${at}${ownerText(at)}. Change its owner (chown -R), run as its owner, or choose another directory with --data-dir`,
       NO_PERMISSION,
     )
-  return new FolderError(`${subject}: ${text.trim()}; --data-dir names another one`, IO)
+  return new FolderError(`${subject}: ${text.trim()}; choose another directory with --data-dir`, IO)
 }
 
 function freeText(path: string): string {
   try {
     const { bavail, bsize } = statfsSync(existsSync(path) ? path : dirname(resolve(path)))
-    return `${Math.floor((bavail * bsize) / 1024)} KiB are free`
+    return `${Math.floor((bavail * bsize) / 1024)} KiB free`
   } catch {
-    return 'it takes nothing'
+    return 'free space unknown'
   }
 }
 

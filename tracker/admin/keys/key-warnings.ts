@@ -16,12 +16,12 @@ export function keyWarnings({ path, keys, found: { mode, uid } }: KeyFile): stri
   // A mounted Secret is often readable by the process's group. Tolerate that if another user owns the file.
   if (process.platform !== 'win32' && (mode & (own ? 0o077 : 0o007)) !== 0)
     warnings.push(
-      `network key ${path}: other users may read it (mode ${(mode & 0o777).toString(8)}), and with it everything this cluster says: chmod 600 ${path}`,
+      `network key ${path} is readable by other users (mode ${(mode & 0o777).toString(8)}), who could use it to access the cluster; run chmod 600 ${path}`,
     )
   keys.forEach((key, i) => {
     if (guessBits(key) < MIN_KEY_BITS)
       warnings.push(
-        `network key ${path}, line ${i + 1}: it can be guessed. Make one with: openssl rand -hex 32 (docs/operations/cluster.md says how a key is changed while replicas run)`,
+        `network key ${path}, line ${i + 1}: the key is easy to guess. Generate one with openssl rand -hex 32 (see docs/operations/cluster.md for key rotation)`,
       )
   })
   return warnings

@@ -89,12 +89,12 @@ function keysOfText(text: string, path: string): readonly string[] {
     if (key.length < MIN_NETWORK_KEY_LENGTH || key.length > MAX_NETWORK_KEY_LENGTH) {
       const which = keys.length < 2 ? '' : ` in line ${lines.indexOf(key) + 1}`
       throw new NetworkKeyError(
-        `network key ${path} has ${key.length} characters${which}: ${MIN_NETWORK_KEY_LENGTH} to ${MAX_NETWORK_KEY_LENGTH} are needed. Make one with: openssl rand -hex 32`,
+        `network key ${path} has ${key.length} characters${which}, but must have ${MIN_NETWORK_KEY_LENGTH} to ${MAX_NETWORK_KEY_LENGTH}. Generate one with: openssl rand -hex 32`,
       )
     }
   if (keys.length > MAX_KEYS)
     throw new NetworkKeyError(
-      `network key ${path} has ${keys.length} lines; ${MAX_KEYS} keys are the most, and two are enough to change one`,
+      `network key ${path} has ${keys.length} keys, but the limit is ${MAX_KEYS}; a key rotation needs only two`,
     )
   return keys
 }

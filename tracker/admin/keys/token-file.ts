@@ -37,6 +37,6 @@ async function readToken(path: string | null, variable: string, source: string):
   const read = path === null ? null : await new SettledFile(path, MAX_TOKEN_FILE_BYTES).now(NEVER)
   if (read?.kind === 'fault') throw new UsageError(`--token-file ${path}: ${read.fault}`)
   const token = (read?.kind === 'text' ? read.text : variable).trim()
-  if (!TOKEN.test(token)) throw new UsageError(`${source} holds no token: skep ctl token prints one`)
+  if (!TOKEN.test(token)) throw new UsageError(`${source} does not contain a valid token; print one with skep ctl token`)
   return token
 }

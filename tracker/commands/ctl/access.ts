@@ -56,7 +56,7 @@ async function access(
   const list = LISTS[listName]
   if (list === undefined)
     throw new UsageError(
-      `access ${listName}: allow, deny or networks${suggestion(listName, Object.keys(LISTS))}`,
+      `access ${listName}: expected allow, deny or networks${suggestion(listName, Object.keys(LISTS))}`,
     )
   if (action === 'list') {
     const response = await client.getAccess({ list })
@@ -76,7 +76,7 @@ async function access(
         ),
       ) as undefined
     print(
-      `# ${listName} list ${response.active ? 'in force' : 'off'}, ${counted(hashes.length, 'entry', 'entries')}, revision ${response.revision}`,
+      `# ${listName} list ${response.active ? 'active' : 'off'}, ${counted(hashes.length, 'entry', 'entries')}, revision ${response.revision}`,
     )
     for (const hash of hashes) print(hash)
     return
@@ -84,7 +84,7 @@ async function access(
   const operation = OPERATIONS[action]
   if (operation === undefined)
     throw new UsageError(
-      `access ${listName} ${action}: list, add, remove, replace or off${suggestion(action, ['list', ...Object.keys(OPERATIONS)])}`,
+      `access ${listName} ${action}: expected list, add, remove, replace or off${suggestion(action, ['list', ...Object.keys(OPERATIONS)])}`,
     )
   const of = list === AccessList.NETWORKS ? NETWORK : INFO_HASH
   const hashes =
@@ -101,7 +101,7 @@ async function access(
   if (json) print(toJson('access', response))
   else
     print(
-      `${listName} list ${response.active ? 'in force' : 'off'}: ${counted(response.entries, 'entry', 'entries')}, revision ${response.revision}`,
+      `${listName} list ${response.active ? 'active' : 'off'}: ${counted(response.entries, 'entry', 'entries')}, revision ${response.revision}`,
     )
 }
 
@@ -113,7 +113,7 @@ function hashesOfWords(action: string, words: readonly string[], of: ListEntryTy
       throw new UsageError(
         of === NETWORK
           ? `${word} is not ${of.noun}`
-          : `${word} is not an info_hash: 40 hexadecimal digits, 32 of base32, or a magnet link`,
+          : `${word} is not an info_hash: expected 40 hex digits, 32 base32 digits or a magnet link`,
       )
     return hash
   })
@@ -123,7 +123,7 @@ function hashesOfWords(action: string, words: readonly string[], of: ListEntryTy
 function hashesOfFile(words: readonly string[], of: ListEntryType): Uint8Array {
   const [path, ...more] = words
   if (path === undefined || more.length > 0)
-    throw new UsageError('access ... replace needs one file; - is standard input')
+    throw new UsageError('access ... replace needs one file, or - for standard input')
   let text: string
   try {
     text = readFileSync(path === '-' ? 0 : path, 'utf8')
@@ -136,7 +136,7 @@ function hashesOfFile(words: readonly string[], of: ListEntryType): Uint8Array {
 }
 
 function none(words: readonly string[]): Uint8Array {
-  if (words.length > 0) throw new UsageError('access ... off takes nothing more')
+  if (words.length > 0) throw new UsageError('access ... off takes no further arguments')
   return new Uint8Array(0)
 }
 
@@ -144,6 +144,6 @@ const split = (bytes: Uint8Array): Uint8Array<ArrayBuffer>[] =>
   Array.from({ length: bytes.length / 20 }, (_, i) => new Uint8Array(bytes.subarray(i * 20, i * 20 + 20)))
 
 function wholeNumber(what: string, text: string): number {
-  if (!/^\d{1,10}$/.test(text)) throw new UsageError(`${what} ${text}: a whole number`)
+  if (!/^\d{1,10}$/.test(text)) throw new UsageError(`${what} ${text}: expected a whole number`)
   return Number(text)
 }

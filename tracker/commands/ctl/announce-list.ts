@@ -49,7 +49,7 @@ async function announceList(
   const ports: Ports = { udp, http }
   const only = options.only as Protocol | undefined
   if (only !== undefined && !PROTOCOLS.includes(only))
-    throw new UsageError(`--only is udp, http or ws, not "${only}"`)
+    throw new UsageError(`--only must be udp, http or ws, not "${only}"`)
   let endpoints = hosts.map((host) => parseAnnounceEndpoint(host, ports))
   if (hosts.length === 0) {
     const status = await client.status({})
@@ -57,7 +57,7 @@ async function announceList(
     endpoints = memberEndpoints(status.raft, status.udpPort === 0 ? ports : portsOf(status))
     if (endpoints.length === 0) {
       note(
-        'this replica knows no address that others reach it by: name the hosts, skep ctl announce-list HOST...',
+        'this replica has no advertised address; give the public host names with skep ctl announce-list HOST...',
       )
       return FAILURE
     }
@@ -65,11 +65,11 @@ async function announceList(
   if (options.dns === true) {
     const records = recordsOf(endpoints, only)
     if (records.size === 0)
-      throw new UsageError('--dns is for names of hosts: addresses have no such records')
+      throw new UsageError('--dns needs host names, because IP addresses have no TXT records')
     const lines = [...records].map(([host, record]) => `${host}. ${RECORD_TTL_SECONDS} IN TXT "${record}"`)
     print(json ? JSON.stringify(Object.fromEntries(records), null, 2) : lines.join('\n'))
     note(
-      'Clients that heed it announce nowhere else at these hosts: name every port on which a tracker runs.',
+      'Clients that support BEP 34 announce only to the listed ports of these hosts, so list every tracker port.',
     )
     return undefined
   }
@@ -89,7 +89,7 @@ export function parseAnnounceEndpoint(text: string, ports: Ports): AnnounceEndpo
   const [udp, http] = [m?.[2] ?? ports.udp, m?.[3] ?? ports.http].map(Number) as [number, number]
   const host = hostOf(bare ?? m?.[1] ?? '')
   if (host === undefined || udp < 1 || udp > 65_535 || http < 1 || http > 65_535)
-    throw new UsageError(`"${text}" is neither a host nor host:UDP-port:HTTP-port`)
+    throw new UsageError(`invalid host "${text}": expected host or host:UDP-port:HTTP-port`)
   return { ...ports, host, udp, http }
 }
 
@@ -139,10 +139,10 @@ function notes(endpoints: readonly AnnounceEndpoint[]): string[] {
     ...(near === undefined
       ? []
       : [
-          `${near.host} is an address of this machine or network: name what clients know the replicas by, as in skep ctl announce-list tracker0.example.org tracker1.example.org`,
+          `${near.host} is a local address. For public URLs, give the public host names: skep ctl announce-list tracker0.example.org tracker1.example.org`,
         ]),
-    'Each URL is a tier of its own: a client that gets no answer goes on to the next. A name with several addresses does not do that by UDP, and an AAAA record only helps where IPv6 is as good as IPv4.',
-    'transmission, rtorrent and qBittorrent announce to every tier; --only udp leaves them half of it.',
-    'ws:// is for browsers (WebTorrent); other clients pass over it.',
+    'Each URL is a separate tier, so a client that gets no response tries the next. One host name with several addresses gives no UDP failover. Add AAAA records only if IPv6 is as reliable as IPv4.',
+    'Transmission, rTorrent and qBittorrent announce to every tier; --only udp halves their announces.',
+    'ws:// URLs are for browsers (WebTorrent); other clients ignore them.',
   ]
 }

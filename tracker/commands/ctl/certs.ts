@@ -29,7 +29,7 @@ export const CERTS_CALLS: readonly CtlSubcommand[] = [
 ]
 
 async function certs({ options, json, print }: CtlContext, ...words: string[]): Promise<undefined> {
-  if (typeof options.out !== 'string') throw new UsageError('certs: --out FOLDER is missing')
+  if (typeof options.out !== 'string') throw new UsageError('certs: --out FOLDER is required')
   const requested = words.map(namesOf)
   const folder = options.out
   mkdirSync(folder, { recursive: true, mode: 0o700 })
@@ -45,23 +45,23 @@ async function certs({ options, json, print }: CtlContext, ...words: string[]): 
     print(JSON.stringify({ ca, certificates: written }))
     return
   }
-  const done = made ? 'Made an authority' : 'Used the authority'
-  print(`${done} in ${folder}, and certificates for ${DAYS} days:`)
+  const done = made ? 'Created a CA' : 'Used the existing CA'
+  print(`${done} in ${folder} and issued certificates that are valid for ${DAYS} days:`)
   for (const { cert, key } of written) print(`  --tls-cert ${cert} --tls-key ${key}`)
   print(trust(ca))
 }
 
 const trust = (ca: string): string => `
-Who trusts ${ca} believes them:
+To trust these certificates, install ${ca}:
   skep ctl     --ca ${ca}
   curl         --cacert ${ca}
-  Debian       copy it to /usr/local/share/ca-certificates/, then update-ca-certificates
+  Debian       copy it to /usr/local/share/ca-certificates/, then run update-ca-certificates
   macOS        open it in Keychain Access, and set it to "Always Trust"
-  iPhone       send it there and open it; install the profile under Settings > General > VPN & Device
-               Management; then switch it on under General > About > Certificate Trust Settings
+  iPhone       open it on the phone; install the profile under Settings > General > VPN & Device
+               Management; then enable it under General > About > Certificate Trust Settings
   Android      Settings > Security > Encryption & credentials > Install a certificate > CA certificate;
-               browsers believe it then, other apps only where their makers allowed that
-Keep ca.key to yourself: with it anybody can pretend to be any site to these devices.`
+               browsers then trust it, but other apps only if they accept user CAs
+Keep ca.key secret: anyone who has it can impersonate any site to these devices.`
 
 /** Parses the comma-separated names of one certificate. */
 function namesOf(word: string): readonly string[] {
@@ -69,9 +69,9 @@ function namesOf(word: string): readonly string[] {
   for (const name of names.length === 0 ? [''] : names)
     if (isIP(name) === 0 && !NAME.test(name))
       throw new UsageError(
-        `certs ${JSON.stringify(word)}: ${JSON.stringify(name)} is no host name or address`,
+        `certs ${JSON.stringify(word)}: ${JSON.stringify(name)} is not a valid host name or IP address`,
       )
-  if (names[0] === 'ca') throw new UsageError("certs ca: that name is the authority's")
+  if (names[0] === 'ca') throw new UsageError('certs ca: the name ca is reserved for the CA files')
   return names.includes('localhost') ? [...new Set([...names, '127.0.0.1', '::1'])] : names
 }
 
@@ -80,7 +80,7 @@ function loadOrCreateCa(folder: string): { authority: CertificateAuthority; made
   const existing = [files.cert, files.key].filter((path) => existsSync(path))
   if (existing.length === 1)
     throw new UsageError(
-      `certs: ${existing[0]} is there without its other half; put that back, or take this one away`,
+      `certs: a CA needs both ca.crt and ca.key, but only ${existing[0]} exists; restore the other file or remove this one`,
     )
   if (existing.length === 0) {
     const authority = createCertificateAuthority(

@@ -33,23 +33,23 @@ export const KEYS_CALLS: readonly CtlSubcommand[] = [
 async function keys(context: CtlContext, action = 'list', name?: string): Promise<undefined> {
   const { client, json, options, print, note } = context
   if (!(ACTIONS as readonly string[]).includes(action))
-    throw new UsageError(`keys ${action}: list, add or revoke${suggestion(action, ACTIONS)}`)
+    throw new UsageError(`keys ${action}: expected list, add or revoke${suggestion(action, ACTIONS)}`)
   if ((action === 'list') !== (name === undefined))
     throw new UsageError(action === 'list' ? 'keys list takes no name' : `keys ${action} needs a name`)
   if (action === 'list') {
     const all = await allKeys(client)
     if (json) print(JSON.stringify(all.map(jsonOf), null, 2))
-    else if (all.length === 0) note('there is no key yet: skep ctl keys add NAME makes one')
+    else if (all.length === 0) note('no client keys; create one with skep ctl keys add NAME')
     else print(columns(['name', 'expires', 'last seen'], all.map(rowOf)))
   } else if (action === 'add') {
     const { key, text } = await client.addKey({ name: name!, lifetimeSeconds: lifetimeOf(options.expires) })
     print(json ? JSON.stringify({ ...jsonOf(key!), key: text }, null, 2) : text)
-    note('a file with this line, for its owner alone, is what skep agent --client-key-file takes')
+    note('save this line to a file with mode 0600, and pass the file to skep agent --client-key-file')
   } else {
     await client.revokeKey({ name: name! }).catch(async (error: unknown) => {
       throw await withNameSuggestion(error, name!, () => allKeys(client))
     })
-    print(json ? '{}' : `the key ${sanitizeForTerminal(name!)} signs nothing any more`)
+    print(json ? '{}' : `revoked client key ${sanitizeForTerminal(name!)}`)
   }
   return
 }

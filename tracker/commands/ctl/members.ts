@@ -73,7 +73,7 @@ async function members({ client, json, print }: CtlContext): Promise<undefined> 
     print(
       response.bootstrapPendingReason === ''
         ? membersTable(response)
-        : `No member of a cluster yet: ${response.bootstrapPendingReason}`,
+        : `Not a cluster member yet: ${response.bootstrapPendingReason}`,
     )
 }
 
@@ -90,8 +90,8 @@ async function add({ client, configured, json, print }: CtlContext, name = ''): 
   if (join.length === 0) {
     print(
       bootstrapPendingReason === ''
-        ? 'this replica has no address for others: start it with --initial-members or --join, then others can join it'
-        : `no member of a cluster yet: ${bootstrapPendingReason}`,
+        ? 'this replica has no advertised address, so others cannot join it; start it with --initial-members or --join'
+        : `not a cluster member yet: ${bootstrapPendingReason}`,
     )
     return FAILURE
   }
@@ -103,17 +103,17 @@ async function add({ client, configured, json, print }: CtlContext, name = ''): 
   if (json) print(JSON.stringify({ name: called, join, command: shellWords(words) }, null, 2))
   else {
     const key = networkKeyPath(configured.config.dataDir, configured.config.networkKeyFile)
-    print(`Copy ${key} of this machine to ${KEY_FILE} of the new one (mode 0600), then type there:`)
+    print(`Copy ${key} to ${KEY_FILE} on the new machine (mode 0600), then run there:`)
     print(`  ${shellWords(words)}`)
     print(
-      'HOST is a name or an address under which the other replicas reach the new one. It asks to be added itself,',
+      'Replace HOST with the name or address at which the other replicas reach the new one. It joins as a learner',
     )
     print(
-      'learns, and votes once it has caught up and an odd number of voters comes of it (skep ctl members).',
+      'and is promoted once it has caught up, if the number of voters stays odd (see skep ctl members).',
     )
     if (taken !== undefined)
       print(
-        `A member is called ${name} already: the new one takes its place if that one is lost, else it is refused.`,
+        `A member named ${name} already exists. If that member is lost, the new replica replaces it; otherwise it is rejected.`,
       )
   }
   return
@@ -175,24 +175,24 @@ async function fault(context: CtlContext, member?: string): Promise<undefined> {
   const { client, json, options, print } = context
   const own = options.pause === true || options.slowDisk !== undefined
   if (own === (member !== undefined))
-    throw new UsageError('either a member, or --pause or --slow-disk for the replica that is asked')
+    throw new UsageError('fault needs either a member, or --pause or --slow-disk for this replica')
   if (member === undefined) return await ownFault(context)
   const cut = options.cut === undefined ? Cut.UNSPECIFIED : CUTS[String(options.cut)]
   if (cut === undefined)
     throw new UsageError(
-      `--cut ${options.cut}: out, in or both${suggestion(String(options.cut), Object.keys(CUTS))}`,
+      `--cut ${options.cut}: expected out, in or both${suggestion(String(options.cut), Object.keys(CUTS))}`,
     )
   const durationMs = options.heal === true ? 0 : time('--for', options.for ?? '10s')
   const delayMs = options.delay === undefined ? 0 : time('--delay', options.delay)
   const loss = Number(options.loss ?? 0)
-  if (!(loss >= 0 && loss <= 1)) throw new UsageError(`--loss ${options.loss}: a share from 0 to 1`)
+  if (!(loss >= 0 && loss <= 1)) throw new UsageError(`--loss ${options.loss}: expected a fraction from 0 to 1`)
   await client.injectFault({ member, cut, delayMs, loss, durationMs })
   if (json) print('{}')
   else
     print(
       durationMs === 0
-        ? `all is as usual towards ${member}`
-        : `it heals by itself after ${durationMs / 1000} s`,
+        ? `fault on the link to ${member} removed`
+        : `fault injected for ${durationMs / 1000} s`,
     )
 }
 
@@ -200,17 +200,17 @@ async function ownFault({ client, json, options, print }: CtlContext): Promise<u
   const durationMs = options.heal === true ? 0 : time('--for', options.for ?? '10s')
   const slow = options.slowDisk !== undefined
   if (slow && options.pause === true)
-    throw new UsageError('--pause and --slow-disk are two faults: one each time')
+    throw new UsageError('--pause and --slow-disk cannot be combined')
   const delayMs = slow ? time('--slow-disk', options.slowDisk) : 0
   await client.injectFault({ own: slow ? OwnFault.SLOW_DISK : OwnFault.PAUSE, delayMs, durationMs })
   print(
-    json ? '{}' : durationMs === 0 ? 'all is as usual' : `it heals by itself after ${durationMs / 1000} s`,
+    json ? '{}' : durationMs === 0 ? 'fault removed' : `fault injected for ${durationMs / 1000} s`,
   )
 }
 
 function time(what: string, given: unknown): number {
   const ms = parseMilliseconds(String(given))
   if (ms === null || !Number.isInteger(ms))
-    throw new UsageError(`${what} ${given}: a duration such as 200ms or 10s`)
+    throw new UsageError(`${what} ${given}: expected a duration such as 200ms or 10s`)
   return ms
 }

@@ -45,11 +45,11 @@ export const PASSKEY_CALLS: readonly CtlSubcommand[] = [
 async function passkeys(context: CtlContext, action = 'list', name?: string): Promise<undefined> {
   if (!(ACTIONS as readonly string[]).includes(action))
     throw new UsageError(
-      `passkeys ${action}: list, add, show, revoke or rotate${suggestion(action, ACTIONS)}`,
+      `passkeys ${action}: expected list, add, show, revoke or rotate${suggestion(action, ACTIONS)}`,
     )
   const alone = action === 'list' || action === 'rotate'
   if (alone && name !== undefined) throw new UsageError(`passkeys ${action} takes no name`)
-  if (!alone && name === undefined) throw new UsageError(`passkeys ${action} needs a name: whom is it for?`)
+  if (!alone && name === undefined) throw new UsageError(`passkeys ${action} needs a user name`)
   if (action === 'list') await list(context)
   else if (action === 'rotate') await rotate(context)
   else if (action === 'revoke') await revoke(context, name!)
@@ -59,11 +59,11 @@ async function passkeys(context: CtlContext, action = 'list', name?: string): Pr
 async function list({ client, json, options, print, note }: CtlContext): Promise<void> {
   const sort = String(options.sort ?? 'name')
   if (!(SORTS as readonly string[]).includes(sort))
-    throw new UsageError(`--sort ${sort}: ${SORTS.join(', ')}${suggestion(sort, SORTS)}`)
+    throw new UsageError(`--sort ${sort}: expected one of ${SORTS.join(', ')}${suggestion(sort, SORTS)}`)
   const all = await allPasskeys(client)
   const sorted = all.toSorted(ORDERS[sort as keyof typeof ORDERS])
   if (json) print(JSON.stringify(sorted.map(jsonOf), null, 2))
-  else if (all.length === 0) note('there is no passkey yet: skep ctl passkeys add NAME makes one')
+  else if (all.length === 0) note('no passkeys; create one with skep ctl passkeys add NAME')
   else print(columns(HEAD, sorted.map(rowOf)))
 }
 
@@ -134,11 +134,11 @@ async function printUrls(context: CtlContext, name: string, isNew: boolean): Pro
       ),
     )
   else print(tiers.join('\n\n'))
-  note(`whoever has one of these URLs is taken for ${sanitizeForTerminal(name)}: give them to nobody else`)
-  if (endpoints.length === 0) note('put the name that clients know this replica by in place of 127.0.0.1')
-  note('udp:// carries a passkey in clients made with libtorrent, such as qBittorrent; others need http://')
+  note(`keep these URLs private: anyone who has one can announce as ${sanitizeForTerminal(name)}`)
+  if (endpoints.length === 0) note('replace 127.0.0.1 with the public host name of this replica')
+  note('only libtorrent-based clients, such as qBittorrent, send a passkey over udp://; other clients need http://')
   if (status.passkeys === PasskeyMode.OFF)
-    note('passkeys are not looked at yet: skep ctl settings set passkeys=required (or optional)')
+    note('passkeys are off; enable them with skep ctl settings set passkeys=required (or optional)')
 }
 
 /**
@@ -159,11 +159,11 @@ function addRequestOf(name: string, options: CtlContext['options']) {
   const hash = infoHash === undefined ? '' : readInfoHash(infoHash)
   if (hash === null)
     throw new UsageError(
-      `--info-hash ${infoHash}: 40 hexadecimal digits, 32 of base32, or a magnet link are needed`,
+      `--info-hash ${infoHash}: expected 40 hex digits, 32 base32 digits or a magnet link`,
     )
   const maxPeers = peers === undefined ? 0 : Number(peers)
   if (!Number.isInteger(maxPeers) || maxPeers < 0 || maxPeers > 0x7fffffff || peers === '')
-    throw new UsageError(`--peers ${peers}: a whole number of clients`)
+    throw new UsageError(`--peers ${peers}: expected a whole number`)
   return { name, infoHash: Buffer.from(hash, 'hex'), lifetimeSeconds: lifetimeOf(options.expires), maxPeers }
 }
 
@@ -174,15 +174,15 @@ async function revoke({ client, json, print }: CtlContext, name: string): Promis
   print(
     json
       ? '{}'
-      : `the passkey of ${sanitizeForTerminal(name)} is refused from now on, and its peers leave the swarms`,
+      : `revoked the passkey of ${sanitizeForTerminal(name)}; its peers are removed from their swarms`,
   )
 }
 
 async function rotate({ client, json, print, note }: CtlContext): Promise<void> {
   const { generation } = await client.rotatePasskeyKey({})
-  print(json ? JSON.stringify({ generation }) : `passkeys are made with key ${generation} from now on`)
+  print(json ? JSON.stringify({ generation }) : `passkeys are now signed with key generation ${generation}`)
   note(
-    'URLs that were handed out since the last rotation stay good until the next one, older ones have ended: ' +
-      'skep ctl passkeys show NAME prints the new ones',
+    'URLs signed with the previous key stay valid until the next rotation, and older URLs are now invalid; ' +
+      'print the new URLs with skep ctl passkeys show NAME',
   )
 }

@@ -31,7 +31,7 @@ async function recoverHere({ configured, options, json, print, note }: CtlContex
   const force = options.force === true
   const folder = join(dataDir, 'replica')
   if (!existsSync(folder)) {
-    note(`there is no data of a replica in ${dataDir}; --data-dir names it, such as skep-data/r0`)
+    note(`${dataDir} contains no replica data; set --data-dir to a replica's directory, such as skep-data/r0`)
     return FAILURE
   }
   try {
@@ -47,9 +47,9 @@ async function recoverHere({ configured, options, json, print, note }: CtlContex
       if (json) print(JSON.stringify(report, null, 2))
       else for (const line of report.sentences) print(line)
       if (report.refused !== null) return FAILURE
-      if (!json && report.done) print('Done. Start it as before.')
+      if (!json && report.done) print('Recovery complete. Start the replica with its usual options.')
       else if (!json && report.removed.length > 0)
-        print('Nothing was changed: skep ctl recover --force does it.')
+        print('Nothing was changed. To perform the recovery, run skep ctl recover --force.')
       return OK
     } finally {
       await log.close()

@@ -68,7 +68,7 @@ async function replace(
   const { raft, table } = status
   const id = options.yesReplace
   if (id !== undefined && id !== raft?.clusterId) {
-    note(`${id} is not the ID of the cluster that answers here: skep ctl status shows it, in the line "raft"`)
+    note(`${id} is not the ID of this cluster; skep ctl status shows the ID in the "raft" line`)
     return USAGE
   }
   // The file lacks the hash key that its table was laid out with, so rehash it to make lookups possible.
@@ -88,7 +88,7 @@ async function replace(
   if (options.dryRun === true) return
   if (dry) {
     note(
-      'nothing was changed: what is there gives way only to --yes-replace ID, with the ID that skep ctl status shows',
+      'nothing was changed: to replace the existing swarms, add --yes-replace ID with the cluster ID from skep ctl status',
     )
     return FAILURE
   }
@@ -100,14 +100,14 @@ async function replace(
   const free = status.disk?.freeBytes ?? need
   if (free < need) {
     note(
-      `nothing was changed: the leader's disk has ${size(free)} free, and the log needs ${size(need)} for a while`,
+      `nothing was changed: the leader's disk has ${size(free)} free, but the restore temporarily needs ${size(need)}`,
     )
     return TEMPORARY
   }
   const { torrents, peers } = await client.restoreSwarms(requestsOf(next, id === undefined ? '' : String(id)))
   const now = { torrents: Number(torrents), peers: Number(peers) }
   if (json) print(JSON.stringify({ file, clusterId: raft.clusterId, replaced: true, ...difference, ...now }))
-  else print(`done: the cluster has ${counted(torrents, 'torrent')} and ${counted(peers, 'peer')} now`)
+  else print(`restore complete: the cluster now has ${counted(torrents, 'torrent')} and ${counted(peers, 'peer')}`)
   return
 }
 
@@ -122,7 +122,7 @@ async function* requestsOf(store: Store, replaceClusterId: string) {
 
 function describe({ forgotten, fresh, kept, torrents, first }: Difference): string {
   const lines = [
-    `with this file the cluster forgets ${counted(forgotten, 'peer')} until the next announce, keeps ${kept} and gets ${fresh} more`,
+    `restoring this file removes ${counted(forgotten, 'peer')} until the next announce, keeps ${kept} and adds ${fresh}`,
     ...first.map(({ infoHash, peers, named }) => {
       const more = peers > named.length ? ` and ${counted(peers - named.length, 'more peer')}` : ''
       return `  ${infoHash}  loses ${counted(peers, 'peer')}: ${named.join(', ')}${more}`
@@ -142,9 +142,9 @@ async function restoreAsNewCluster(
     const done = await writeNewCluster(config, file)
     if (json) print(JSON.stringify(done, null, 2))
     else {
-      print(`${config.dataDir} holds a new cluster ${done.clusterId} with the table of ${file}.`)
+      print(`Created cluster ${done.clusterId} in ${config.dataDir} from ${file}.`)
       print(
-        `Start its first replica with --name ${done.name} and the same --data-dir; others join it, empty.`,
+        `Start its first replica with --name ${done.name} and the same --data-dir. Other replicas join with empty data directories.`,
       )
     }
     return

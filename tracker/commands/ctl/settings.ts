@@ -50,10 +50,10 @@ async function settings(
   ...words: string[]
 ): Promise<undefined> {
   if (action !== 'get' && action !== 'set')
-    throw new UsageError(`settings ${action}: get or set${suggestion(action, ['get', 'set'])}`)
+    throw new UsageError(`settings ${action}: expected get or set${suggestion(action, ['get', 'set'])}`)
   if (action === 'set' && words.length === 0)
     throw new UsageError('settings set needs name=value, such as interval=20m')
-  if (action === 'get' && words.length > 0) throw new UsageError('settings get takes nothing more')
+  if (action === 'get' && words.length > 0) throw new UsageError('settings get takes no arguments')
   const { settings: current } =
     action === 'get' ? await client.getSettings({}) : await client.changeSettings(parseSettings(words, note))
   print(json ? toJson('settings', current!) : settingsTable(current!))
@@ -62,9 +62,9 @@ async function settings(
   const keys = await allKeys(client)
   note(
     passkeys.length === 0
-      ? `nobody is served now but ${counted(keys.length, 'agent')} with a key, since there is no passkey yet: ` +
-          'skep ctl passkeys add NAME makes one'
-      : `whoever has none of ${counted(passkeys.length, 'passkey')} and ${counted(keys.length, 'key')} is refused from now on`,
+      ? `no passkeys exist yet, so the tracker serves only ${counted(keys.length, 'agent')} with a client key; ` +
+          'create a passkey with skep ctl passkeys add NAME'
+      : `clients without a passkey or client key are now rejected; the cluster has ${counted(passkeys.length, 'passkey')} and ${counted(keys.length, 'client key')}`,
   )
 }
 
@@ -81,7 +81,7 @@ function parseSettings(
     const key = SETTINGS[name as keyof typeof SETTINGS]
     if (key === undefined)
       throw new UsageError(
-        `${name} is no setting of the cluster${suggestion(name, SETTING_NAMES)}: ${SETTING_NAMES.join(', ')}`,
+        `unknown setting ${name}${suggestion(name, SETTING_NAMES)}; the settings are ${SETTING_NAMES.join(', ')}`,
       )
     if (name !== given) warn(deprecation(`the setting ${given}`, name))
     if (equals < 0) throw new UsageError(`${name} needs a value: ${name}=..., ${OPTIONS[key].type.limits}`)

@@ -50,9 +50,9 @@ const ACTIONS = ['take', 'save', 'check', 'restore']
 /** Dispatches on the action. All actions except `take` need a file. */
 async function snapshot(context: CtlContext, action = 'take', file?: string): Promise<number | undefined> {
   if (!ACTIONS.includes(action))
-    throw new UsageError(`snapshot ${action}: take, save, check or restore${suggestion(action, ACTIONS)}`)
+    throw new UsageError(`snapshot ${action}: expected take, save, check or restore${suggestion(action, ACTIONS)}`)
   if (action === 'take' && file !== undefined)
-    throw new UsageError('snapshot take writes to the data folder and takes no file: snapshot save FILE')
+    throw new UsageError('snapshot take writes to the data directory and takes no file; for a backup, use snapshot save FILE')
   if (action === 'take') return await take(context)
   if (file === undefined) throw new UsageError(`snapshot ${action} needs a file`)
   if (action === 'save') return await save(context, file)
@@ -64,7 +64,7 @@ async function take({ client, json, print }: CtlContext): Promise<undefined> {
   print(
     json
       ? toJson('snapshot', response)
-      : `snapshot at index ${response.snapshotIndex} is on disk, and the log is cut`,
+      : `took a snapshot at index ${response.snapshotIndex} and compacted the log`,
   )
 }
 
@@ -83,8 +83,8 @@ async function save({ client, json, print, note }: CtlContext, file: string): Pr
 }
 
 function describeSaveError({ code, message }: NodeJS.ErrnoException): string {
-  if (code === 'ENOENT') return 'its folder is not there: make it first, or name another one'
-  return code === 'EACCES' ? 'this user may not write there: name another folder' : message
+  if (code === 'ENOENT') return 'the directory does not exist; create it or choose another path'
+  return code === 'EACCES' ? 'permission denied; choose a writable directory' : message
 }
 
 /**
@@ -104,7 +104,7 @@ function anonymousFile(pieces: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Ar
 function describe({ clusterId, index, birth }: ExportHeader, fileBytes: number): string {
   const { limits } = birth as BootstrapRecord
   const capacity = `${counted(limits.torrents, 'torrent')} and ${counted(limits.pages4 * PAGE, 'IPv4 peer')}`
-  return `${size(BigInt(fileBytes))}, whole: the table of cluster ${clusterId} as of entry ${index}, with room for ${capacity}`
+  return `${size(BigInt(fileBytes))}, intact backup of cluster ${clusterId} at log index ${index}, with capacity for ${capacity}`
 }
 
 async function check({ json, print, note }: CtlContext, file: string): Promise<number | undefined> {

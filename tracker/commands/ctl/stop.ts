@@ -57,15 +57,15 @@ async function drain(context: CtlContext): Promise<undefined> {
 /** Stops the replica, optionally after a drain. */
 async function stop(context: CtlContext): Promise<undefined> {
   const { client, json, options, print } = context
-  if (options.drain !== true && options.for !== undefined) throw new UsageError('--for goes with --drain')
+  if (options.drain !== true && options.for !== undefined) throw new UsageError('--for requires --drain')
   if (options.drain === true) {
     const { message } = await client.drain({ forMs: durationOf(options.for ?? DEFAULT_DRAIN) })
     if (!json) print(message)
   }
   const keepControl = options.standby === true
-  if (keepControl && options.purge === true) throw new UsageError('--standby and --purge do not go together')
+  if (keepControl && options.purge === true) throw new UsageError('--standby and --purge cannot be combined')
   await client.stop({ purge: options.purge === true, keepControl })
-  print(json ? '{}' : keepControl ? 'the replica stops; skep ctl start starts it again' : 'the replica stops')
+  print(json ? '{}' : keepControl ? 'the replica is stopping; restart it with skep ctl start' : 'the replica is stopping')
 }
 
 /** Starts a stopped replica and waits until it serves, or prints why it does not. */
@@ -75,11 +75,11 @@ async function start({ client, json, print }: CtlContext): Promise<number | unde
   for (;;) {
     const { name, state, notReady } = await client.status({})
     if (state === State.SERVING) {
-      print(json ? JSON.stringify({ name }) : `${name} runs and answers`)
+      print(json ? JSON.stringify({ name }) : `${name} is serving`)
       return undefined
     }
     if (state === State.STOPPED || performance.now() > deadline) {
-      print(json ? JSON.stringify({ name, notReady }) : `${name} does not answer: ${notReady}`)
+      print(json ? JSON.stringify({ name, notReady }) : `${name} is not serving: ${notReady}`)
       return state === State.STOPPED ? FAILURE : TEMPORARY
     }
     await wait(POLL_MS)
@@ -89,6 +89,6 @@ async function start({ client, json, print }: CtlContext): Promise<number | unde
 function durationOf(given: unknown): number {
   const ms = parseMilliseconds(String(given))
   if (ms === null || !Number.isInteger(ms) || ms > 600_000)
-    throw new UsageError(`--for ${given}: a duration such as 500ms or 10s, at most 10m`)
+    throw new UsageError(`--for ${given}: expected a duration of at most 10m, such as 500ms or 10s`)
   return ms
 }

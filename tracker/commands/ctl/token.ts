@@ -54,7 +54,7 @@ export const TOKEN_CALLS: readonly CtlSubcommand[] = [
 async function token(context: CtlContext, action = 'read', name?: string): Promise<undefined> {
   const { client, json, options, print, note } = context
   if (!ACTIONS.includes(action))
-    throw new UsageError(`token ${action}: read, control, list, add or revoke${suggestion(action, ACTIONS)}`)
+    throw new UsageError(`token ${action}: expected read, control, list, add or revoke${suggestion(action, ACTIONS)}`)
   const named = action === 'add' || action === 'revoke'
   if (named !== (name !== undefined))
     throw new UsageError(named ? `token ${action} needs a name` : `token ${action} takes no name`)
@@ -62,18 +62,18 @@ async function token(context: CtlContext, action = 'read', name?: string): Promi
   else if (action === 'list') {
     const { tokens } = await client.listTokens({})
     if (json) print(JSON.stringify(tokens.map(jsonOf), null, 2))
-    else if (tokens.length === 0) note('there is no token but those that are made from the network key')
+    else if (tokens.length === 0) note('no named tokens; create one with skep ctl token add NAME')
     else print(columns(['name', 'role', 'expires', 'made'], tokens.map(rowOf)))
   } else if (action === 'add') {
     const request = { name: name!, role: roleOf(options.role), lifetimeSeconds: lifetimeOf(options.expires) }
     const { token: added, text } = await client.addToken(request)
     print(json ? JSON.stringify({ ...jsonOf(added!), token: text }, null, 2) : text)
-    note('this token is shown this once: the cluster keeps no more than a hash of it')
+    note('this token is shown only once, because the cluster stores only its hash')
   } else {
     await client.revokeToken({ name: name! }).catch(async (error: unknown) => {
       throw await withNameSuggestion(error, name!, async () => (await client.listTokens({})).tokens)
     })
-    print(json ? '{}' : `the token ${sanitizeForTerminal(name!)} opens nothing any more`)
+    print(json ? '{}' : `revoked token ${sanitizeForTerminal(name!)}`)
   }
   return
 }
@@ -90,7 +90,7 @@ async function printDerived(
 function roleOf(given: unknown = 'reader'): TokenRole {
   const role = ROLES.find((each) => each === given)
   if (role !== undefined) return TOKEN_ROLES[role]
-  throw new UsageError(`--role ${given}: reader, operator or admin${suggestion(String(given), ROLES)}`)
+  throw new UsageError(`--role ${given}: expected reader, operator or admin${suggestion(String(given), ROLES)}`)
 }
 
 const roleName = (role: TokenRole): Role | '?' => ROLES.find((each) => TOKEN_ROLES[each] === role) ?? '?'

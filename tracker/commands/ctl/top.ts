@@ -21,7 +21,7 @@ const NAMED_SHOWN = 20
 const ACTION_LABELS: Readonly<Record<Action, string>> = {
   [Action.UNSPECIFIED]: '',
   [Action.SERVED]: '',
-  [Action.RATE_LIMITED]: 'held to a share',
+  [Action.RATE_LIMITED]: 'rate-limited',
   [Action.DENIED]: 'denied',
 }
 
@@ -41,19 +41,19 @@ export function topTable({ networks, torrents, named }: TopResponse): string {
       const rate = perSecond < 10 ? perSecond.toFixed(1) : Math.round(perSecond).toLocaleString('en')
       return `${name.padEnd(width)}${rate.padStart(10)}${`${(share * 100).toFixed(1)} %`.padStart(9)}  ${ACTION_LABELS[action]}`.trimEnd()
     })
-  const none = ['nobody asks']
+  const none = ['no requests']
   return [
     `${'network'.padEnd(24)}requests/s    share`,
     ...(networks.length === 0 ? none : rows(networks, 24)),
     '',
     `${'torrent'.padEnd(40)}announces/s   share`,
     ...(torrents.length === 0 ? none : rows(torrents, 41)),
-    ...(named.length === 0 ? [] : ['', `${'peer'.padEnd(40)}seconds ago  calls itself`]),
+    ...(named.length === 0 ? [] : ['', `${'peer'.padEnd(40)}seconds ago  reported name`]),
     ...named
       .slice(0, NAMED_SHOWN)
       .map(
         ({ address, ageSeconds, name }) => `${address.padEnd(40)}${String(ageSeconds).padStart(11)}  ${name}`,
       ),
-    ...(named.length > NAMED_SHOWN ? [`and ${named.length - NAMED_SHOWN} more, which --json shows`] : []),
+    ...(named.length > NAMED_SHOWN ? [`and ${named.length - NAMED_SHOWN} more; use --json to see all`] : []),
   ].join('\n')
 }

@@ -94,7 +94,7 @@ export class Service {
         }
         return
       } catch (error) {
-        const timeout = new ConnectError('it says nothing any more', Code.DeadlineExceeded)
+        const timeout = new ConnectError('the stream timed out without a message', Code.DeadlineExceeded)
         this.failOver(silent.signal.aborted ? timeout : error, !started && tried < this.endpoints.length)
       } finally {
         clearTimeout(timer)
@@ -141,7 +141,7 @@ function callError(error: unknown, url: string): CallError {
   const why = networkErrorCode(error)
   if (why !== null)
     return new CallError(
-      `nothing answers at ${url} (${why}). Is the tracker running? --http HOST:PORT says where`,
+      `cannot connect to ${url} (${why}). Check that the tracker is running, or set --http HOST:PORT`,
       UNAVAILABLE,
       Code.Unavailable,
     )
@@ -149,10 +149,10 @@ function callError(error: unknown, url: string): CallError {
   const tlsProblem = explainTlsError(error.cause)
   if (tlsProblem !== null) return new CallError(`${url} ${tlsProblem}`, FAILURE, code)
   if (rawMessage === 'HTTP 307')
-    return new CallError(`${url} takes nothing without TLS: name whom to believe by --ca`, FAILURE, code)
+    return new CallError(`${url} requires TLS; select the CA to trust with --ca`, FAILURE, code)
   if (code === Code.Unimplemented || (code === Code.Unknown && /^HTTP /.test(rawMessage)))
     return new CallError(
-      `${url} is no tracker that takes this call (${rawMessage}): it is another server, or an older version of Skep`,
+      `${url} does not support this call (${rawMessage}); it is not a Skep tracker, or an older version`,
       FAILURE,
       code,
     )

@@ -11,7 +11,7 @@ const MAX_ENDPOINTS = 16
  */
 export function parseEndpoints(text: string, port: number): readonly string[] {
   const endpoints = text.split(',').map((endpoint) => parseEndpoint(endpoint.trim(), port))
-  if (endpoints.length > MAX_ENDPOINTS) throw new UsageError(`--http: at most ${MAX_ENDPOINTS} places`)
+  if (endpoints.length > MAX_ENDPOINTS) throw new UsageError(`--http takes at most ${MAX_ENDPOINTS} addresses`)
   return [...new Set(endpoints)]
 }
 
@@ -21,7 +21,7 @@ function parseEndpoint(text: string, port: number): string {
   const host = /^[0-9a-f]*:[0-9a-f:.]*:[0-9a-f:.]*$/i.test(text) ? `[${text}]` : text
   const url = URL.parse(isUrl ? text : `http://${host}`)
   if (url === null || text === '' || url.username !== '' || url.search !== '' || url.pathname !== '/')
-    throw new UsageError(`--http ${text}: a host with its HTTP port, such as tracker.example.org:${port}`)
+    throw new UsageError(`--http ${text}: expected a host and HTTP port, such as tracker.example.org:${port}`)
   const hasPort = isUrl || /:\d+$/.test(host.replace(/^\[.*\]/, ''))
   if (!hasPort) url.port = String(port)
   return url.origin

@@ -27,7 +27,7 @@ export function changesOf({ reset, swarms, gone, peers }: Omit<WatchSwarmsRespon
 
 export async function printChanges(seen: AsyncIterable<SwarmWatchEvent>): Promise<number> {
   for await (const one of seen) {
-    if (one.kind === 'lost') complain(`${one.why}; trying again`)
+    if (one.kind === 'lost') complain(`${one.why}; retrying`)
     else
       for (const change of changesOf(one.message))
         if (!process.stdout.write(`${JSON.stringify(change)}\n`)) await once(process.stdout, 'drain')

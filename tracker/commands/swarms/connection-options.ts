@@ -53,7 +53,7 @@ export function connectionOptionsOf(command: Command, environment: NodeJS.Proces
   const path = networkKeyPath(config.dataDir, config.networkKeyFile)
   const make = { read: listingToken, control: controlToken }
   const hint =
-    "name the replica's folder by --data-dir, its key by --network-key-file, or a token by --token-file"
+    "set --data-dir to the replica's data directory, --network-key-file to its key, or --token-file to a token"
   return {
     ...{ urls, secure },
     source: `${path}; ${hint}`,

@@ -21,27 +21,27 @@ export async function swarmsCommand(args: string[]): Promise<number> {
   let code = OK
   const program = newCommand(
     'skep swarms',
-    'List swarms, show one, and watch them, with a token of the cluster.',
+    'List, inspect and watch swarms. Requires a token or the network key.',
   )
   program.usage('[options] <command>').enablePositionalOptions(false)
-  const list = commandOf(program, 'list', 'Swarms with names, sizes and counts; the largest come first.')
-    .option('--filter <text>', 'Only those with this in their name, or whose info-hash begins with it.')
+  const list = commandOf(program, 'list', 'List swarms with their names, sizes and peer counts, largest first.')
+    .option('--filter <text>', 'List only swarms whose name contains this text or whose info-hash starts with it.')
     .option(
       '--sort <order>',
-      `By ${ORDERS.join(', ')}; without it by seeders and leechers together.`,
+      `Sort by ${ORDERS.join(', ')}. Default: the total number of peers.`,
       orderOf,
     )
-    .option('--reverse', 'The other way round.')
-    .option('--limit <count>', 'So many at most.', wholeNumber(1))
+    .option('--reverse', 'Reverse the sort order.')
+    .option('--limit <count>', 'Maximum number of swarms to list.', wholeNumber(1))
   list.action(async () => {
     code = await run(list, (service, signal) => {
       const options = list.opts<Listing & { watch?: true }>()
       return options.watch === true ? watchList(service, options, signal) : listSwarms(service, options)
     })
   })
-  const show = commandOf(program, 'show', 'One swarm, what was published about it, and its peers.').argument(
+  const show = commandOf(program, 'show', 'Show one swarm with its published metadata and its peers.').argument(
     '<info-hash>',
-    'in any form, or its first digits',
+    'hex, base32, a magnet link or a unique hex prefix',
   )
   show.action(async (infoHash: string) => {
     code = await run(show, (service, signal) => showSwarm(service, infoHash, show.opts(), signal))
@@ -52,8 +52,8 @@ export async function swarmsCommand(args: string[]): Promise<number> {
 
 const commandOf = (program: Command, name: string, summary: string): Command =>
   addConnectionFlags(program.command(name).description(summary))
-    .option('--watch', 'Go on showing what changes, until Ctrl-C.')
-    .option('--json', 'Print JSON instead of a table; with --watch a line for each change.')
+    .option('--watch', 'Keep showing changes until Ctrl-C.')
+    .option('--json', 'Print JSON instead of a table. With --watch, print one line per change.')
     .exitOverride()
     .configureOutput({ outputError: () => {} })
     .showSuggestionAfterError(true)
@@ -80,5 +80,5 @@ async function run(command: Command, call: Run): Promise<number> {
 
 function orderOf(text: string): string {
   if (ORDERS.includes(text as (typeof ORDERS)[number])) return text
-  throw new UsageError(`--sort is ${ORDERS.join(', ')}, not "${text}"`)
+  throw new UsageError(`--sort must be one of ${ORDERS.join(', ')}, not "${text}"`)
 }

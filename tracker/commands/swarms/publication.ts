@@ -71,16 +71,16 @@ export function publishedText(
   const file = `${sanitizeForTerminal(request.name)}, ${formatMetadata(request)}`
   const what = matchesPublication(request, registered)
     ? [
-        `${known ? 'Published already' : 'Published'}: ${sanitizeForTerminal(registered.name)}`,
+        `${known ? 'Already published' : 'Published'}: ${sanitizeForTerminal(registered.name)}`,
         `  ${formatMetadata(registered)}`,
       ]
     : [
-        `Not changed: somebody else has published it as ${sanitizeForTerminal(registered.name)}, ${formatMetadata(registered)}`,
-        `  The file says ${file}; --replace changes it, with the network key of the cluster`,
+        `Not changed: already published as ${sanitizeForTerminal(registered.name)}, ${formatMetadata(registered)}`,
+        `  This file has ${file}; to overwrite, use --replace with the cluster's network key`,
       ]
   return {
     what: what.join('\n'),
     swarm: `  info-hash ${hex(request.infoHash)}: ${counted(seeders, 'seeder')}, ${counted(leechers, 'leecher')}, completed ${counted(completed, 'time')}`,
-    seeder: `  You seed it at ${externalAddress} port ${request.port}`,
+    seeder: `  Registered as a seeder at ${externalAddress} port ${request.port}`,
   }
 }

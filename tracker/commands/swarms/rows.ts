@@ -61,7 +61,7 @@ export function swarmText(swarm: ListedSwarm, peers: SwarmPeers | undefined): st
   const { publication: facts, infoHash, seeders, leechers, completed } = swarm
   const published =
     facts === undefined
-      ? ['Nobody has published it: it has no name here.']
+      ? ['Unpublished torrent (name unknown)']
       : [
           sanitizeForTerminal(facts.name),
           `  ${formatMetadata(facts)}, published ${age(facts.ageSeconds)} ago`,

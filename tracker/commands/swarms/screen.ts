@@ -20,7 +20,7 @@ export async function drawSwarms(
   const screen = new LiveScreen(process.stdout, (columns, rows) => [
     ...lines(watched, columns, rows - 1).slice(0, rows - 1),
     truncateToColumns(
-      sanitizeForTerminal(lost === '' ? `${source()}; Ctrl-C ends this` : `${lost}; trying again`),
+      sanitizeForTerminal(lost === '' ? `${source()}; press Ctrl-C to exit` : `${lost}; retrying`),
       columns,
     ),
   ])

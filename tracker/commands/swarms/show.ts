@@ -59,7 +59,7 @@ async function resolvePrefix(service: Service, prefix: string): Promise<string> 
   const filter = prefix.toLowerCase()
   if (!/^[0-9a-f]{4,39}$/.test(filter))
     throw new UsageError(
-      `"${prefix}" is no info-hash: 40 hexadecimal digits, or the first four and more, or a magnet link`,
+      `"${prefix}" is not an info-hash: expected 40 hex digits, a prefix of at least 4, or a magnet link`,
     )
   const { swarms } = await service.ask((client) =>
     client.listSwarms({ filter, pageSize: MAX_PREFIX_MATCHES }),
@@ -68,8 +68,8 @@ async function resolvePrefix(service: Service, prefix: string): Promise<string> 
   if (found.length === 1) return found[0]!
   throw new CallError(
     found.length === 0
-      ? `no info-hash begins with ${filter}`
-      : `${found.length} info-hashes begin with ${filter}: give more digits`,
+      ? `no info-hash starts with ${filter}`
+      : `${found.length} info-hashes start with ${filter}; give more digits`,
     FAILURE,
     Code.NotFound,
   )

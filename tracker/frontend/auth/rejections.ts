@@ -18,13 +18,13 @@ export const MISSING_OVER_UDP = 9
 /** Failure messages, indexed by result code. */
 export const AUTH_FAILURE_MESSAGES: readonly string[] = [
   '',
-  'this tracker needs a passkey: ask its owner for a personal announce URL',
-  'this passkey is not valid (any more)',
-  'this passkey is for another torrent',
+  'passkey required: ask the tracker operator for a personal announce URL',
+  'passkey is invalid, expired or revoked',
+  'passkey is not valid for this torrent',
   'too many peers with this passkey',
-  'this signature is not valid: the client key was revoked, or is not of this tracker',
-  'this request was signed at another time: the clocks of signer and tracker differ by over two minutes',
-  'this signed request was answered before: each needs a nonce of its own',
-  'too many signed requests at once: try again in two minutes',
-  'this tracker needs a passkey, which your client sends by HTTP only: use your personal http:// announce URL',
+  'invalid signature: the client key is revoked, expired or unknown to this tracker',
+  "signature timestamp is off by more than two minutes: check the client's and the tracker's clock",
+  'replayed request: each signed request needs a new nonce',
+  'too many signed requests: try again in two minutes',
+  'passkey required, but your client does not send it over UDP: use your personal http:// announce URL',
 ]

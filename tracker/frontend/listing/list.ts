@@ -38,7 +38,7 @@ export function listSwarms(
     return { swarms: [...rows], nextPageToken: next, totalCount: total }
   } catch (error) {
     if (!(error instanceof BadToken)) throw error
-    const message = 'page_token: it was not given for this filter and order; begin with an empty one'
+    const message = 'page_token does not match this filter and order; start again with an empty page_token'
     throw new ConnectError(message, Code.InvalidArgument)
   }
 }

@@ -54,7 +54,7 @@ class Lister implements Listing {
   async call({ signal, asker, ...request }: CallRequest): Promise<CallResponse> {
     if (this.stopped) return errorCallResponse(503, 'unavailable', 'tracker is stopping')
     if (this.pending.size >= MAX_CALLS)
-      return errorCallResponse(503, 'unavailable', 'too many lists are asked for at once')
+      return errorCallResponse(503, 'unavailable', 'too many concurrent listing requests; try again')
     this.running ??= this.spawn()
     const { worker } = this.running
     const id = ++this.count
@@ -71,7 +71,7 @@ class Lister implements Listing {
     const event = await this.send(worker, { kind: 'call', id, client, ...request })
     if (event?.kind !== 'answer') {
       end()
-      return errorCallResponse(503, 'unavailable', 'the list could not be made; try again')
+      return errorCallResponse(503, 'unavailable', 'listing the swarms failed; try again')
     }
     const trailer = event.trailer === null ? null : headersOf(event.trailer)
     const response = { status: event.status, header: headersOf(event.header), trailer }

@@ -59,7 +59,7 @@ export class Watchers {
     const own = clients.get(client) ?? 0
     if (this.count >= MAX_STREAMS || own >= MAX_STREAMS_PER_ADDRESS)
       throw new ConnectError(
-        `there may be ${MAX_STREAMS} streams at once, ${MAX_STREAMS_PER_ADDRESS} of them from one address`,
+        `too many watch streams: the limit is ${MAX_STREAMS} in total and ${MAX_STREAMS_PER_ADDRESS} per address`,
         Code.ResourceExhausted,
       )
     const all = request.infoHashes.length === 0

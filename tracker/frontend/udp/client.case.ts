@@ -83,7 +83,7 @@ export class TestClient {
   async connect(): Promise<this> {
     const transactionId = this.nextTransaction()
     const response = await this.ask(encodeRequest({ kind: 'connect', transactionId }), transactionId)
-    if (response.kind !== 'connect') throw new Error(`connect was answered with ${response.kind}`)
+    if (response.kind !== 'connect') throw new Error(`expected a connect response, got ${response.kind}`)
     this.connectionId = response.connectionId
     return this
   }

@@ -144,8 +144,8 @@ export function fuzzDatagram({ bench, replica }: ReturnType<typeof fuzzBench>, b
   }
   const response = bench.handle(datagram, address, 1 + mode)
   if (response !== null) {
-    if (response.length > 1200) throw new Error(`an answer of ${response.length} bytes`)
-    if (!validId && response.length > datagram.length) throw new Error('more was answered than asked')
+    if (response.length > 1200) throw new Error(`oversized response: ${response.length} bytes`)
+    if (!validId && response.length > datagram.length) throw new Error('amplification: the response is larger than the unauthenticated request')
   }
   bench.ring.publish()
   bench.touches.publish()
@@ -153,5 +153,5 @@ export function fuzzDatagram({ bench, replica }: ReturnType<typeof fuzzBench>, b
   replica.step()
   const deferred = bench.resolve(((mode >>> 6) + APPLIED) as Outcome)
   if (deferred !== null && deferred.length > 1200)
-    throw new Error(`a late answer of ${deferred.length} bytes`)
+    throw new Error(`oversized deferred response: ${deferred.length} bytes`)
 }

@@ -153,7 +153,7 @@ export const headed = (sent: readonly Sent[]): string[] =>
     const at = (o: number): string =>
       isMapped(header.addresses, o) ? [...header.addresses.subarray(o + 12, o + 16)].join('.') : 'v6'
     const [response] = bare([{ to: '', bytes: bytes.subarray(SPP_BYTES) }])
-    return `${at(0)}:${header.clientPort} by ${at(16)}:${header.destinationPort}: ${response}`
+    return `${at(0)}:${header.clientPort} via ${at(16)}:${header.destinationPort}: ${response}`
   })
 export const idOf = ([sent]: readonly Sent[]): bigint => {
   const { bytes } = sent!

@@ -110,9 +110,9 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
   const { producers, hosts } = options
   const native = options.useDgram !== true && (await nativeUdp())
   if (producers.length === 0 || hosts.length === 0)
-    throw new RangeError('no UDP worker or no address to listen on')
+    throw new RangeError('UDP needs at least one worker and one listen address')
   if (producers.some(({ eventFd }) => eventFd >= 0 !== native))
-    throw new RangeError('producers of UDP workers have an eventfd exactly if sockets are native')
+    throw new RangeError('UDP workers must have an eventfd if and only if they use native sockets')
   const { xdp = null } = options
   const xdpHandle = xdp === null ? null : (await import('./xdp/map-sync.ts')).hold(xdp, hosts, options.buffers)
   const port = await freePort(hosts, options.port).catch((error) => {
@@ -136,7 +136,7 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
     running.map(async ({ ended, orders }) => {
       const error = await ended
       if (stopping && error === null) return new Promise<never>(() => {})
-      return error ?? new Error(`thread ${orders.name} ended by itself`)
+      return error ?? new Error(`thread ${orders.name} exited unexpectedly`)
     }),
   )
   let startup: Started[]
@@ -227,7 +227,7 @@ function start(orders: UdpWorkerConfig): Running {
         reject(new UdpOpenError(startup.code, startup.host, startup.port, 'bind', flag))
       }
     })
-    ended.then((error) => reject(error ?? new Error(`thread ${orders.name} ended before it was ready`)))
+    ended.then((error) => reject(error ?? new Error(`thread ${orders.name} exited before it was ready`)))
   })
   return { orders, started, ended }
 }

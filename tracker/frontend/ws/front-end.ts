@@ -180,9 +180,9 @@ class FrontEnd implements WebFrontEnd {
     // one out.
     const until = this.control.mayAnswer(nowMs) ? nowMs + this.parkForMs : nowMs
     this.tracker.stop(nowMs)
-    this.agents.stop('this replica stops; others go on')
+    this.agents.stop('this replica is stopping; reconnect to another one')
     this.publish()
-    await this.sockets.stop('this replica of the tracker stops; others go on')
+    await this.sockets.stop('this tracker replica is stopping; reconnect to another one')
     while (this.tracker.pending.size > 0 && monotonicMs() < until)
       await new Promise((resolve) => setTimeout(resolve, SWEEP_MS / 5))
     this.sweeper.stop()

@@ -221,7 +221,7 @@ export class WebTracker {
     }
     if (!roll.enter(key, client, request)) {
       counts.refusedPeerLimit++
-      this.fail(client, request, 'as many browsers as may be are here')
+      this.fail(client, request, 'too many WebTorrent peers on this replica or connection')
       return
     }
     if (changes) this.awaitCommit(client, key, false, offers, nowMs)

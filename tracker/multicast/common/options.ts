@@ -141,7 +141,7 @@ export const TABLE: OptionTable<MulticastConfig> = {
   programs: 'skep multicast',
   derive,
   fault: ({ group, group6 }) =>
-    group === null && group6 === null ? '--group and --group6 are both off: there is nothing to join' : null,
+    group === null && group6 === null ? '--group and --group6 cannot both be off' : null,
 }
 
 const flagsOf = (keys: readonly (keyof MulticastConfig)[]): string[] =>

@@ -41,7 +41,7 @@ export class ReplicaFacts {
   /** The replica's state, or null if it is unknown. */
   facts: Facts | null = null
   /** Why the state is unknown, or '' if it is known. */
-  fault = 'the replica has not been asked yet'
+  fault = "the replica's status has not been requested yet"
   private readonly url: string
   private readonly keys: () => readonly string[]
   private readonly onChange: () => void
@@ -81,7 +81,7 @@ export class ReplicaFacts {
     const options = { timeoutMs: TIMEOUT_MS, signal: this.stopping.signal }
     const found =
       keys.length === 0
-        ? 'the network key is not there yet'
+        ? 'the network key is not available yet'
         : await this.client.client
             .status({}, options)
             .then(factsOf, (error: unknown) => this.describeFailure(error))
@@ -95,10 +95,10 @@ export class ReplicaFacts {
   private describeFailure(error: unknown): string | null {
     this.refused = ConnectError.from(error).code === Code.Unauthenticated
     if (this.refused)
-      return `the replica at ${this.url} has another network key: --network-key-file names its own`
+      return `the replica at ${this.url} uses a different network key; set --network-key-file to that key`
     return performance.now() - this.heardMs < DOWN_AFTER_MS
       ? null
-      : `the replica's control API does not answer at ${this.url}`
+      : `no response from the replica's control API at ${this.url}`
   }
 }
 
@@ -114,7 +114,7 @@ function factsOf({
   hosts,
   lsd,
 }: StatusResponse): Facts | string {
-  if (raft === undefined) return `the replica is no member of a cluster yet: ${bootstrapPendingReason}`
+  if (raft === undefined) return `the replica is not a cluster member yet: ${bootstrapPendingReason}`
   if (raft.removed !== '') return `the replica was removed from its cluster: ${raft.removed}`
   const { clusterId, role, leaderName: leader } = raft
   const members = raft.members.map((member) => member.name).sort()

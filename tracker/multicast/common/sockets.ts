@@ -68,14 +68,14 @@ class SocketBuilder {
     scratch.fill(0, 0, ADDRESS_WORDS)
     putEndpoint(scratch, 0, { host, port })
     if (bind(this.fd, scratchAddress, family === 4 ? 16 : 28) !== 0)
-      this.fail(`bind to ${host}, port ${port},`)
+      this.fail(`bind to ${host} port ${port}`)
     scratch[16] = 28
     getsockname(this.fd, scratchAddress, scratchAddress + 64)
     return (scratchBytes[2]! << 8) | scratchBytes[3]!
   }
 
   fail(step: string): never {
-    const error = new SocketError(`${this.what}: ${step} says ${errorName()}`)
+    const error = new SocketError(`${this.what}: ${step} failed with ${errorName()}`)
     if (this.fd >= 0) close(this.fd)
     throw error
   }

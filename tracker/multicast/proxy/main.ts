@@ -124,8 +124,8 @@ class LocalTracker {
   private switchTo(unicastTarget: Endpoint | null): void {
     this.unicastTarget = unicastTarget
     this.log.info(
-      { asks: unicastTarget === null ? 'the group' : endpointText(unicastTarget) },
-      'nobody answers there: asks elsewhere',
+      { asks: unicastTarget === null ? 'multicast group' : endpointText(unicastTarget) },
+      'no response from the upstream; switching to another one',
     )
     this.send(this.front.turnElsewhere(performance.now()))
   }
@@ -155,12 +155,12 @@ export class Listening {
     await Promise.all(this.trackers.map((tracker) => tracker.open()))
     this.stopWatching = watchLinks(this.parts.interfaces, (links) => {
       const interfaces = links.map(({ name }) => name)
-      if (links.length === 0) this.log.warn('no interface is up to ask on: --interface names one')
-      else this.log.info({ interfaces }, 'asks the group for clients of this machine')
+      if (links.length === 0) this.log.warn('no network interface is up; select one with --interface')
+      else this.log.info({ interfaces }, "forwarding local clients' requests to the multicast group")
       for (const tracker of this.trackers) void tracker.use(links)
     })
     for (const { at } of this.trackers)
-      this.log.info(`announce URL for clients here: udp://${endpointText(at)}/announce`)
+      this.log.info(`announce URL for local clients: udp://${endpointText(at)}/announce`)
   }
 
   stop(): void {

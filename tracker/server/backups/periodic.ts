@@ -59,7 +59,7 @@ export function startPeriodicBackups(
   /** Passes chunks through and throws once stopped, so that shutdown does not wait for a large file. */
   async function* whileRunning(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
     for await (const piece of pieces) {
-      if (!running) throw new Error('this replica stops')
+      if (!running) throw new Error('the replica is stopping')
       yield piece
     }
   }
@@ -72,7 +72,7 @@ export function startPeriodicBackups(
     const oldest = Number.isFinite(saveDropAfterMs) ? backupFileName(name, last.atMs - saveDropAfterMs) : ''
     for (const old of expiredBackups(await readdir(saveTo), name, file, saveKeep, oldest))
       await rm(join(saveTo, old), { force: true })
-    if (fault !== '') log.info(`saves to ${saveTo} again`)
+    if (fault !== '') log.info(`backups to ${saveTo} are succeeding again`)
     fault = ''
     return saveEveryMs
   }
@@ -83,7 +83,7 @@ export function startPeriodicBackups(
       await Promise.race([pause(waitMs), stopped.promise])
       if (!running) return
       waitMs = await save().catch((error: unknown) => {
-        const why = `saving to ${saveTo} fails: ${describeDirError(error)}`
+        const why = `backup to ${saveTo} failed: ${describeDirError(error)}`
         if (why !== fault) log.warn(why)
         fault = why
         failures++
@@ -101,7 +101,7 @@ export function startPeriodicBackups(
     fault: () =>
       fault === '' || last === null
         ? fault
-        : `${fault}; the last one is ${showMilliseconds(roundMinutes(Date.now() - last.atMs))} old`,
+        : `${fault}; the latest backup is ${showMilliseconds(roundMinutes(Date.now() - last.atMs))} old`,
     stop: () => {
       running = false
       stopped.resolve()
@@ -159,9 +159,9 @@ async function newestOf(folder: string, name: string): Promise<BackupInfo | null
 
 function describeDirError(error: unknown): string {
   const { code, message } = error as NodeJS.ErrnoException
-  if (code === 'ENOENT' || code === 'ENOTDIR') return 'the folder is not there'
-  if (code === 'EACCES' || code === 'EPERM') return 'this user may not write there'
-  if (code === 'EROFS') return 'it can only be read'
-  if (code === 'ENOSPC' || code === 'EDQUOT') return 'there is no room'
+  if (code === 'ENOENT' || code === 'ENOTDIR') return 'the directory does not exist'
+  if (code === 'EACCES' || code === 'EPERM') return 'permission denied'
+  if (code === 'EROFS') return 'the file system is read-only'
+  if (code === 'ENOSPC' || code === 'EDQUOT') return 'the disk is full'
   return message
 }

@@ -59,7 +59,7 @@ export const agentKeyFile = (
 ): Promise<string | null> =>
   fileOf(KEY, options, (why) => {
     if (options.passkeys !== 'off')
-      report(`the agent has no client key, and this tracker asks for passkeys: ${why}`)
+      report(`this tracker uses passkeys, but creating a client key for the agent failed: ${why}`)
   })
 
 /** Returns the path of the token file, creating the token if needed. Reports a failure and returns null. */
@@ -67,7 +67,7 @@ export const agentTokenFile = (
   options: AgentCredentialOptions,
   report: (text: string) => void,
 ): Promise<string | null> =>
-  fileOf(TOKEN, options, (why) => report(`the agent's page cannot show the cluster: ${why}`))
+  fileOf(TOKEN, options, (why) => report(`the agent's web UI cannot show the cluster, because creating its token failed: ${why}`))
 
 async function fileOf(
   kind: Kind,

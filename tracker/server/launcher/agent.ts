@@ -38,7 +38,7 @@ const FORWARDED_FLAGS = [
   ['agent-listen-port', 'listen-port', 'port', 'Port on which the agent accepts peers.'],
   ['agent-download-dir', 'download-dir', 'folder', 'Directory for downloads.'],
 ] as const
-const DEFAULTS = ['127.0.0.1', '5550, or a free one', '6881, or a free one', './downloads']
+const DEFAULTS = ['127.0.0.1', '5550, or a free port', '6881, or a free port', './downloads']
 
 export function addAgentFlags(command: Command): Command {
   const add = (flag: string, text: string): void => {
@@ -150,7 +150,7 @@ export class LocalAgent {
     this.ended = exit.then(({ code, cause }) => {
       if (this.stopping) return
       if (FINAL_EXIT_CODES.has(code))
-        return print(`the agent ended (${cause}), the tracker goes on; --agent off leaves it out`)
+        return print(`the agent exited (${cause}) and the tracker keeps running; use --agent off to run without the agent`)
       if (performance.now() - startedMs >= MAX_RESTART_MS) this.restartMs = MIN_RESTART_MS
       print(`the agent crashed (${cause}); restarting it in ${this.restartMs / 1000} s`)
       this.restartTimer = setTimeout(() => this.start(args, variables, dataDir), this.restartMs).unref()
@@ -191,13 +191,13 @@ const ownKey = ({ SKEP_AGENT_CLIENT_KEY_FILE: path }: NodeJS.ProcessEnv): NodeJS
 function agentWelcome({ control, listenPort, downloadDir, invitation }: AgentReady, dataDir: string): string {
   const where = dataDir === OPTIONS.dataDir.default ? [] : ['--data-dir', agentFolder(dataDir)]
   const words = (what: string): string => `${skepCommand()} ${shellWords(['agent', what, ...where])}`
-  const page = process.stdout.isTTY ? invitation : `  Web UI       ${words('pair')} prints its address`
+  const page = process.stdout.isTTY ? invitation : `  Web UI       ${words('pair')}   (prints its address)`
   return `
-  The peer agent runs, too: its control port is ${control}, its port for peers ${listenPort}.
+  The built-in BitTorrent client (agent) is running: control port ${control}, peer port ${listenPort}.
 
   Download     ${words('add')} MAGNET|FILE|URL   (files go to ${downloadDir})
-  Seed         ${words('publish')} PATH   (a file or folder in there)
-  See          ${words('list')} --watch
+  Seed         ${words('publish')} PATH   (a file or directory in the download directory)
+  Progress     ${words('list')} --watch
 ${page}
 
 `

@@ -39,7 +39,7 @@ ${urls.join('\n')}
   Control API  ${config.controlHost} port ${ports.control}: ${ctl}
   Data         ${config.dataDir}${networkKey.made ? `  (new network key: ${networkKey.path})` : ''}
 ${sidecarLine(ports, config)}
-  Ctrl-C stops it, and nothing is forgotten.
+  Press Ctrl-C to stop. The data is kept for the next start.
 
 `
 }
@@ -47,14 +47,14 @@ ${sidecarLine(ports, config)}
 /** Returns the line with the sidecar command, or '' if no sidecar can run here. */
 function sidecarLine({ control, proxiedUdp }: Running['ports'], config: TrackerConfig): string {
   if (process.platform !== 'linux' || proxiedUdp === 0) return ''
-  return `  Multicast    ${sidecarCommand(proxiedUdp, control, config)}   (run it, too: the local network finds the tracker without an address)\n`
+  return `  Multicast    ${sidecarCommand(proxiedUdp, control, config)}   (optional: lets clients on the local network discover the tracker)\n`
 }
 
 function sidecarLines(rows: readonly ClusterRow[], config: TrackerConfig, keyFile: string): string {
   if (process.platform !== 'linux' || rows.some(({ proxiedUdpPort }) => proxiedUdpPort === 0)) return ''
   const lines = rows.map((row) => `    ${sidecarCommand(row.proxiedUdpPort, row.control, config, keyFile)}\n`)
   return `
-  Programs on this network find it without an address once each replica has its sidecar:
+  To let clients on the local network discover the cluster, run one sidecar per replica:
 ${lines.join('')}`
 }
 
@@ -78,8 +78,8 @@ function sidecarCommand(
 /** Returns the message printed before startup, since the first start in a directory takes a moment. */
 export const startingMessage = (config: TrackerConfig): string =>
   existsSync(join(config.dataDir, 'replica'))
-    ? `skep: starting ${config.name} with what it knew in ${config.dataDir}\n`
-    : `skep: starting ${config.name}: a new tracker, alone, ${config.load === null ? 'without torrents' : `with the torrents of ${config.load}`}; its data go to ${config.dataDir}, announce URLs follow\n`
+    ? `skep: starting ${config.name} with the existing data in ${config.dataDir}\n`
+    : `skep: starting ${config.name} as a new single-replica tracker in ${config.dataDir}${config.load === null ? '' : `, restored from ${config.load}`}\n`
 
 const urlLine = (kind: string, host: string, port: number, allowPrivate: Settings['allowPrivate']): string =>
   `    ${kind}://${host}:${port}/announce${refusedText(host, allowPrivate)}`
@@ -95,7 +95,7 @@ export function refusedText(host: string, allowPrivate: Settings['allowPrivate']
   const [a = 0, b = 0, c = 0, d = 0] = address.words
   const kind = address.v6 ? addressClass6(a, b, c, d) : addressClass4(a)
   if (kind === PUBLIC || (kind === PRIVATE && allowPrivate !== 'off')) return ''
-  return `   (clients at this address are refused: ${addressRejectionMessage(kind, address.v6, [a, b, c, d])})`
+  return `   (clients at this address are rejected: ${addressRejectionMessage(kind, address.v6, [a, b, c, d])})`
 }
 
 /** A running replica of `skep start --replicas`. */
@@ -131,18 +131,18 @@ export function clusterWelcome(rows: readonly ClusterRow[], config: TrackerConfi
   )
   urls.push(...rows.map((row) => webLine(s, names[0]!, row.http)))
   return `
-  Skep ${version()} is running: a cluster of ${rows.length} replicas, a process each.
+  Skep ${version()} is running: a cluster of ${rows.length} replicas, one process each.
 
 ${[HEAD, ...cells].map(line).join('\n')}
 
-  Announce URLs, a tier each (paste them with an empty line between two):
+  Announce URLs, one per tier (paste them with a blank line between tiers):
 ${urls.join('\n')}
-  Each replica knows every peer, and a client that gets no answer goes on to the next tier${others(names, rows[0]!.allowPrivate)}.
+  Every replica knows all peers, and a client that gets no response tries the next tier${others(names, rows[0]!.allowPrivate)}.
 
-  Who leads    ${ctlCommandLine('members', rows[0]!.control, config, keyFile)}   (any replica's control port)
+  Members      ${ctlCommandLine('members', rows[0]!.control, config, keyFile)}   (shows the leader; any control port works)
   Network key  ${keyFile}
 ${sidecarLines(rows, config, keyFile)}
-  Ctrl-C stops all of them, and nothing is forgotten. To see what a cluster is for: kill -9 one of the processes.
+  Press Ctrl-C to stop all replicas. The data is kept. To try a failover, kill -9 one of the processes.
 
 `
 }
@@ -150,7 +150,7 @@ ${sidecarLines(rows, config, keyFile)}
 /** Lists the replicas' other addresses, except those from which announces would be rejected. */
 function others(names: readonly string[], allowPrivate: Settings['allowPrivate']): string {
   const taken = names.slice(1).filter((name) => refusedText(name, allowPrivate) === '')
-  return taken.length === 0 ? '' : `; also at ${taken.join(', ')}`
+  return taken.length === 0 ? '' : `; the replicas also listen on ${taken.join(', ')}`
 }
 
 /** Returns the `skep ctl` command line for the replica at this control port. */

@@ -53,7 +53,7 @@ export function replicaPlans(configured: Configured, replicas: number, keyFile: 
   for (const key of SINGLE_REPLICA_OPTIONS)
     if (sources.get(key) !== 'default')
       throw new UsageError(
-        `--replicas names and connects its replicas by itself, so --${OPTIONS[key].flag} cannot go with it`,
+        `--${OPTIONS[key].flag} cannot be combined with --replicas, which configures each replica automatically`,
       )
   if (config.replicaPort === 0) throw new UsageError('--replicas needs a --replica-port that is not 0')
   const host = sources.get('replicaHost') === 'default' ? '127.0.0.1' : config.replicaHost
@@ -139,11 +139,11 @@ function checkDistinct(
     for (const i of numbers) {
       const port = portOf(config[key], i)
       const what = `--${OPTIONS[key].flag} of r${i}`
-      if (port > 65_535) throw new UsageError(`${what} would be ${port}: there are ports up to 65535`)
+      if (port > 65_535) throw new UsageError(`${what} would be ${port}, but the highest port is 65535`)
       if (port === 0) continue
       const other = taken.get(port)
       if (other !== undefined)
-        throw new UsageError(`${other} and ${what} would both be ${port}: replica i uses each port + 10 i`)
+        throw new UsageError(`${other} and ${what} would both be ${port}, because replica N adds 10 times N to each port`)
       taken.set(port, what)
     }
 }

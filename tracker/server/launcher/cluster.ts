@@ -85,12 +85,12 @@ export async function runCluster(
   }
   const plans = replicaPlans(configured, replicas, keyFile)
   if (existsSync(join(config.dataDir, 'replica')))
-    print(`${config.dataDir} also holds the data of one replica that ran alone; this cluster has its own`)
+    print(`${config.dataDir} also contains the data of a single-replica tracker, which this cluster does not use`)
   process.title = 'skep start'
-  STANDARD_OUTPUT.again = (lines, why) => print(`lines of this output were lost: ${lines}, ${why}`)
+  STANDARD_OUTPUT.again = (lines, why) => print(`output lines dropped: ${lines}, ${why}`)
   const signals = catchSignals()
   if (signals.opening.aborted) return stoppedEarly()
-  print(`starting ${replicas} replicas; they answer once a majority of them has elected a leader`)
+  print(`starting ${replicas} replicas; they serve requests once they have elected a leader`)
   const children = plans.map(spawnReplica)
   const failed = await untilServing(children, signals)
   if (signals.opening.aborted) {
@@ -99,7 +99,7 @@ export async function runCluster(
   }
   if (failed !== null) {
     const { plan, end } = failed
-    print(`${plan.name} could not start: it ended with ${endText(end)}, see above; all stop`)
+    print(`${plan.name} failed to start (${endText(end)}, see above); stopping all replicas`)
     await stopAll(children, signals, false)
     return end.code ?? FAILURE
   }
@@ -121,7 +121,7 @@ export async function runCluster(
   const outcome = await Promise.race([signals.first, Promise.all(children.map((child) => child.ended))])
   if (typeof outcome !== 'string') {
     await localAgent?.stop()
-    print('no replica runs any more')
+    print('all replicas have exited')
     return (
       outcome.find(({ code }) => code !== OK)?.code ?? (outcome.some(({ signal }) => signal) ? FAILURE : OK)
     )
@@ -131,7 +131,7 @@ export async function runCluster(
   await Promise.race([localAgent?.stop(), signals.second.catch(() => {})])
   const ends = await stopAll(children, signals, config.purgeOnStop)
   const bad = children.filter((_, i) => ends[i]!.code !== OK && !lost.has(children[i]!))
-  for (const child of bad) print(`${child.plan.name} ended with ${endText(await child.ended)}`)
+  for (const child of bad) print(`${child.plan.name} exited with ${endText(await child.ended)}`)
   print('stopped')
   return bad.length === 0 ? OK : FAILURE
 }
@@ -213,6 +213,6 @@ function lossText(child: Child, end: Ended): string {
       ? `was killed (${end.signal})`
       : end.code === OK
         ? 'has stopped'
-        : `ended: ${endText(end)}`
-  return `${plan.name} (process ${gone.pid}) ${how}; the others go on while a majority is left. To start it again: ${skepCommand()} ${shellWords(plan.args)}`
+        : `exited with ${endText(end)}`
+  return `${plan.name} (process ${gone.pid}) ${how}; the cluster keeps serving while a majority is running. To restart the replica: ${skepCommand()} ${shellWords(plan.args)}`
 }

@@ -166,7 +166,7 @@ async function waitInStandby(
   signals: Signals,
   log: Logger,
 ): Promise<Running | Error | null> {
-  log.info('stopped, but for the control API, probes and the page: skep ctl start starts it again')
+  log.info('in standby: only the control API, probes and web UI are running; restart the replica with skep ctl start')
   for (;;) {
     const event = await Promise.race([signals.first, standby.asked, standby.failed])
     if (event instanceof Error) return event
@@ -180,7 +180,7 @@ async function waitInStandby(
       return running
     } catch (error) {
       if (error instanceof ForcedExitError) throw error
-      log.error(`it does not start: ${(error as Error).message}`)
+      log.error(`the replica failed to start: ${(error as Error).message}`)
     }
   }
 }
@@ -194,7 +194,7 @@ function explain(error: unknown, config: TrackerConfig, log: Logger): number {
       ? [config.replicaTlsPort, '--replica-tls-port']
       : [config.replicaPort, '--replica-port']
     const why = `cannot be opened: ${error.message}`
-    log.fatal(`replica port ${port} of ${config.replicaHost} ${why}; ${flag} and --replica-host move it`)
+    log.fatal(`replica port ${port} of ${config.replicaHost} ${why}; change it with ${flag} or --replica-host`)
     return UNAVAILABLE
   }
   if (error instanceof ReplicaFailed) {
@@ -224,12 +224,12 @@ function explain(error: unknown, config: TrackerConfig, log: Logger): number {
     return OK + 130
   }
   if (syscall === 'listen' || syscall === 'getaddrinfo') {
-    const why = code === 'EADDRINUSE' ? 'is taken by another program' : `cannot be opened: ${code}`
+    const why = code === 'EADDRINUSE' ? 'is already in use' : `cannot be opened: ${code}`
     log.fatal(
-      `control API port ${config.controlPort} of ${config.controlHost} ${why}; --control-port and --control-host move it`,
+      `control API port ${config.controlPort} of ${config.controlHost} ${why}; change it with --control-port or --control-host`,
     )
     return UNAVAILABLE
   }
-  log.fatal({ err: error }, 'a part of the replica ended by a bug')
+  log.fatal({ err: error }, 'the replica failed with an internal error')
   return INTERNAL
 }

@@ -84,7 +84,7 @@ export function skep(
       }
       listeners.add(check)
       check()
-      void ended.then(() => reject(new Error(`ended without ${what}: ${text}`)))
+      void ended.then(() => reject(new Error(`the process exited without printing ${what}: ${text}`)))
     })
   return {
     child,

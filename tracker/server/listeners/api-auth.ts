@@ -15,7 +15,7 @@ export class Callers {
   private readonly tokens: Pick<Tokens, 'shown'>
   /** Digests of the listing tokens, which may only list swarms. */
   private listingDigests: readonly Uint8Array[] = []
-  private readonly wrongTokens = new WrongTokens(monotonicMs, 'the typed service')
+  private readonly wrongTokens = new WrongTokens(monotonicMs, 'the gRPC/Connect API')
 
   /** `tokens` are the control API's tokens. */
   constructor(keys: Keys, tokens: Pick<Tokens, 'shown'>) {

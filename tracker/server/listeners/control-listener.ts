@@ -45,7 +45,7 @@ type Watched = {
   stop(): void
 }
 
-const STOPPED = 'it was stopped, and waits to be started again (skep ctl start)'
+const STOPPED = 'in standby until skep ctl start'
 
 class ControlListener implements ControlledReplica {
   private readonly name: string
@@ -63,7 +63,7 @@ class ControlListener implements ControlledReplica {
   /** The certificate for connections to other replicas, or null if only the network key is used. */
   replicaTls: CertificateFigures | null = null
   private runningMember: RunningMember | null = null
-  private pendingReason = 'the log is being read'
+  private pendingReason = 'reading the Raft log'
   /** True if the replica is in standby: stopped, but able to start again. */
   private standby = false
   /** Error of the last failed start, or ''. */
@@ -121,7 +121,7 @@ class ControlListener implements ControlledReplica {
 
   /** Sets the reason why this replica is not a member yet. '' means that it is only reading its log. */
   note(reason: string): void {
-    this.pendingReason = reason === '' ? 'the log is being read' : reason
+    this.pendingReason = reason === '' ? 'reading the Raft log' : reason
   }
 
   /** Registers a watched file. Its errors appear in the status, and it is watched until the replica stops. */
@@ -147,7 +147,7 @@ class ControlListener implements ControlledReplica {
   /** Records an attempted change in the audit log. */
   audit(record: AuditRecord): void {
     const { who, from, what, outcome } = record
-    this.log.info({ audit: true, ...record }, 'asked by the control API')
+    this.log.info({ audit: true, ...record }, 'control API request')
     const result = outcome === 'done' ? '' : `: ${outcome}`
     // Do not replicate denied attempts: an unauthorized caller must not cause disk writes on every replica.
     this.runningMember?.replica.note(`${who} from ${from}: ${what}${result}`, outcome !== 'permission_denied')
@@ -183,7 +183,7 @@ class ControlListener implements ControlledReplica {
     const warnings = [this.keys, ...this.watched].flatMap(
       (file: Watched) =>
         file.warnings?.() ??
-        (file.fault === '' ? [] : [`${file.fault}. What was read before stays in force`]),
+        (file.fault === '' ? [] : [`${file.fault}. The previous content stays active`]),
     )
     warnings.push(...(this.tls?.certificate.warnings() ?? []), ...(this.server?.warnings() ?? []))
     if (this.runningMember === null)
@@ -204,11 +204,11 @@ class ControlListener implements ControlledReplica {
   async drain(forMs: number, undo: boolean, signal: AbortSignal): Promise<string> {
     this.draining = !undo
     if (this.runningMember === null)
-      return 'this replica is no member of a cluster yet: there is nothing to hand over'
+      return 'this replica is not a cluster member yet, so there is no leadership to transfer'
     const result = await this.runningMember.replica.drain(!undo)
     if (undo) return result
     await wait(forMs, undefined, { signal, ref: false }).catch(() => {})
-    return `${result}; this replica is not ready, and answers until it is stopped`
+    return `${result}; this replica fails readiness but keeps serving until it is stopped`
   }
 
   stopped(): boolean {
@@ -225,7 +225,7 @@ class ControlListener implements ControlledReplica {
   start(): void {
     this.standby = false
     this.startError = ''
-    this.pendingReason = 'the log is being read'
+    this.pendingReason = 'reading the Raft log'
     this.lifecycleRequest.resolve({ what: 'start' })
     this.lifecycleRequest = Promise.withResolvers()
   }

@@ -60,7 +60,7 @@ export class Relay {
       return errorCallResponse(
         429,
         'resource_exhausted',
-        `${MAX_CONCURRENT_CALLS} calls are under way: wait for one`,
+        `the limit of ${MAX_CONCURRENT_CALLS} concurrent calls is reached; try again`,
       )
     const name = headerOf(request, MEMBER_HEADER)
     const endpoint = name === '' ? this.o.own : await this.endpointOf(name)
@@ -80,40 +80,40 @@ export class Relay {
     // A request from a local proxy may have originated anywhere.
     const proxied = headerOf(request, 'x-forwarded-for') !== '' || headerOf(request, 'forwarded') !== ''
     if (request.secure !== true && (proxied || !LOOPBACK.test(address)))
-      return denied('from other machines the cluster is asked by https only')
+      return denied('managing the cluster from another machine requires HTTPS')
     const origin = headerOf(request, 'origin')
     const host = headerOf(request, 'host') || headerOf(request, ':authority')
     if (origin !== '' && URL.parse(origin)?.host !== host)
-      return denied('web pages of other origins may not ask the control API')
+      return denied('cross-origin requests to the control API are not allowed')
     const authorization = headerOf(request, 'authorization')
     const shown = this.o.tokens.shown(parseBearerToken(authorization) ?? '')
     if (shown === null) {
       if (this.o.rightOf(authorization, address) === 'wrong again')
-        return errorCallResponse(429, 'resource_exhausted', 'too many wrong tokens from your address')
+        return errorCallResponse(429, 'resource_exhausted', 'too many invalid tokens from your address')
       return errorCallResponse(
         401,
         'unauthenticated',
-        'the cluster is shown to who has a token: skep ctl token add',
+        'a valid token is required; create one with skep ctl token add',
       )
     }
     if (shown.caller.name === ROOT)
       return denied(
-        'a token made from the network key opens everything for ever and is not taken here: skep ctl token add makes one for a person',
+        'tokens derived from the network key are not accepted here, because they have full access and never expire; create a personal token with skep ctl token add',
       )
     if (request.method === 'POST') return null
-    return errorCallResponse(405, 'unimplemented', 'calls are made by POST')
+    return errorCallResponse(405, 'unimplemented', 'calls must use POST')
   }
 
   private async endpointOf(name: string): Promise<string | CallResponse> {
     const members = await this.o.members().catch(() => [])
     const member = members.find((each) => each.name === name)
-    if (member === undefined) return errorCallResponse(404, 'not_found', `there is no member ${name}`)
+    if (member === undefined) return errorCallResponse(404, 'not_found', `there is no member named ${name}`)
     if (member.self) return this.o.own
     if (member.controlAddress !== '') return member.controlAddress
     return errorCallResponse(
       503,
       'unavailable',
-      `${name} has not said where its control API is reached from here`,
+      `${name} does not advertise a control API address that is reachable from this replica`,
     )
   }
 
@@ -133,7 +133,7 @@ export class Relay {
     upstream.once('close', done)
     upstream.on('error', ({ message }) =>
       resolve(
-        errorCallResponse(503, 'unavailable', `the control API at ${endpoint} does not answer: ${message}`),
+        errorCallResponse(503, 'unavailable', `no response from the control API at ${endpoint}: ${message}`),
       ),
     )
     upstream.end(body)

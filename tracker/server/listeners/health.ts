@@ -13,7 +13,7 @@ const withoutHealthPort = (warning: string): OpenHealth => ({
   port: 0,
   failed: new Promise(() => {}),
   close: async () => {},
-  warnings: [`${warning}; until then probes are answered on --http-port alone`],
+  warnings: [`${warning}; probes are served only on --http-port`],
 })
 
 /** Starts the health listener. Rejects with HttpOpenError if an explicit `--health-port` cannot be bound. */
@@ -28,7 +28,7 @@ export async function openHealth(
   const own = [config.httpPort, config.controlPort, config.replicaPort]
   if (!explicit && own.includes(port))
     return withoutHealthPort(
-      `port ${port}, that of probes, has another use here; --health-port gives them one`,
+      `the default probe port ${port} is used by another listener of this replica; choose another port with --health-port`,
     )
   try {
     return { ...(await startHealth({ hosts, port }, probes)), warnings: [] }

@@ -72,7 +72,7 @@ export async function openHttp(
     async () => (await replica.status()).members,
   )
   const listing = startListing(replica.store, (error) =>
-    log.error({ err: error }, 'the thread that lists swarms ended; the next list begins another one'),
+    log.error({ err: error }, 'the swarm listing thread failed; the next listing request restarts it'),
   )
   const web = await startWebFrontEnd({ ...options, producer: options.web })
   const http = await startHttp({

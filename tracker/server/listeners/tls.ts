@@ -23,7 +23,7 @@ export async function openTls(
   const tell = (warning: string): void => log.warn(warning)
   const certificate = await openCertificate({ cert: tlsCert, key: tlsKey }, { signal, tell })
   certificate.follow(({ names, expiresAt }) =>
-    log.info({ names, until: new Date(expiresAt).toISOString() }, 'another TLS certificate is in force'),
+    log.info({ names, until: new Date(expiresAt).toISOString() }, 'TLS certificate reloaded'),
   )
   return { mode: tls, certificate, hsts }
 }

@@ -25,9 +25,9 @@ export async function openDataDir(
   signal: AbortSignal,
 ): Promise<Opened> {
   const fixedFiles = prepareFolder(dataDir)
-  if (fixedFiles > 0) log.info({ files: fixedFiles }, `${dataDir} was open to other users: it is closed now`)
+  if (fixedFiles > 0) log.info({ files: fixedFiles }, `${dataDir} was accessible to other users; restricted it to its owner`)
   const key = await openNetworkKey(dataDir, networkKeyFile, signal)
-  if (key.keys.length === 0) throw new ReplicaFailed('stopped', 'stopped before it answered')
+  if (key.keys.length === 0) throw new ReplicaFailed('stopped', 'stopped during startup')
   const watched = new WatchedKeys(key)
   return { ...key, watched, warnings: keyWarnings(key), stop: () => watched.stop() }
 }

@@ -44,7 +44,7 @@ export async function openMember(
   door.replicaTls = certificates
   certificates?.follow(() => {
     const until = new Date(certificates.expiresAt).toISOString()
-    log.info({ until, authorities: certificates.authorities }, 'another certificate for replicas is in force')
+    log.info({ until, authorities: certificates.authorities }, 'replica TLS certificate reloaded')
   })
   const startupServer = openStartupServer({
     ...{ hosts, port: config.httpPort, awaits: () => door.awaits() },
@@ -83,7 +83,7 @@ async function withAccessLists(
   })
   try {
     await Promise.race([lists.settle(replica, signal), failed])
-    if (signal.aborted) throw new ReplicaFailed('stopped', 'stopped before it answered')
+    if (signal.aborted) throw new ReplicaFailed('stopped', 'stopped during startup')
     return replica
   } catch (error) {
     await replica.stop({ purge: false })

@@ -20,35 +20,35 @@ export function readPeers(text: string, path: string): readonly string[] {
   try {
     all = JSON.parse(text)
   } catch (error) {
-    return fail(`this is no JSON: ${(error as Error).message}`)
+    return fail(`invalid JSON: ${(error as Error).message}`)
   }
-  if (!Array.isArray(all)) return fail('an array is needed, such as ["10.0.0.1:5560", "10.0.0.2:5560"]')
+  if (!Array.isArray(all)) return fail('expected an array such as ["10.0.0.1:5560", "10.0.0.2:5560"]')
   if (all.length === 0) return fail('the array is empty: at least one address is needed')
-  if (all.length > MAX_PEERS) return fail(`${all.length} entries, ${MAX_PEERS} are the most`)
+  if (all.length > MAX_PEERS) return fail(`the array has ${all.length} entries, but the limit is ${MAX_PEERS}`)
   const addresses = all.map((entry: unknown, i) =>
     addressIn(entry, (what) => fail(`entry ${i + 1}: ${what}`)),
   )
   const duplicate = addresses.findIndex((address, i) => addresses.indexOf(address) !== i)
   return duplicate < 0
     ? addresses
-    : fail(`entry ${duplicate + 1}: ${addresses[duplicate]} stands there twice`)
+    : fail(`entry ${duplicate + 1}: ${addresses[duplicate]} is listed twice`)
 }
 
 function addressIn(entry: unknown, fail: (what: string) => never): string {
   const shown = (value: unknown): string => JSON.stringify(value)?.slice(0, 80) ?? 'nothing'
   if (typeof entry === 'string')
     return addressOf(entry) === null
-      ? fail(`${shown(entry)} is no address: host:port of a replica port is needed`)
+      ? fail(`${shown(entry)} is not a valid address: expected the host:port of a replica`)
       : entry
   if (typeof entry !== 'object' || entry === null || Array.isArray(entry))
     return fail(`${shown(entry)} is neither "host:port" nor {"name": ..., "address": "host:port"}`)
   const { address, name, ...rest } = entry as Record<string, unknown>
   const unknownField = Object.keys(rest)[0]
   if (unknownField !== undefined)
-    return fail(`there is no field ${shown(unknownField)}, only "name" and "address"`)
+    return fail(`unknown field ${shown(unknownField)}: expected "name" or "address"`)
   // The name is only documentation. Each replica reports its own name.
-  if (name !== undefined && typeof name !== 'string') return fail(`"name" is ${shown(name)}, and no text`)
-  if (typeof address !== 'string') return fail('it has no "address": host:port of a replica port')
+  if (name !== undefined && typeof name !== 'string') return fail(`"name" must be a string, not ${shown(name)}`)
+  if (typeof address !== 'string') return fail('"address" is required: the host:port of a replica')
   return addressIn(address, fail)
 }
 
@@ -63,7 +63,7 @@ export async function openPeersFile(
   if (path === null) return null
   const found = await new SettledFile(path, MAX_FILE_BYTES).now(signal)
   if (found.kind === 'fault') throw new ReplicaFailed('refused', `peers file ${path}: ${found.fault}`)
-  if (found.kind !== 'text') throw new ReplicaFailed('stopped', 'stopped before it answered')
+  if (found.kind !== 'text') throw new ReplicaFailed('stopped', 'stopped during startup')
   const read = (text: string): readonly string[] => readPeers(text, path)
   try {
     const value = read(found.text)

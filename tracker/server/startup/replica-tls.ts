@@ -71,7 +71,7 @@ export async function openReplicaTls(
     },
     warnings: () => [
       ...watched.warnings(),
-      ...(fault === '' ? [] : [`${fault}; the certificate that was read before stays in force`]),
+      ...(fault === '' ? [] : [`${fault}; the previous certificate stays active`]),
     ],
     follow: (take) => void listeners.add(take),
     stop: () => watched.stop(),
@@ -90,15 +90,15 @@ export function replicaCertificateError(pem: Pem, identity: MemberName): string 
   const names = dnsNamesOf(leaf!.subjectAltName)
   if (!namesMatchMember(names, identity))
     return (
-      `it is for ${names.join(', ') || 'no DNS name'}, and this replica is ${identity.name}: one of its names must be ` +
-      `${identity.name}, or begin with "${identity.name}." (skep ctl certs makes such)`
+      `it was issued for ${names.join(', ') || 'no DNS name'}, but this replica is ${identity.name}: one of its DNS names must be ` +
+      `${identity.name} or start with "${identity.name}." (create one with skep ctl certs)`
     )
   const usages = leaf!.keyUsage as readonly string[] | undefined
   for (const [usage, id] of Object.entries(USAGES))
     if (usages !== undefined && !usages.includes(id)) return `its extended key usage lacks ${usage}`
   return chainsTo(leaf!, intermediates, certificatesIn(pem.ca))
     ? ''
-    : 'none of the authorities in --replica-tls-ca has issued it, so the other replicas would not believe it'
+    : 'it was not issued by a CA in --replica-tls-ca, so the other replicas would reject it'
 }
 
 function chainsTo(

@@ -24,7 +24,7 @@ export class XdpOffer {
   take(): XdpAttachment | null {
     const { place } = this
     this.place = null
-    if (place !== null) this.why = 'it was stopped and started again, and only a new process gets the rights'
+    if (place !== null) this.why = 'the replica was restarted from standby, and only a new process has the required capabilities'
     return place
   }
 }
@@ -40,8 +40,8 @@ export async function offerXdp(
     const { becomeWithout, handedPlace } = await import('../../frontend/udp/xdp/capabilities.ts')
     const place = handedPlace(process.env)
     if (place !== null) return new XdpOffer(place, '')
-    if (process.connected) throw new Error('another program has started this one, and waits for its answer')
-    if (file !== null && !statSync(file).isFile()) throw new Error(`${file} can be read once only`)
+    if (process.connected) throw new Error('the process cannot re-execute itself, because its parent is connected through an IPC channel')
+    if (file !== null && !statSync(file).isFile()) throw new Error(`${file} is not a regular file, so it cannot be read again after the process re-executes itself`)
     // Restore the user's umask, which the re-executed process reads before it sets its own.
     const ours = process.umask(usersUmask)
     await becomeWithout(config.udpInterface!, config.udpPort, signal).finally(() => process.umask(ours))

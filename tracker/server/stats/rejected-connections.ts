@@ -18,14 +18,14 @@ export const refusedTexts = ({ refusedDials, networkKey }: ReplicaStatus): strin
 
 const refusedText = (dial: RefusedDial, own: string): string => {
   const { from, name, sentence, wrongKey, outgoing } = dial
-  const who = name === '' ? from : outgoing ? `${name} at ${from}` : `${from}, which calls itself ${name}`
-  if (!wrongKey) return outgoing ? `no connection to ${who}: ${sentence}` : `turned away ${from}: ${sentence}`
+  const who = name === '' ? from : outgoing ? `${name} at ${from}` : `${from} (reported name ${name})`
+  if (!wrongKey) return outgoing ? `cannot connect to ${who}: ${sentence}` : `rejected a connection from ${from}: ${sentence}`
   if (outgoing)
-    return `${who} has another network key than this replica (${own}): give both the same --network-key-file`
-  const shown = dial.key === '' || dial.key === own ? '' : ` (${dial.key}; here it is ${own})`
+    return `${who} has a different network key than this replica (${own}); give both the same --network-key-file`
+  const shown = dial.key === '' || dial.key === own ? '' : ` (${dial.key}, expected ${own})`
   return (
-    `turned away ${who}: wrong network key${shown}, ${times(dial)}. If it is to be one of this cluster, give it ` +
-    'the same --network-key-file; if not, take the address of this replica out of its options'
+    `rejected a connection from ${who}: wrong network key${shown}, ${times(dial)}. If it belongs to this cluster, give it ` +
+    "the same --network-key-file; otherwise remove this replica's address from its options"
   )
 }
 

@@ -289,33 +289,33 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
     ...[...Object.values(sources.listFaults()), sources.saves.fault()].filter((error) => error !== ''),
   ]
   const table = tableOf(sources)
-  if (status.diskFull) warnings.push('the disk is full: changes are refused until there is room')
-  if (status.diskError !== '') warnings.push(`the disk does not take writes: ${status.diskError}`)
+  if (status.diskFull) warnings.push('the disk is full: changes are rejected until space is freed')
+  if (status.diskError !== '') warnings.push(`disk writes are failing: ${status.diskError}`)
   if (status.removed !== '') warnings.push(status.removed)
   warnings.push(...refusedTexts(status))
   if (status.otherNumber !== '') warnings.push(status.otherNumber)
   for (const { name, address } of status.moved)
     warnings.push(
-      `${name} is at ${address} now, and the cluster has it elsewhere: the leader has that agreed on by itself`,
+      `${name} has moved to ${address}; the leader will update its address automatically`,
     )
   for (const member of status.members) {
     const { name, way, wayDetail } = member
-    if (way === 'refused') warnings.push(`${name} does not let this replica in: ${wayDetail}`)
-    if (member.diskFails && !member.self) warnings.push(`the disk of ${name} takes no writes`)
+    if (way === 'refused') warnings.push(`${name} rejects connections from this replica: ${wayDetail}`)
+    if (member.diskFails && !member.self) warnings.push(`disk writes are failing on ${name}`)
   }
-  if (status.refusing) warnings.push('a majority of the disks takes no writes: changes are refused')
+  if (status.refusing) warnings.push('disk writes are failing on a majority of the voters: changes are rejected')
   if (status.consistency === 'relaxed')
-    warnings.push('--consistency relaxed: what was answered may be lost with a replica')
+    warnings.push('--consistency relaxed: acknowledged changes may be lost if a replica fails')
   if (status.unclean)
-    warnings.push('the machine went down with --fsync interval: the last changes may be missing')
+    warnings.push('unclean shutdown with --fsync interval: the latest changes may be missing')
   for (const [what, used, capacity] of [
     ['torrents', table.torrents, table.torrentsCapacity],
     ['IPv4 peers', table.peers4, table.peers4Capacity],
-    ['IPv6 peers and browsers', table.peers6 + table.peersWeb, table.peers6Capacity],
+    ['IPv6 and WebTorrent peers', table.peers6 + table.peersWeb, table.peers6Capacity],
   ] as const)
     if (used > capacity * 0.95)
       warnings.push(
-        `the table is nearly full of ${what}: ${used} of ${capacity}; a cluster with more --memory is needed`,
+        `the swarm table is nearly full: ${used} of ${capacity} ${what}; migrate to a cluster with more --memory`,
       )
   return warnings
 }

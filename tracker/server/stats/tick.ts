@@ -88,7 +88,7 @@ function rejectionWarner({ refusals, log }: Pick<PulseOptions, 'refusals' | 'log
     if (refused === lastWarning.refused || nowMs - lastWarning.atMs < REFUSALS_MS) return
     log.warn(
       { refused: refused - lastWarning.refused },
-      'announces are refused for the address they come from; the setting allow-private-ips says whose peers are taken (skep ctl settings)',
+      'announces were rejected because of their source address; see the allow-private-ips setting (skep ctl settings)',
     )
     lastWarning = { refused, atMs: nowMs }
   }
@@ -96,8 +96,8 @@ function rejectionWarner({ refusals, log }: Pick<PulseOptions, 'refusals' | 'log
 
 const waitsFor = (servedMs: number): string =>
   servedMs === Number.NEGATIVE_INFINITY
-    ? 'starting: the log is being read'
-    : 'no lease: announces wait for a leader'
+    ? 'starting: reading the Raft log'
+    : 'no lease: announces are waiting for a leader'
 
 export function startPulse(options: PulseOptions): Pulse {
   const { control, store, replica } = options
@@ -155,7 +155,7 @@ export function startPulse(options: PulseOptions): Pulse {
       const now = monotonicMs()
       if (control.mayAnswer(now)) servedMs = now
       if (options.drained())
-        return { ok: false, reason: 'it is being drained: it answers, and will be stopped' }
+        return { ok: false, reason: 'draining: still serving, but about to stop' }
       if (replica.removed() !== '') return { ok: false, reason: replica.removed() }
       if (now - servedMs < readyGraceMs) return { ok: true, reason: 'serving', note: notes() }
       return { ok: false, reason: replica.unwelcome() || waitsFor(servedMs) }
@@ -164,7 +164,7 @@ export function startPulse(options: PulseOptions): Pulse {
       const silent = monotonicMs() - heardMs
       return silent < SILENT_MS
         ? { ok: true, reason: 'alive' }
-        : { ok: false, reason: `the replica thread has not answered for ${Math.round(silent / 1000)} s` }
+        : { ok: false, reason: `the replica thread has not responded for ${Math.round(silent / 1000)} s` }
     },
     stop: () => clearInterval(timer),
   }
@@ -179,7 +179,7 @@ function copyWarner(log: Logger): (status: ReplicaStatus) => void {
     copies = refusedLives
     if (monotonicMs() < lastWarningMs + COPY_WARNING_INTERVAL_MS) return
     lastWarningMs = monotonicMs()
-    log.warn(`not let in: ${refusedLife}`)
+    log.warn(`connection rejected: ${refusedLife}`)
   }
 }
 
@@ -193,7 +193,7 @@ async function renewKey({ store, replica, log }: Proposing): Promise<void> {
   if (!idKeyIsOld(store)) return
   const key = new Int32Array(new Uint8Array(randomBytes(8)).buffer)
   const outcome = await replica.propose(idKeyEntry([key[0]!, key[1]!])).catch(() => 'unknown')
-  if (outcome === 'committed') log.info('connection-ID key renewed')
+  if (outcome === 'committed') log.info('connection ID key rotated')
 }
 
 /** Proposes the next cluster version. It is retried on each tick while the upgrade is due. */
@@ -201,14 +201,14 @@ async function raiseClusterVersion({ replica, log }: Proposing, from: number, to
   const [a, b, c, d] = new Int32Array(new Uint8Array(randomBytes(16)).buffer) as unknown as HashKey
   const outcome = await replica.propose(clusterVersionEntry(to, [a, b, c, d])).catch(() => 'unknown')
   if (outcome === 'committed')
-    log.info({ from, to }, `the cluster works at level ${to} from now on: older versions cannot come back`)
+    log.info({ from, to }, `cluster version raised to ${to}; a rollback to older releases is no longer possible`)
 }
 
 /** Returns a note for the readiness response if the table is nearly full. It does not affect readiness. */
 const fullNote = (store: Store): string[] =>
   store.nearlyFull
     ? [
-        'the swarm table is nearly full: when it is full, peers of new torrents are answered but not kept, so the ' +
-          'second is not told of the first (peers_refused_full and torrents_refused_full count them)',
+        'the swarm table is nearly full: once it is full, peers of new torrents get a response but are not stored, so ' +
+          'they cannot find each other (counted in peers_refused_full and torrents_refused_full)',
       ]
     : []

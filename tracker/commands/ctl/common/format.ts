@@ -70,7 +70,7 @@ export function statusTable({
       'replica',
       `${name}${shortId(raft?.members.find((m) => m.self))}, version ${version}, up ${showMilliseconds(Math.floor(uptimeSeconds) * 1000)}`,
     ],
-    ['state', `${State[state].toLowerCase()}${draining ? ', being drained' : ''}`],
+    ['state', `${State[state].toLowerCase()}${draining ? ', draining' : ''}`],
     ...(notReady === '' || draining ? [] : [['not ready', notReady] as [string, string]]),
     ...warnings.map((warning): [string, string] => ['warning', warning]),
   ]
@@ -87,20 +87,20 @@ export function statusTable({
     ],
     [
       'level',
-      `${raft?.clusterVersion}${raft?.clusterVersionPendingReason ? `; it will be raised: ${raft.clusterVersionPendingReason}` : ''}`,
+      `${raft?.clusterVersion}${raft?.clusterVersionPendingReason ? `; raise pending: ${raft.clusterVersionPendingReason}` : ''}`,
     ],
     ...(passkeys === PasskeyMode.UNSPECIFIED
       ? []
       : [['passkeys', PASSKEY_MODES[passkeys] ?? '?'] as [string, string]]),
-    ['disk', `${size(disk?.freeBytes ?? 0n)} free${disk?.full ? ', FULL: changes are refused' : ''}`],
+    ['disk', `${size(disk?.freeBytes ?? 0n)} free${disk?.full ? ', FULL: changes are rejected' : ''}`],
     ['torrents', share(swarm?.torrents, swarm?.torrentsCapacity)],
     [
       'peers',
-      `${number(swarm?.peers ?? 0n)} (room for ${number(swarm?.peersIpv4Capacity ?? 0n)} IPv4, ${number(swarm?.peersIpv6Capacity ?? 0n)} IPv6), ${size(swarm?.bytesInUse ?? 0n)}`,
+      `${number(swarm?.peers ?? 0n)} (capacity ${number(swarm?.peersIpv4Capacity ?? 0n)} IPv4, ${number(swarm?.peersIpv6Capacity ?? 0n)} IPv6), ${size(swarm?.bytesInUse ?? 0n)}`,
     ],
     [
       'answers',
-      `${number(load?.responses ?? 0n)}, now ${rounded(load?.responsesPerSecond ?? 0)} a second; interval ${showMilliseconds((load?.intervalSeconds ?? 0) * 1000)}`,
+      `${number(load?.responses ?? 0n)} in total, ${rounded(load?.responsesPerSecond ?? 0)} per second; announce interval ${showMilliseconds((load?.intervalSeconds ?? 0) * 1000)}`,
     ],
     ...(raft?.members ?? []).map((member): [string, string] => [
       'member',
@@ -112,9 +112,9 @@ export function statusTable({
 }
 
 const PASSKEY_MODES: Readonly<Record<number, string>> = {
-  [PasskeyMode.OFF]: 'off: whoever asks is served',
-  [PasskeyMode.OPTIONAL]: 'optional: whoever asks is served, and who has a passkey is counted',
-  [PasskeyMode.REQUIRED]: 'required: only who has a passkey, or signs with a key, is served',
+  [PasskeyMode.OFF]: 'off: all clients are served',
+  [PasskeyMode.OPTIONAL]: 'optional: all clients are served, and usage is recorded per passkey',
+  [PasskeyMode.REQUIRED]: 'required: only clients with a passkey or client key are served',
 }
 
 /** Formats a member's short ID (`--id`), or returns '' if it has none. */
@@ -133,7 +133,7 @@ function tiers(raft: StatusResponse['raft'], ports: Ports): [string, string][] {
     return [
       [
         'announce',
-        `UDP port ${ports.udp}, HTTP port ${ports.http}; skep ctl announce-list HOST: URLs to paste`,
+        `UDP port ${ports.udp}, HTTP port ${ports.http}; for URLs, run skep ctl announce-list HOST`,
       ],
     ]
   return tiersOf(endpoints).map(([url], i) => [i === 0 ? 'announce' : '', `tier ${i + 1}: ${url}`])
@@ -145,7 +145,7 @@ const describeMember = (m: Member, leader: bigint): string[] => [
   ...(m.id === leader ? ['leader'] : []),
   ...(m.self ? ['this replica'] : m.connection === '' ? [] : [m.connection]),
   ...(m.lag === undefined || m.self ? [] : [`${counted(m.lag, 'entry', 'entries')} behind`]),
-  ...(m.diskFails ? ['its disk takes no writes'] : []),
+  ...(m.diskFails ? ['disk writes failing'] : []),
 ]
 
 const HEAD = [
@@ -169,7 +169,7 @@ export function membersTable({ raft, warnings }: StatusResponse): string {
       m.address || '-',
       m.lag === undefined || !leads ? '-' : number(m.lag),
       m.self ? '-' : heard(m),
-      `${m.self ? '-' : m.connection}${m.diskFails ? ', disk fails' : ''}${m.draining ? ', being drained' : ''}`,
+      `${m.self ? '-' : m.connection}${m.diskFails ? ', disk failing' : ''}${m.draining ? ', draining' : ''}`,
       m.diskBytes === undefined ? '-' : size(m.diskBytes),
       m.version || '-',
       String(m.id),
@@ -180,12 +180,12 @@ export function membersTable({ raft, warnings }: StatusResponse): string {
     ...members
       .filter((m) => m.replaces !== 0n)
       .map((m) => `${m.name} (member ${m.id}) replaces member ${m.replaces} once it has caught up.`),
-    ...(leaderId === 0n ? ['Nobody leads at the moment.'] : []),
-    ...(raft?.joint ? ['Members are being changed: a joint change is not through yet.'] : []),
-    ...(pendingReason === '' ? [] : [`Next: ${pendingReason}`]),
+    ...(leaderId === 0n ? ['The cluster has no leader.'] : []),
+    ...(raft?.joint ? ['A membership change is in progress (joint consensus).'] : []),
+    ...(pendingReason === '' ? [] : [`Pending: ${pendingReason}`]),
     ...transfers.map(
       (t) =>
-        `The state goes ${t.outgoing ? 'to' : 'here from'} ${name(t.memberId)}: ${share(t.bytes, t.totalBytes)}, ` +
+        `${t.outgoing ? 'Sending a snapshot to' : 'Receiving a snapshot from'} ${name(t.memberId)}: ${share(t.bytes, t.totalBytes)}, ` +
         `${size(BigInt(Math.round(t.bytesPerSecond)))}/s` +
         (t.secondsLeft === undefined ? '' : `, ${Math.ceil(t.secondsLeft)} s left`),
     ),

@@ -15,7 +15,7 @@ export function lifetimeOf(given: unknown): bigint {
   const ms = parseMilliseconds(String(given))
   if (ms === null || ms < 1000 || ms > MAX_LIFETIME_DAYS * DAY_MS)
     throw new UsageError(
-      `--expires ${given}: a duration such as 12h or 30d, from 1s to ${MAX_LIFETIME_DAYS}d`,
+      `--expires ${given}: expected a duration from 1s to ${MAX_LIFETIME_DAYS}d, such as 12h or 30d`,
     )
   return BigInt(Math.floor(ms / 1000))
 }

@@ -91,7 +91,7 @@ async function tokensOf(path: string, orNone: boolean): Promise<readonly string[
 function explain(error: unknown, url: string, keyPath: string | null, io: CtlIo): number {
   const printError = (text: string): void => complain(text, io.err)
   if (error instanceof NetworkKeyError) {
-    printError(`${error.message}. Name the replica's folder by --data-dir, or its key by --network-key-file.`)
+    printError(`${error.message}. Set --data-dir to the replica's data directory, or --network-key-file to its key.`)
     return FAILURE
   }
   if (!(error instanceof ConnectError)) throw error
@@ -100,7 +100,7 @@ function explain(error: unknown, url: string, keyPath: string | null, io: CtlIo)
   )
   if (refused !== null) {
     printError(
-      `nothing answers at ${url} (${refused[0]}). Is the replica running? --control-host and --control-port say where.`,
+      `cannot connect to ${url} (${refused[0]}). Check that the replica is running, or set --control-host and --control-port.`,
     )
     return UNAVAILABLE
   }
@@ -112,13 +112,13 @@ function explain(error: unknown, url: string, keyPath: string | null, io: CtlIo)
   if (error.code === Code.Unauthenticated) {
     printError(
       keyPath === null
-        ? `${url} does not take this token: it was revoked, has expired, or is of another cluster. An admin makes another one: skep ctl token add NAME`
-        : `${url} does not take the token made from ${keyPath}: it belongs to another cluster. Name the right key by --data-dir or --network-key-file.`,
+        ? `${url} rejected the token: it was revoked, has expired or belongs to another cluster. An admin can create a new one with skep ctl token add NAME`
+        : `${url} rejected the token derived from ${keyPath}: that key belongs to another cluster. Select the right key with --data-dir or --network-key-file.`,
     )
     return FAILURE
   }
   if (error.rawMessage === 'aborted') {
-    printError(`${url} ended the connection: the replica stopped, or the token is good no more`)
+    printError(`${url} closed the connection: the replica stopped, or the token is no longer valid`)
     return UNAVAILABLE
   }
   const where = error.rawMessage.endsWith('its own control API') ? ' (--control-host, --control-port)' : ''

@@ -44,15 +44,15 @@ function certificatesAt(path: string): X509Certificate[] {
 const TLS_ERRORS: readonly (readonly [RegExp, string])[] = [
   [
     /SELF_SIGNED|UNABLE_TO_(VERIFY|GET)|CERT_UNTRUSTED|UNSUITABLE/,
-    'shows a certificate that is not of this authority. Name the right one by --ca FILE',
+    'presented a certificate from an untrusted CA. Select the right CA with --ca FILE',
   ],
   [
     /ALTNAME_INVALID/,
-    'shows a certificate for other names. Ask by one of them (--control-host), or name the certificate itself by --ca FILE',
+    'presented a certificate for other host names. Set --control-host to one of them, or trust the certificate itself with --ca FILE',
   ],
-  [/CERT_HAS_EXPIRED/, 'shows a certificate that has expired: it needs a new one'],
-  [/CERT_NOT_YET_VALID/, 'shows a certificate that is not valid yet: is the clock of this machine right?'],
-  [/WRONG_VERSION|PACKET_LENGTH/, 'speaks no TLS: it has no --tls-cert, or --tls off. Ask without --ca'],
+  [/CERT_HAS_EXPIRED/, 'presented an expired certificate. Renew the certificate'],
+  [/CERT_NOT_YET_VALID/, "presented a certificate that is not valid yet. Check this machine's clock"],
+  [/WRONG_VERSION|PACKET_LENGTH/, 'does not use TLS: it runs without --tls-cert or with --tls off. Connect without --ca'],
 ]
 
 /** Explains a TLS error as text to append to the URL. Returns null if it is not a known TLS error. */

@@ -43,7 +43,7 @@ async function doctor({ client, configured, json, print }: CtlContext): Promise<
 }
 
 /** Hint for authentication problems. The token is derived from the network key. */
-const KEY_HINT = "name the key by --network-key-file, or the replica's folder by --data-dir"
+const KEY_HINT = "set --network-key-file to the replica's key, or --data-dir to its data directory"
 
 export async function examine(config: TrackerConfig, client: ClusterClient): Promise<Finding[]> {
   const status = await client.status({}, { timeoutMs: 5000 }).catch((error: unknown) => error as Error)
@@ -68,7 +68,7 @@ function runtime(): Finding {
   const major = Number(process.versions.node.split('.')[0])
   return major >= 26
     ? good(`Node ${process.versions.node}`)
-    : bad(`Node ${process.versions.node}`, 'Skep needs Node 26: npm ci brings it')
+    : bad(`Node ${process.versions.node}`, 'Skep requires Node 26; run npm ci to install it')
 }
 
 export function unreachableFinding(
@@ -78,10 +78,10 @@ export function unreachableFinding(
   const why = error instanceof ConnectError ? error.rawMessage : String(error)
   const where = `the control API at ${config.controlHost} port ${config.controlPort}`
   if (error instanceof ConnectError && error.code === Code.Unauthenticated)
-    return bad(`${where} does not let this command in: ${why}`, KEY_HINT)
+    return bad(`${where} rejected the token: ${why}`, KEY_HINT)
   return bad(
-    `no answer from ${where}: ${why}`,
-    'start it, or say where it is: --control-host, --control-port, --data-dir',
+    `no response from ${where}: ${why}`,
+    'start the replica, or set --control-host, --control-port and --data-dir',
   )
 }
 
@@ -89,12 +89,12 @@ export function replica({ name, state, warnings, disk, notReady }: StatusRespons
   const reason = notReady === '' ? '' : ` (${notReady})`
   const serving =
     state === State.SERVING
-      ? good(`replica ${name} answers announces`)
+      ? good(`replica ${name} is serving announces`)
       : bad(
-          `replica ${name} is ${State[state].toLowerCase()}: announces wait${reason}`,
-          'see its log, and skep ctl status',
+          `replica ${name} is ${State[state].toLowerCase()} and not serving announces${reason}`,
+          "check the replica's log and skep ctl status",
         )
-  const full = disk?.full ? [bad('its disk is full', 'make room: it goes on by itself')] : []
+  const full = disk?.full ? [bad("the replica's disk is full", 'free some space; the replica resumes automatically')] : []
   return [serving, ...full, ...warnings.map((warning) => fair(warning, ''))]
 }
 
@@ -107,8 +107,8 @@ export function clients({ load }: Pick<StatusResponse, 'load'>): Finding[] {
     ? [good(what)]
     : [
         fair(
-          `${what}: where clients are not in the same network, something in front hides them, and peers get useless addresses`,
-          'keep the client address: host network, externalTrafficPolicy: Local, or --trusted-proxies for HTTP',
+          `${what}: unless the clients are on the local network, a proxy or NAT hides their addresses and peers cannot reach each other`,
+          'preserve client addresses with host networking, externalTrafficPolicy: Local, or --trusted-proxies for HTTP',
         ),
       ]
 }
@@ -124,7 +124,7 @@ export async function members(
   const connectionFindings = disconnected.map((m) =>
     bad(
       `${m.name || m.id} (${m.address}) is ${m.connection || 'not connected'}: ${m.connectionDetail}`,
-      'is it running, reachable at that address, and has it the same network key?',
+      'check that it is running, is reachable at that address and has the same network key',
     ),
   )
   if (disconnected.length === 0)
@@ -142,12 +142,12 @@ function name({ address }: Member, find: (host: string) => Promise<unknown>): Pr
         const ms = performance.now() - sinceMs
         return ms <= MAX_LOOKUP_MS
           ? []
-          : [fair(`the name ${host} takes ${(ms / 1000).toFixed(1)} s to look up`, 'see to the name server')]
+          : [fair(`resolving ${host} takes ${(ms / 1000).toFixed(1)} s`, 'check the DNS server')]
       },
       (error: NodeJS.ErrnoException) => [
         bad(
-          `the name ${host} of a member has no address here (${error.code ?? error.message})`,
-          'its record, or --replica-address of that replica',
+          `cannot resolve the member host name ${host} (${error.code ?? error.message})`,
+          "check its DNS record, or that replica's --replica-address",
         ),
       ],
     ),
@@ -173,13 +173,13 @@ async function networkKey(config: TrackerConfig): Promise<Finding> {
     const { keys, found } = await readNetworkKeys(path)
     // Group read access is allowed, because Kubernetes mounts Secrets that way for non-root pods.
     if ((found.mode & 0o027) !== 0)
-      return fair(`network key ${path} can be read by others`, `chmod 640 ${path}`)
+      return fair(`network key ${path} is readable by other users`, `chmod 640 ${path}`)
     return good(
-      `network key ${path}${keys.length === 1 ? '' : `, and ${keys.length - 1} more that are accepted`}`,
+      `network key ${path}${keys.length === 1 ? '' : `, which also lists ${keys.length - 1} more`}`,
     )
   } catch (error) {
     const missing = (error as NodeJS.ErrnoException).code === 'ENOENT'
-    return fair(missing ? `there is no network key ${path}` : (error as Error).message, KEY_HINT)
+    return fair(missing ? `network key ${path} does not exist` : (error as Error).message, KEY_HINT)
   }
 }
 
@@ -190,19 +190,19 @@ async function disk(config: TrackerConfig): Promise<Finding> {
     const what = `${Math.floor(free / 1024 ** 2)} MiB free under ${config.dataDir}`
     return free >= MIN_FREE_DISK_BYTES
       ? good(what)
-      : fair(what, 'a full disk stops joins: leave a few times --snapshot-log-size')
+      : fair(what, 'new peers cannot be stored on a full disk; keep several times --snapshot-log-size free')
   } catch {
-    return fair(`there is no data folder ${config.dataDir} here`, '--data-dir names it')
+    return fair(`data directory ${config.dataDir} does not exist`, "set --data-dir to the replica's data directory")
   }
 }
 
 function openFiles(): Finding {
   const limits = readText('/proc/self/limits')
   const limit = Number(/^Max open files\s+(\d+)/m.exec(limits ?? '')?.[1] ?? Number.NaN)
-  if (Number.isNaN(limit)) return fair('the limit of open files is not known on this system', '')
-  if (limit >= 10_000) return good(`${limit} open files are allowed`)
+  if (Number.isNaN(limit)) return fair('the open file limit is unknown on this system', '')
+  if (limit >= 10_000) return good(`the open file limit is ${limit}`)
   return fair(
-    `only ${limit} open files are allowed: fewer HTTP connections than --max-http-connections`,
-    'ulimit -n 65536, LimitNOFILE= in a unit',
+    `the open file limit is only ${limit}, which allows fewer HTTP connections than --max-http-connections`,
+    'raise it with ulimit -n 65536, or with LimitNOFILE= in the systemd unit',
   )
 }

@@ -32,15 +32,15 @@ export function memoryFinding(
   totalBytes: number,
 ): Finding {
   const available = Math.min(limitBytes ?? Number.POSITIVE_INFINITY, totalBytes)
-  const of = limitBytes !== null && limitBytes < totalBytes ? 'its control group allows' : 'the machine has'
+  const of = limitBytes !== null && limitBytes < totalBytes ? 'the cgroup allows' : 'the machine has'
   const has = `${of} ${mebibytes(available)}`
   if (capacityBytes === null) return good(`${has} of memory`)
   const need = capacityBytes + PROCESS_OVERHEAD_BYTES
   const what = `a full table and the process need ${mebibytes(need)}; ${has}`
   if (available >= need) return good(what)
   return fair(
-    `${what}: the system would end it before the table is full`,
-    'raise the limit (resources.limits.memory of a pod), or begin a cluster with less --memory',
+    `${what}: the process would be killed before the table is full`,
+    'raise the memory limit (resources.limits.memory of a pod), or bootstrap a cluster with less --memory',
   )
 }
 
@@ -67,13 +67,13 @@ export const memory = (capacityBytes: number | null): Finding =>
 
 /** Checks the conntrack entry count against its limit. Both are null if connection tracking is not loaded. */
 export function conntrackFinding(count: number | null, limit: number | null): Finding {
-  if (limit === null || count === null) return good('no connection tracking in the way of UDP')
+  if (limit === null || count === null) return good('connection tracking is not loaded')
   const what = `connection tracking: ${count} of ${limit} entries`
   const fix =
-    'leave the tracker out of it (an nft rule "udp dport 6969 notrack"), or raise net.netfilter.nf_conntrack_max'
-  if (count > limit * 0.8) return bad(`${what}: new clients are about to be dropped by the kernel`, fix)
+    'exempt the tracker port (nft rule "udp dport 6969 notrack"), or raise net.netfilter.nf_conntrack_max'
+  if (count > limit * 0.8) return bad(`${what}: the kernel will soon drop packets from new clients`, fix)
   if (count > 0 && limit < MIN_CONNTRACK_ENTRIES)
-    return fair(`${what}: every client is one of them for up to two minutes`, fix)
+    return fair(`${what}: each client uses an entry for up to two minutes`, fix)
   return good(what)
 }
 
@@ -86,24 +86,24 @@ export const conntrack = (): Finding =>
 /** Checks the MTUs of the given non-loopback interfaces. */
 export function mtuFinding(interfaces: readonly (readonly [string, number])[]): Finding {
   const small = interfaces.filter(([, mtu]) => mtu < MIN_MTU)
-  if (interfaces.length === 0) return fair('the MTU of the interfaces is not known on this system', '')
+  if (interfaces.length === 0) return fair('the interface MTUs are unknown on this system', '')
   const all = (some: typeof interfaces): string => some.map(([name, mtu]) => `${name} ${mtu}`).join(', ')
-  if (small.length === 0) return good(`MTU of the interfaces: ${all(interfaces)}`)
+  if (small.length === 0) return good(`interface MTUs: ${all(interfaces)}`)
   return fair(
-    `small MTU: ${all(small)}: answers of --udp-max-response-size (1200 by default) are cut into pieces`,
-    `--udp-max-response-size ${Math.max(512, Math.min(...small.map(([, mtu]) => mtu)) - 48)}, or a larger MTU`,
+    `small MTU: ${all(small)}: responses of --udp-max-response-size (1200 by default) are fragmented`,
+    `set --udp-max-response-size ${Math.max(512, Math.min(...small.map(([, mtu]) => mtu)) - 48)}, or raise the MTU`,
   )
 }
 
 /** Checks that the date is plausible and that the kernel's clock source is fast. */
 export function clockFinding(source: string | null, year: number): Finding {
-  if (year < 2025) return fair(`the clock says ${year}`, 'set it: logs and certificates need it')
+  if (year < 2025) return fair(`the system clock shows the year ${year}`, 'set the clock, because logs and certificates depend on it')
   const name = source?.trim() ?? ''
   if (!['hpet', 'acpi_pm', 'jiffies', 'refined-jiffies'].includes(name))
-    return good(`clock says ${new Date().toISOString()}${name === '' ? '' : `, read from ${name}`}`)
+    return good(`system time is ${new Date().toISOString()}${name === '' ? '' : `, clock source ${name}`}`)
   return fair(
-    `the kernel reads time from ${name}, which is slow: each answer pays for it`,
-    'find out why tsc was given up (dmesg | grep -i clocksource)',
+    `the kernel's clock source is ${name}, which is slow and delays every response`,
+    'find out why the kernel does not use tsc (dmesg | grep -i clocksource)',
   )
 }
 
@@ -118,7 +118,7 @@ export function syncFinding(directory: string, ms: number): Finding {
   const what = `a synced write in ${directory} takes ${ms.toFixed(1)} ms`
   return ms <= MAX_SYNC_MS
     ? good(what)
-    : fair(`${what}: every join waits for one`, 'a faster disk, or one that other programs leave alone')
+    : fair(`${what}: the first announce of each peer waits that long`, 'use a faster disk, or one that other programs do not use')
 }
 
 export async function sync(dataDir: string): Promise<Finding> {
@@ -140,7 +140,7 @@ export async function sync(dataDir: string): Promise<Finding> {
     }
   } catch (error) {
     return fair(
-      `how fast ${dataDir} syncs could not be measured: ${(error as NodeJS.ErrnoException).code}`,
+      `cannot measure the sync latency of ${dataDir}: ${(error as NodeJS.ErrnoException).code}`,
       '',
     )
   }
@@ -148,10 +148,10 @@ export async function sync(dataDir: string): Promise<Finding> {
 
 /** Checks the maximum UDP receive buffer size (net.core.rmem_max), in bytes. */
 export function receiveFinding(limit: number | null): Finding {
-  if (limit === null) return fair('the largest UDP receive buffer is not known on this system', '')
+  if (limit === null) return fair('the maximum UDP receive buffer size is unknown on this system', '')
   if (limit >= 4 * 1024 ** 2) return good(`UDP receive buffers up to ${showBytes(limit)}`)
   return fair(
-    `UDP receive buffers are at most ${showBytes(limit)}: a busy tracker loses datagrams in bursts`,
-    'sysctl -w net.core.rmem_max=16777216 (a replica with CAP_NET_ADMIN does not need it)',
+    `UDP receive buffers are limited to ${showBytes(limit)}: a busy tracker will drop datagrams during bursts`,
+    'run sysctl -w net.core.rmem_max=16777216 (not needed if the replica has CAP_NET_ADMIN)',
   )
 }

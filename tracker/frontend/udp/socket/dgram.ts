@@ -20,7 +20,7 @@ export type EventSocket = UdpSocket & {
 export async function openDgram(options: UdpSocketOptions): Promise<EventSocket> {
   const { host, port } = options
   const family = parseIPv4(host) !== null ? 4 : parseIPv6(host) !== null ? 6 : 0
-  if (family === 0) throw new UdpOpenError('EINVAL', host, port, 'the address')
+  if (family === 0) throw new UdpOpenError('EINVAL', host, port, 'parsing the address')
   const socket = createSocket({
     type: family === 4 ? 'udp4' : 'udp6',
     // Setting this on an IPv4 socket is an error.

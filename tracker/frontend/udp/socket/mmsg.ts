@@ -74,7 +74,7 @@ const { words: scratch, address: scratchAddress } = pin()
 export function openUdp(options: UdpSocketOptions): BatchSocket {
   const raw4 = parseIPv4(options.host)
   const raw = raw4 ?? parseIPv6(options.host)
-  if (raw === null) throw new UdpOpenError('EINVAL', options.host, options.port, 'the address')
+  if (raw === null) throw new UdpOpenError('EINVAL', options.host, options.port, 'parsing the address')
   const family = raw4 === null ? 6 : 4
   const fd = socket(family === 4 ? AF_INET : AF_INET6, SOCK_DGRAM | SOCK_CLOEXEC, 0)
   const fail = (step: string): never => {
@@ -194,7 +194,7 @@ export class BatchSocket implements UdpSocket {
     if (n >= 0) return n
     const code = errno()
     if (code === EAGAIN || code === EINTR) return 0
-    throw new Error(`recvmmsg on UDP port ${this.port} says ${getSystemErrorName(-code)}`)
+    throw new Error(`recvmmsg on UDP port ${this.port} failed with ${getSystemErrorName(-code)}`)
   }
 
   send(): number {
@@ -245,7 +245,7 @@ export class BatchSocket implements UdpSocket {
  */
 export function createEventFd(): number {
   const fd = eventfd(0, EFD_FLAGS) as number
-  if (fd < 0) throw new Error(`eventfd says ${errorName()}`)
+  if (fd < 0) throw new Error(`eventfd failed with ${errorName()}`)
   return fd
 }
 

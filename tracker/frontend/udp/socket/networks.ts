@@ -19,7 +19,7 @@ export class Networks {
       const prefix = bits === undefined ? (v4 === null ? 128 : 32) : Number(bits)
       const fits = Number.isInteger(prefix) && prefix >= 0 && prefix <= (v4 === null ? 128 : 32)
       if (raw === null || !fits || bits === '')
-        throw new RangeError(`${JSON.stringify(entry)} is no network: write 10.0.0.0/8 or 2001:db8::/32`)
+        throw new RangeError(`${JSON.stringify(entry)} is not a valid network: expected a form such as 10.0.0.0/8 or 2001:db8::/32`)
       const at = i * WORDS * 4
       if (v4 !== null) bytes.fill(0xff, at + 10, at + 12)
       bytes.set(raw, at + 16 - raw.length)

@@ -119,7 +119,7 @@ function peersOf(response: UdpResponse): string[] {
   assert.equal(
     response.kind,
     'announce',
-    `answered ${response.kind === 'error' ? response.message : response.kind}`,
+    `expected an announce response, got ${response.kind === 'error' ? response.message : response.kind}`,
   )
   return (response as UdpAnnounceResponse).peers.map(({ address, port }) => `${address}:${port}`).sort()
 }
@@ -195,7 +195,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     assert.equal(w.workers.counters().announces, 1000)
     assert.equal(w.workers.counters().committed, 1000)
     const full = await clients[1]!.announce({ infoHash, port: 9, numWant: 10_000 })
-    assert.equal(peersOf(full).length, 196, 'as many as fit 1,200 bytes')
+    assert.equal(peersOf(full).length, 196, 'the number of peers that fit in 1,200 bytes')
     assert.deepEqual(peersOf(await clients[1]!.announce({ infoHash, port: 9, numWant: 0 })), [])
     assert.equal(peersOf(await clients[1]!.announce({ infoHash, port: 9, numWant: -1 })).length, 50)
     await end(w)
@@ -213,7 +213,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     c.sendRaw(new Uint8Array(16))
     c.sendRaw(badId)
     c.sendRaw(new Uint8Array(1400).fill(0xff))
-    assert.ok(await c.silence(), 'nothing came back')
+    assert.ok(await c.silence(), 'invalid datagrams get no response')
     const wrong = async (bytes: Uint8Array, pattern: RegExp) => {
       const response = await c.ask(bytes, 77)
       assert.match(response.kind === 'error' ? response.message : response.kind, pattern)
@@ -226,7 +226,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     const other = await client(w, server, second)
     other.connectionId = c.connectionId
     other.sendRaw(other.announceBytes({ infoHash }, 5))
-    assert.ok(await other.silence(), 'an ID is good for its own address only')
+    assert.ok(await other.silence(), 'a connection ID is valid only for its own address')
     await reaches(w, 'badConnectionId', 3)
     const { tooShort, badMagic, badConnectionId, malformed, badAction, errors } = w.workers.counters()
     assert.deepEqual(
@@ -317,9 +317,9 @@ export function socketCases(name: string, traits: SocketTraits): void {
     w.replica.outcome = 1
     w.replica.holding = true
     for (let i = 0; i < 5; i++) c.sendRaw(c.announceBytes({ infoHash: hash20(9), port: 4000 + i }, 10 + i))
-    assert.ok(await c.silence(), 'connects are answered meanwhile')
+    assert.ok(await c.silence(), 'connect requests are served while commits are pending')
     await reaches(w, 'pendingFull', 2)
-    assert.equal(w.workers.counters().pendingFull, 2, 'one slot fewer than the ring has')
+    assert.equal(w.workers.counters().pendingFull, 2, 'the capacity is one less than the ring size')
     while (w.workers.counters().pendingNow !== 3) await new Promise(setImmediate)
     const responses = Promise.all([10, 11, 12].map((transaction) => c.expect(transaction)))
     w.replica.holding = false
@@ -341,7 +341,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     while (w.workers.counters().pendingTimedOut < 1) await new Promise(setImmediate)
     assert.ok(await c.silence())
     while (w.workers.counters().pendingNow !== 0) await new Promise(setImmediate)
-    assert.equal(countsOf(await c.scrape([hash20(11)]))[0]!.leechers, 1, 'the change holds nevertheless')
+    assert.equal(countsOf(await c.scrape([hash20(11)]))[0]!.leechers, 1, 'the change is applied despite the timeout')
     await end(w)
   })
 

@@ -89,14 +89,14 @@ function openMessage(code: string, host: string, port: number, step: string, fla
   const where = `UDP port ${port} of ${host}`
   switch (code) {
     case 'EADDRINUSE':
-      return `${where} is taken by another program; --${flag} moves the tracker to another one`
+      return `${where} is already in use; choose another port with --${flag}`
     case 'EACCES':
-      return `${where} is not ours to open (ports under 1024 need a privilege); --${flag} moves the tracker`
+      return `no permission to open ${where} (ports below 1024 need privileges); choose another port with --${flag}`
     case 'EADDRNOTAVAIL':
       return `${host} is not an address of this machine, so UDP port ${port} cannot be opened on it`
     case 'EAFNOSUPPORT':
-      return `this machine does not speak the address family of ${host}`
+      return `this machine does not support the address family of ${host}`
     default:
-      return `${where} cannot be opened: ${step} says ${code}`
+      return `cannot open ${where}: ${step} failed with ${code}`
   }
 }

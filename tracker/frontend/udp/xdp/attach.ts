@@ -66,9 +66,9 @@ export function attach(name: string, port: number): XdpAttachment {
   try {
     const index = interfaceIndex(name) as number
     if (index === 0)
-      throw new XdpUnavailableError(`there is no interface ${name}; --udp-interface names one of ip link`)
+      throw new XdpUnavailableError(`interface ${name} does not exist; set --udp-interface to one that ip link lists`)
     const mac = Object.hasOwn(networkInterfaces(), name) ? networkInterfaces()[name]![0]!.mac : ''
-    if (mac === '') throw new XdpUnavailableError(`${name} has no address`)
+    if (mac === '') throw new XdpUnavailableError(`interface ${name} has no address`)
     const count = queuesOf(name)
     const sockets = Array.from({ length: count }, () => keep(bareSocket()))
     const maps = {
@@ -124,7 +124,7 @@ function queuesOf(name: string): number {
 
 function bareSocket(): number {
   const fd = socket(AF_XDP, SOCK_RAW | SOCK_CLOEXEC, 0) as number
-  if (fd < 0) throw new BpfError('an AF_XDP socket', errorName())
+  if (fd < 0) throw new BpfError('creating an AF_XDP socket', errorName())
   return fd
 }
 
@@ -144,12 +144,12 @@ function explain(error: BpfError, name: string): string {
   switch (error.code) {
     case 'EPERM':
     case 'EACCES':
-      return `${error.message}: it needs the capabilities CAP_NET_RAW, CAP_NET_ADMIN and CAP_BPF, older kernels CAP_PERFMON too`
+      return `${error.message}: AF_XDP needs the capabilities CAP_NET_RAW, CAP_NET_ADMIN and CAP_BPF, and CAP_PERFMON on older kernels`
     case 'EBUSY':
     case 'EEXIST':
-      return `another program has ${name} already (ip link show ${name}), and stays there`
+      return `another XDP program is already attached to ${name} (see ip link show ${name})`
     case 'EAFNOSUPPORT':
-      return 'this kernel has no AF_XDP sockets'
+      return 'this kernel does not support AF_XDP'
     default:
       return `${name}: ${error.message}`
   }

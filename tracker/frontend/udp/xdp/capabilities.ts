@@ -37,9 +37,9 @@ export function becomeUser(attaches: boolean): void {
   try {
     process.setuid!(/^\d+$/.test(user) ? Number(user) : user)
   } catch (cause) {
-    throw new Error(`cannot become user ${user} (XDP_USER): it takes a known user and CAP_SETUID`, { cause })
+    throw new Error(`cannot switch to user ${user} (XDP_USER): the user must exist, and the process needs CAP_SETUID`, { cause })
   }
-  if (process.getuid!() === 0) throw new Error(`XDP_USER is ${user}: name a user who is not root`)
+  if (process.getuid!() === 0) throw new Error(`XDP_USER is ${user}, but must be a non-root user`)
   changeSets((sets) => {
     const lock = sets[1]! & (1 << CAP_IPC_LOCK)
     const [first, second] = [(sets[1]! & XDP_CAPABILITIES[0]) | lock, sets[4]! & XDP_CAPABILITIES[1]]

@@ -57,7 +57,7 @@ export async function openNamespaces() {
   }
   const enter = (name: string): void => {
     const fd = openSync(`/run/netns/${name}`, 'r')
-    if (Number(syscall4(SYS_SETNS, fd, CLONE_NEWNET, 0)) !== 0) throw new Error(`setns to ${name}`)
+    if (Number(syscall4(SYS_SETNS, fd, CLONE_NEWNET, 0)) !== 0) throw new Error(`setns to ${name} failed`)
     closeSync(fd)
   }
   enter(a)

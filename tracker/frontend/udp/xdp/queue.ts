@@ -77,7 +77,7 @@ class Ring {
   constructor(fd: number, which: number, count: number, entryWords: number, offsets: readonly number[]) {
     const [producer, consumer, entries] = offsets as [number, number, number]
     const mapped = mapMemory(entries + count * entryWords * 4, fd, PAGES[which]!)
-    if (mapped === null) throw new Error(`mapping a ring says ${errorName()}`)
+    if (mapped === null) throw new Error(`mapping an AF_XDP ring failed with ${errorName()}`)
     this.mapped = mapped
     this.words = new Int32Array(mapped.buffer)
     this.producer = producer >> 2
@@ -120,21 +120,21 @@ export class XdpQueue {
     this.fd = attachment.sockets[queue]!
     const bytes = (RECEIVE_FRAMES + SEND_FRAMES) * FRAME_BYTES
     const memory = mapMemory(bytes)
-    if (memory === null) throw new Error(`packet memory: ${errorName()}`)
+    if (memory === null) throw new Error(`allocating packet memory failed with ${errorName()}`)
     this.memory = memory
     scratch.fill(0, 0, 8)
     putAddress(scratch, 0, memory.address)
     scratch[2] = bytes
     scratch[4] = FRAME_BYTES
     scratch[5] = HEADROOM
-    this.call('packet memory', setsockopt(this.fd, SOL_XDP, MEMORY, scratchAddress, 32))
+    this.call('registering packet memory', setsockopt(this.fd, SOL_XDP, MEMORY, scratchAddress, 32))
     this.set(FILL_RING, RECEIVE_FRAMES)
     this.set(COMPLETION_RING, SEND_FRAMES)
     this.set(RECEIVE_RING, RECEIVE_FRAMES)
     this.set(SEND_RING, SEND_FRAMES)
     // struct xdp_mmap_offsets has four 64-bit fields per ring: producer, consumer, entries and flags.
     scratch[64] = 128
-    this.call('the rings', getsockopt(this.fd, SOL_XDP, MMAP_OFFSETS, scratchAddress, scratchAddress + 256))
+    this.call('setting up the rings', getsockopt(this.fd, SOL_XDP, MMAP_OFFSETS, scratchAddress, scratchAddress + 256))
     const offsets = [0, 8, 16, 24].map((at) => [scratch[at]!, scratch[at + 2]!, scratch[at + 4]!])
     this.receiving = new Ring(this.fd, 0, RECEIVE_FRAMES, 4, offsets[0]!)
     this.sending = new Ring(this.fd, 1, SEND_FRAMES, 4, offsets[1]!)
@@ -160,15 +160,15 @@ export class XdpQueue {
 
   private set(option: number, value: number): void {
     scratch[0] = value
-    this.call('the rings', setsockopt(this.fd, SOL_XDP, option, scratchAddress, 4))
+    this.call('setting up the rings', setsockopt(this.fd, SOL_XDP, option, scratchAddress, 4))
   }
 
   private call(step: string, result: number): void {
     if (result === 0) return
     const code = errorName()
     close(this.fd)
-    const hint = code === 'ENOBUFS' ? ': more memory must be lockable (ulimit -l, LimitMEMLOCK=infinity)' : ''
-    throw new Error(`${step} says ${code}${hint}`)
+    const hint = code === 'ENOBUFS' ? ': raise the locked memory limit (ulimit -l, LimitMEMLOCK=infinity)' : ''
+    throw new Error(`${step} failed with ${code}${hint}`)
   }
 
   /** Reads a batch from the RX ring and sorts it into both inboxes. */

@@ -36,13 +36,13 @@ export class AgentGate {
 
   /** Authenticates an agent. Returns the rejection message for its user, or '' if it is admitted. */
   refusal({ path, query, passkey }: Handshake): string {
-    if (this.policy === 'nobody') return 'this tracker relays no agents (--relay-agents)'
+    if (this.policy === 'nobody') return 'agent relaying is disabled on this tracker (--relay-agents)'
     const { gate } = this
     const credential = new PresentedCredential()
     if (passkey !== null) credential.passkeyIn(passkey, 0, passkey.length)
     else if (SIGNED.test(query)) credential.signedQuery(path, query, 0, query.length)
     if (credential.kind === NO_CREDENTIAL && this.policy === 'passkey')
-      return 'this tracker relays agents that show a passkey: --relay takes a personal announce URL'
+      return 'this tracker relays only agents with a passkey: set --relay to a personal announce URL'
     this.number = credential.kind === NO_CREDENTIAL ? 0 : credential.number
     gate.refresh()
     return AUTH_FAILURE_MESSAGES[gate.judge(credential, new Int32Array(0), 0, 0)]!

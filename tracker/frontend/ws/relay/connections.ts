@@ -103,7 +103,7 @@ export class ConnectedAgent {
   call(first: Uint8Array, caller: Caller): Callee {
     const channel = ++this.last
     if (this.calls.size >= MAX_CALLS_PER_AGENT) {
-      caller.ended(CLOSE.busy, `${MAX_CALLS_PER_AGENT} pages are connected with this agent`)
+      caller.ended(CLOSE.busy, `this agent has reached its limit of ${MAX_CALLS_PER_AGENT} web UI connections`)
       return { hear() {}, ended() {} }
     }
     this.calls.set(channel, caller)
@@ -143,7 +143,7 @@ export class ConnectedAgent {
 
   gone(): void {
     for (const caller of this.calls.values())
-      caller.ended(SERVICE_RESTART, 'the agent has lost its connection')
+      caller.ended(SERVICE_RESTART, 'the agent disconnected from the relay')
     this.calls.clear()
   }
 }

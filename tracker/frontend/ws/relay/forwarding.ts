@@ -157,7 +157,7 @@ export class AgentCalls {
     this.reachable = new Set(members)
     for (const [channel, { home }] of this.outgoing)
       if (home !== 0 && !this.reachable.has(home))
-        this.end(channel, SERVICE_RESTART, 'the replica with this agent is gone')
+        this.end(channel, SERVICE_RESTART, 'the replica that relays this agent is unreachable')
     for (const [key, { from }] of this.incoming) if (!this.reachable.has(from)) this.forget(key)
   }
 

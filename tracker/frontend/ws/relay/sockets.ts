@@ -118,7 +118,7 @@ export class AgentSockets {
     const refusal = this.o.refusal(handshake)
     if (refusal !== '' || this.lines.size >= MAX_AGENTS) {
       counts.agentsRefused++
-      if (refusal === '') webSocket.close(CLOSE.busy, `${MAX_AGENTS} agents are connected here`)
+      if (refusal === '') webSocket.close(CLOSE.busy, `this replica has reached its limit of ${MAX_AGENTS} relayed agents`)
       else close(webSocket, CLOSE.unauthorized, refusal)
       return
     }
@@ -131,13 +131,13 @@ export class AgentSockets {
       const frame = connected === null ? null : decodeFrame(bytes)
       if (connected !== null) {
         if (frame === null || !connected.heard(frame))
-          webSocket.close(CLOSE.malformed, 'no frame of an agent')
+          webSocket.close(CLOSE.malformed, 'invalid relay frame')
       } else if (proof === null) {
         const called = bytes.length === KEY_BYTES ? challengeKey(bytes) : null
-        if (called === null) return webSocket.close(CLOSE.malformed, 'this is no key')
+        if (called === null) return webSocket.close(CLOSE.malformed, 'invalid public key')
         proof = { key: bytes, finish: called.finish }
         send(called.message)
-      } else if (proof.finish(bytes) === null) webSocket.close(CLOSE.malformed, 'this is not your key')
+      } else if (proof.finish(bytes) === null) webSocket.close(CLOSE.malformed, 'proof of key ownership failed')
       else {
         counts.agents++
         client.known = true
@@ -155,11 +155,11 @@ export class AgentSockets {
     const { counts, now } = this.o
     const { origin, host } = headers
     if (origin !== undefined && URL.parse(origin)?.host !== host) {
-      webSocket.close(CLOSE.unauthorized, 'pages of other origins may not call from here')
+      webSocket.close(CLOSE.unauthorized, 'cross-origin connections are not allowed')
       return
     }
     if (this.pages >= MAX_UI_CLIENTS) {
-      webSocket.close(CLOSE.busy, `${MAX_UI_CLIENTS} pages are connected here`)
+      webSocket.close(CLOSE.busy, `this replica has reached its limit of ${MAX_UI_CLIENTS} web UI connections`)
       return
     }
     this.pages++
@@ -174,7 +174,7 @@ export class AgentSockets {
     this.listen(webSocket, share, (bytes) => {
       if (callee !== null) return callee.hear(bytes)
       const called = parseCallTarget(bytes)
-      if (called === null) return webSocket.close(CLOSE.malformed, 'whom do you mean?')
+      if (called === null) return webSocket.close(CLOSE.malformed, 'the first message must identify an agent')
       client.known = true
       counts.agentCalls++
       callee = this.lines.call(called.who, called.first, caller) ?? this.calls.call(bytes, caller, now())
@@ -192,7 +192,7 @@ export class AgentSockets {
   private listen(webSocket: WebSocket, share: Share, onMessage: (bytes: Uint8Array) => void): void {
     webSocket.on('message', (data: RawData, isBinary) => {
       if (webSocket.readyState !== webSocket.OPEN) return
-      if (!isBinary) return webSocket.close(CLOSE.malformed, 'messages are bytes')
+      if (!isBinary) return webSocket.close(CLOSE.malformed, 'messages must be binary')
       const bytes = Uint8Array.from(data as Buffer)
       this.o.counts.agentBytes += bytes.length
       onMessage(bytes)
@@ -222,7 +222,7 @@ export class AgentSockets {
         webSocket.terminate()
         continue
       }
-      if (!client.stands()) close(webSocket, CLOSE.unauthorized, 'its passkey or key was revoked')
+      if (!client.stands()) close(webSocket, CLOSE.unauthorized, "the agent's passkey or client key was revoked")
       client.answered = false
       webSocket.ping()
       if (known && webSocket.protocol === AGENT_PROTOCOL)
