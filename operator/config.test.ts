@@ -20,16 +20,16 @@ test('a flag overrides its environment variable, which overrides the default', (
 
 test('--print-config shows the source of each value', () => {
   const { print } = readConfig(['--print-config', '--metrics-port', '0'], { SKEP_OPERATOR_LEASE: 'x' })
-  assert.match(print ?? '', /^metrics-port: 0 {2}# flag$/m)
-  assert.match(print ?? '', /^lease: x {2}# variable$/m)
-  assert.match(print ?? '', /^workers: 4 {2}# default$/m)
+  assert.match(print ?? '', /--metrics-port.*\nmetrics-port: 0$/m)
+  assert.match(print ?? '', /SKEP_OPERATOR_LEASE.*\nlease: x$/m)
+  assert.match(print ?? '', /default.*\nworkers: 4$/m)
 })
 
 test('errors name the invalid option or value', () => {
   for (const [args, expected] of [
-    [['--workers', '65'], /--workers: must be an integer from 1 to 64/],
+    [['--workers', '65'], /--workers is "65": it must be .* from 1 to 64/],
     [['--metrics-port', 'x'], /--metrics-port/],
-    [['--leader-elect=yes'], /--leader-elect: must be on or off/],
+    [['--leader-elect=maybe'], /--leader-elect .* must be on or off/],
     [['--namespaces', 'Not_A_Name'], /Not_A_Name/],
     [['--log-level', 'loud'], /must be one of debug/],
   ] as const)

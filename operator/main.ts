@@ -10,27 +10,26 @@ import { hostname } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { reportError } from '@skep/cli/errors.ts'
 import { FAILURE, OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
-import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
+import { type Logger, openLogger } from '@skep/cli/log.ts'
 import { serve } from '@skep/cli/probe-server.ts'
-import { reconcileBackup } from './backup.ts'
-import { makeCertificate } from './certificates.ts'
+import { ApiError, CONFLICT } from './api/clients.ts'
 import { type OperatorConfig, readConfig } from './config.ts'
+import { type Lists, liveLists } from './controller/access-lists.ts'
+import { reconcileBackup } from './controller/backup.ts'
+import { clusterKey, type World } from './controller/context.ts'
+import { makeCertificate } from './controller/issuer.ts'
+import { controlClients, liveMembers } from './controller/members.ts'
+import { reconcilePolicy } from './controller/policy.ts'
+import { type ReconcileResult, reasonOf, reconcile } from './controller/reconcile.ts'
+import { syncSettings } from './controller/settings.ts'
+import { keyOf, keysToReconcile, partsOf, work } from './controller/workers.ts'
 import { type LiveApi, liveApi } from './kube/api.ts'
+import { type Kube, openKube } from './kube/client.ts'
 import { REAL_CLOCK } from './kube/clock.ts'
-import { elect } from './kube/elect.ts'
-import { type Kube, openKube } from './kube/kube.ts'
+import { elect } from './kube/leader-elector.ts'
+import { newQueue, type Queue } from './kube/queue.ts'
 import { SILENT_MS } from './kube/watch.ts'
-import { type Lists, liveLists } from './lists.ts'
-import { type Log, openLog } from './log.ts'
-import { controlClients, liveMembers } from './members.ts'
 import { type Metrics, newMetrics } from './metrics.ts'
-import { ApiError, CONFLICT } from './model/ports.ts'
-import { reconcilePolicy } from './policy.ts'
-import { newQueue, type Queue } from './queue.ts'
-import { type ReconcileResult, reasonOf, reconcile } from './reconcile.ts'
-import { syncSettings } from './settings.ts'
-import { keyOf, keysToReconcile, partsOf, work } from './work.ts'
-import { clusterKey, type World } from './world.ts'
 
 /** Grace period for running reconciles after a stop signal. */
 const STOP_MS = 10_000
@@ -62,16 +61,14 @@ const JOBS: Readonly<Record<string, () => Promise<(args: string[]) => Promise<nu
 }
 
 async function operate(config: OperatorConfig): Promise<number> {
-  const log = openLog(config.logLevel)
-  STANDARD_OUTPUT.again = (lines, why) => log('warn', 'log lines were dropped', { lines, why })
+  const log = openLogger({ level: config.logLevel, format: 'json', name: 'operator' })
   const stop = new AbortController()
   const why = onSignals(stop, log)
   let kube: Kube
   try {
     kube = openKube()
   } catch (error) {
-    log(
-      'error',
+    log.error(
       `cannot locate the Kubernetes API server: ${reasonOf(error)}; use a service account in a pod, or KUBECONFIG or ~/.kube/config elsewhere`,
     )
     return UNAVAILABLE
@@ -86,16 +83,13 @@ async function operate(config: OperatorConfig): Promise<number> {
       for (const key of keysToReconcile(kind, change, marks)) queue.add(key, REAL_CLOCK.nowMs())
       wake()
     },
-    onError: (message) => log('warn', 'watch failed, restarting', { reason: message }),
+    onError: (message) => log.warn({ reason: message }, 'watch failed, restarting'),
   })
   const metrics = newMetrics(() => api.caches, queue.size)
   const server = await listen(config, api, metrics, log)
   if (server === 'taken') return UNAVAILABLE
-  log('info', 'started', {
-    version: ownVersion(),
-    server: kube.server,
-    namespaces: config.namespaces.length === 0 ? 'all' : config.namespaces,
-  })
+  const namespaces = config.namespaces.length === 0 ? 'all' : config.namespaces
+  log.info({ version: ownVersion(), server: kube.server, namespaces }, 'started')
 
   const watching = api.run(stop.signal)
   await Promise.race([api.whenFilled, once(stop.signal, 'abort')])
@@ -109,11 +103,10 @@ async function operate(config: OperatorConfig): Promise<number> {
       stop.signal,
       reconcilerOf(world, lists, metrics, log),
       (key, error, ms) =>
-        log(isConflict(error) ? 'debug' : 'warn', 'reconcile failed', {
-          key,
-          reason: reasonOf(error),
-          again_ms: Math.round(ms),
-        }),
+        log[isConflict(error) ? 'debug' : 'warn'](
+          { resource: key, reason: reasonOf(error), retry_ms: Math.round(ms) },
+          'reconcile failed',
+        ),
     )
     wake = working.wake
     resync(api, queue, config, stop.signal, working.wake)
@@ -127,7 +120,7 @@ async function operate(config: OperatorConfig): Promise<number> {
   // After losing the Lease, exit immediately without waiting.
   if (code === OK) await Promise.race([watching, sleep(STOP_MS)])
   server?.close()
-  log('info', 'stopped', { why: why() })
+  log.info({ why: why() }, 'stopped')
   return code
 }
 
@@ -144,7 +137,7 @@ const whileLeading = async (
   kube: Kube,
   config: OperatorConfig,
   stop: AbortController,
-  log: Log,
+  log: Logger,
   begin: () => Promise<void>,
 ): Promise<number> => {
   const namespace = config.leaseNamespace === '' ? kube.namespace : config.leaseNamespace
@@ -157,14 +150,14 @@ const whileLeading = async (
   })
   const election = { namespace, lease: config.lease, identity }
   const end = await elect(kube, election, REAL_CLOCK, released.signal, (ours, holder) => {
-    log('info', ours ? 'acquired the leader lease' : 'another operator holds the leader lease', {
-      holder,
-      lease: config.lease,
-    })
+    log.info(
+      { holder, lease: config.lease },
+      ours ? 'acquired the leader lease' : 'another operator holds the leader lease',
+    )
     if (ours) working ??= begin()
   })
   if (end === 'stopped') return OK
-  log('error', 'lost the leader lease, exiting', { lease: config.lease })
+  log.error({ lease: config.lease }, 'lost the leader lease, exiting')
   return FAILURE
 }
 
@@ -186,7 +179,7 @@ const newWorld = (api: LiveApi, repository: string): { world: World; lists: List
 }
 
 const reconcilerOf =
-  (world: World, lists: Lists, metrics: Metrics, log: Log) =>
+  (world: World, lists: Lists, metrics: Metrics, log: Logger) =>
   async (key: string): Promise<number | null> => {
     const { kind, namespace, name } = partsOf(key)
     const cluster = `${namespace}/${name}`
@@ -213,7 +206,7 @@ const reconcilerOf =
       record('done', pass)
       if (pass === null) metrics.gone(cluster)
       else if (pass.plan.step.kind !== 'none')
-        log('info', pass.plan.message, { cluster, step: pass.plan.step.kind, reason: pass.plan.reason })
+        log.info({ cluster, step: pass.plan.step.kind, reason: pass.plan.reason }, pass.plan.message)
       else await syncSettings(world, lists, namespace, name)
       return pass?.plan.requeueAfterMs ?? null
     } catch (error) {
@@ -246,7 +239,7 @@ const listen = async (
   config: OperatorConfig,
   api: LiveApi,
   metrics: Metrics,
-  log: Log,
+  log: Logger,
 ): Promise<Server | null | 'taken'> => {
   if (config.metricsPort === 0) return null
   try {
@@ -263,7 +256,7 @@ const listen = async (
       metricsType: metrics.contentType,
     })
   } catch (error) {
-    log('error', `--metrics-port ${config.metricsPort}: ${reasonOf(error)}`)
+    log.error(`--metrics-port ${config.metricsPort}: ${reasonOf(error)}`)
     return 'taken'
   }
 }
@@ -272,13 +265,13 @@ const listen = async (
  * Installs signal handlers: the first signal stops after the running reconciles, the second exits
  * immediately. Returns a getter for the stop reason.
  */
-const onSignals = (stop: AbortController, log: Log): (() => string) => {
+const onSignals = (stop: AbortController, log: Logger): (() => string) => {
   let why = 'no work left'
   for (const signal of ['SIGTERM', 'SIGINT'] as const)
     process.on(signal, () => {
       if (stop.signal.aborted) process.exit(FAILURE)
       why = signal
-      log('info', 'stopping', { signal })
+      log.info({ signal }, 'stopping')
       stop.abort()
     })
   return () => why

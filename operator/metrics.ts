@@ -2,20 +2,9 @@
 // pod names or messages.
 
 import { Counter, collectDefaultMetrics, Gauge, Histogram, Registry } from 'prom-client'
+import type { Plan } from './api/steps.ts'
+import { CONDITION_TYPES, type Condition } from './api/types.ts'
 import type { Cache } from './kube/watch.ts'
-import type { Plan } from './model/steps.ts'
-import type { Condition, ConditionType } from './model/types.ts'
-
-const CONDITIONS: readonly ConditionType[] = [
-  'Ready',
-  'Progressing',
-  'Degraded',
-  'QuorumAtRisk',
-  'Stalled',
-  'ClientIPPreserved',
-  'MulticastReady',
-  'XdpReady',
-]
 
 export type Metrics = {
   /**
@@ -99,7 +88,7 @@ export const newMetrics = (caches: () => readonly Cache[], queued: () => number)
     },
     leading: (ours) => leader.set(ours ? 1 : 0),
     gone(cluster) {
-      for (const type of CONDITIONS) condition.remove({ cluster, type })
+      for (const type of CONDITION_TYPES) condition.remove({ cluster, type })
       for (const what of ['desired', 'current', 'ready', 'voters']) size.remove({ cluster, what })
     },
     text: () => registry.metrics(),
@@ -115,7 +104,7 @@ const setConditionGauges = (
   cluster: string,
   conditions: readonly Condition[],
 ): void => {
-  for (const type of CONDITIONS) {
+  for (const type of CONDITION_TYPES) {
     const status = conditions.find((c) => c.type === type)?.status
     if (status === undefined) gauge.remove({ cluster, type })
     else gauge.set({ cluster, type }, status === 'True' ? 1 : status === 'False' ? 0 : -1)

@@ -28,7 +28,7 @@ const isTest = (f: string): boolean =>
   f.startsWith('e2e/') ||
   f.startsWith('testing/harness/') ||
   f.startsWith('load/bench/') ||
-  f.startsWith('charts/') ||
+  f.startsWith('tools/') ||
   f === 'wire/proto/generate.ts'
 
 /** A longer file gets a warning but does not fail the tests. */
@@ -133,14 +133,14 @@ const IMPORT_RULES: readonly ImportRule[] = [
   { in: 'tracker/server/startup/', may: ['tracker/', 'wire/', 'raft/', 'cli/', 'pwa/files.ts'] },
   { in: 'load/', may: ['wire/', 'cli/'] },
   { in: 'load/bench/', may: ['load/', 'testing/', 'tracker/', 'raft/', 'wire/', 'cli/'] },
-  { in: 'operator/plan/', may: ['operator/desired/', 'operator/model/', 'wire/'], node: false },
+  { in: 'operator/plan/', may: ['operator/api/', 'wire/'], node: false },
   {
-    in: 'operator/desired/',
-    may: ['operator/plan/', 'operator/model/', 'wire/', 'cli/options/aliases.ts'],
+    in: 'operator/resources/',
+    may: ['operator/api/', 'wire/', 'cli/options/aliases.ts'],
     node: false,
   },
-  { in: 'operator/model/', may: ['wire/'], node: false },
-  { in: 'operator/kube/', may: ['operator/model/', 'cli/'] },
+  { in: 'operator/api/', may: ['wire/'], node: false },
+  { in: 'operator/kube/', may: ['operator/api/', 'cli/'] },
   { in: 'operator/', may: ['operator/', 'wire/', 'cli/'] },
   { in: 'agent/torrent/', may: ['wire/'], node: false },
   { in: 'agent/peer/', may: ['agent/torrent/', 'wire/'] },
@@ -154,10 +154,10 @@ const IMPORT_RULES: readonly ImportRule[] = [
   { in: 'pwa/model/', may: ['wire/'], node: false },
   { in: 'pwa/', may: ['pwa/', 'wire/'] },
   { in: 'pwa/e2e/', may: ['e2e/', 'testing/', 'cli/', 'wire/', 'pwa/files.ts'] },
-  { in: 'charts/', may: ['operator/model/', 'testing/tools/'] },
+  { in: 'tools/chart/', may: ['operator/api/', 'testing/tools/'] },
   {
     in: 'e2e/',
-    may: ['testing/', 'agent/', 'tracker/', 'operator/', 'load/', 'wire/', 'raft/', 'cli/', 'charts/'],
+    may: ['testing/', 'agent/', 'tracker/', 'operator/', 'load/', 'wire/', 'raft/', 'cli/', 'tools/'],
   },
 ]
 
@@ -173,9 +173,17 @@ const DEPENDENCY_WRAPPERS: Record<string, readonly string[]> = {
     'agent/startup/metrics.ts',
     'cli/process-metrics.ts',
   ],
-  '@kubernetes/client-node': ['operator/kube/kube.ts'],
-  yaml: ['cli/', 'charts/'],
-  valibot: ['cli/', 'wire/agent/control.ts', 'wire/agent/control-fields.ts', 'agent/storage/guard/ledger.ts'],
+  '@kubernetes/client-node': ['operator/kube/client.ts'],
+  yaml: ['cli/', 'tools/'],
+  valibot: [
+    'operator/api/',
+    'operator/config.ts',
+    'tools/chart/',
+    'cli/',
+    'wire/agent/control.ts',
+    'wire/agent/control-fields.ts',
+    'agent/storage/guard/ledger.ts',
+  ],
   'web-push': ['cli/push.ts'],
   commander: ['cli/command.ts'],
   '@bufbuild/protovalidate': ['tracker/frontend/rpc/service.ts'],
@@ -183,7 +191,7 @@ const DEPENDENCY_WRAPPERS: Record<string, readonly string[]> = {
     'tracker/admin/control/server.ts',
     'tracker/commands/ctl/common/client.ts',
     'tracker/commands/swarms/api-client.ts',
-    'operator/members.ts',
+    'operator/controller/members.ts',
   ],
   'string-width': ['cli/terminal/screen.ts'],
   ws: ['tracker/frontend/ws/', 'agent/api/server.ts', 'load/bridge/server.ts', 'pwa/e2e/bench.ts'],
@@ -215,7 +223,7 @@ test('imports respect the module boundaries', () => {
     const may = [rule.in, ...rule.may, ...(isTest(file) ? [workspace, 'testing/'] : [])]
     for (const i of importsOf(file)) {
       const to = target(i)
-      const ours = /^(cli|wire|raft|tracker|load|operator|agent|pwa|testing|charts|e2e)\//.test(to)
+      const ours = /^(cli|wire|raft|tracker|load|operator|agent|pwa|testing|tools|e2e)\//.test(to)
       if (ours && !may.some((p) => to.startsWith(p))) violations.push(`${file}:${i.line} imports ${to}`)
       if (i.spec.startsWith('node:') && rule.node === false && !isTest(file))
         violations.push(`${file}:${i.line} imports ${i.spec}`)
@@ -343,7 +351,7 @@ test('each wrapped dependency is imported only by its designated files', () => {
 test('the swarm table, operator planning, torrent logic and wire code use no clock, randomness or process state', () => {
   const violations: string[] = []
   for (const file of typescript.filter(
-    (f) => /^(tracker\/swarm|operator\/(plan|desired)|agent\/torrent|wire)\//.test(f) && !isTest(f),
+    (f) => /^(tracker\/swarm|operator\/(plan|resources)|agent\/torrent|wire)\//.test(f) && !isTest(f),
   ))
     read(file)
       .split('\n')

@@ -53,7 +53,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
   },
   generate: {
     docs: ['The option reference pages', 'tracker/config/manual.ts', 'agent/entry/manual.ts'],
-    manifests: ['The CRDs, manifests/ and the generated files of the chart', 'charts/generate.ts'],
+    manifests: ['The CRDs, manifests/ and the generated files of the chart', 'tools/chart/generate.ts'],
     proto: ['The protobuf code', 'wire/proto/generate.ts'],
     screenshots: ['Screenshots of every screen of the web UI', 'pwa/e2e/screens.ts'],
   },

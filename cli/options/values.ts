@@ -212,22 +212,21 @@ export const ADDRESS: OptionType<string> = {
   show: (value) => value,
 }
 
-/** Maximum number of items in a list option. */
-const MAX_LIST_ITEMS = 64
-
-const list = (
+/** A comma-separated list of `min` to `max` items. */
+export const list = (
   placeholder: string,
   what: string,
   min: number,
   isValid: (item: string) => boolean,
+  max = 64,
 ): OptionType<readonly string[]> => ({
   placeholder,
-  limits: `${min} to ${MAX_LIST_ITEMS} ${what}, separated by commas`,
+  limits: `${min} to ${max} ${what}, separated by commas`,
   schema: v.pipe(
     v.union([v.array(v.string()), v.string()]),
     v.transform((raw) => (typeof raw === 'string' ? raw.split(',') : raw.flatMap((item) => item.split(',')))),
     v.transform((items) => items.map((item) => item.trim()).filter((item) => item !== '')),
-    v.check((items) => items.length >= min && items.length <= MAX_LIST_ITEMS && items.every(isValid)),
+    v.check((items) => items.length >= min && items.length <= max && items.every(isValid)),
   ),
   show: (value) => value,
   list: true,

@@ -8,9 +8,9 @@ import { join } from 'node:path'
 import { before, describe, test } from 'node:test'
 import { promisify } from 'node:util'
 import { needKubeTools } from '@skep/testing/tools/kube.ts'
-import { CHART, differing, RENDERED, ROOT, renderedFiles } from '../../charts/generate.ts'
-import { render } from '../../charts/manifests.ts'
-import { type Manifest, parseAll } from '../../charts/yaml.ts'
+import { CHART, differing, RENDERED, ROOT, renderedFiles } from '../../tools/chart/generate.ts'
+import { render } from '../../tools/chart/manifests.ts'
+import { type Manifest, parseAll } from '../../tools/chart/yaml.ts'
 
 const run = promisify(execFile)
 const { helm3, helm4, kubectl } = await needKubeTools()

@@ -5,8 +5,8 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
-import { CHART, ROOT } from '../../charts/generate.ts'
-import { render } from '../../charts/manifests.ts'
+import { CHART, ROOT } from '../../tools/chart/generate.ts'
+import { render } from '../../tools/chart/manifests.ts'
 import { type ApiServer, startApiServer } from './api-server.ts'
 
 const KINDS: Readonly<Record<string, { kind: string; plural: string }>> = {

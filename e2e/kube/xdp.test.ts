@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { xdpErrorOf } from '../../operator/members.ts'
+import { xdpErrorOf } from '../../operator/controller/members.ts'
 import type { TrackerConfig } from '../../tracker/config/types.ts'
 import { udpWarnings } from '../../tracker/server/components.ts'
 

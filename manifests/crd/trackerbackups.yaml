@@ -86,10 +86,10 @@ spec:
                   description: Number of backup files to keep, from 1 to 1000. Older files are deleted after a successful
                     backup. Defaults to 7.
                   type: integer
-                  format: int32
-                  default: 7
                   minimum: 1
                   maximum: 1000
+                  format: int32
+                  default: 7
                 storage:
                   description: Volume that stores the backup files.
                   type: object
@@ -103,9 +103,9 @@ spec:
                     size:
                       description: Size of the claim that the operator creates. Defaults to 10Gi.
                       type: string
-                      default: 10Gi
                       pattern: ^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|k|M|G|T)?$
                       maxLength: 32
+                      default: 10Gi
                     className:
                       description: StorageClass of the PersistentVolumeClaim that the operator creates. Defaults to the default
                         StorageClass.
@@ -138,9 +138,6 @@ spec:
                 conditions:
                   description: Current conditions of the resource.
                   type: array
-                  x-kubernetes-list-type: map
-                  x-kubernetes-list-map-keys:
-                    - type
                   items:
                     type: object
                     required:
@@ -173,3 +170,6 @@ spec:
                         description: The metadata.generation that this status is based on.
                         type: integer
                         format: int64
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys:
+                    - type

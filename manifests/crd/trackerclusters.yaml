@@ -102,28 +102,28 @@ spec:
                   description: Number of tracker pods, from 1 to 32. All replicas serve clients. The largest odd number of them
                     that does not exceed maxVoters are Raft voters, and the rest are learners. Defaults to 3.
                   type: integer
-                  format: int32
-                  default: 3
                   minimum: 1
                   maximum: 32
+                  format: int32
+                  default: 3
                 maxVoters:
                   description: "Maximum number of Raft voters: 1, 3, 5 or 7. More voters tolerate more failures but increase
                     write latency. Defaults to 5."
                   type: integer
-                  format: int32
-                  default: 5
                   minimum: 1
                   maximum: 7
+                  format: int32
                   x-kubernetes-validations:
                     - rule: self % 2 == 1
                       message: "spec.maxVoters must be odd: an even number of voters adds no fault tolerance"
+                  default: 5
                 tolerateFailures:
                   description: Number of simultaneous replica failures that the cluster must tolerate, from 0 to 3. A value of n
                     requires at least 2n+1 replicas and voters. If unset, no minimum is enforced.
                   type: integer
-                  format: int32
                   minimum: 0
                   maximum: 3
+                  format: int32
                 image:
                   description: Container image of the replicas. The tag determines their version.
                   type: object
@@ -145,11 +145,11 @@ spec:
                     pullSecrets:
                       description: Names of image pull Secrets in the same namespace.
                       type: array
-                      x-kubernetes-list-type: atomic
                       items:
                         type: string
                         pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                         maxLength: 253
+                      x-kubernetes-list-type: atomic
                   default:
                     pullPolicy: IfNotPresent
                 storage:
@@ -160,12 +160,12 @@ spec:
                       description: Size of each replica's volume. It can be increased if the StorageClass allows volume expansion,
                         but never decreased. Defaults to 2Gi.
                       type: string
-                      default: 2Gi
                       pattern: ^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|k|M|G|T)?$
                       maxLength: 32
                       x-kubernetes-validations:
                         - rule: quantity(self).compareTo(quantity('256Mi')) >= 0
                           message: spec.storage.size must be at least 256Mi
+                      default: 2Gi
                     className:
                       description: StorageClass of the volumes. Immutable. Defaults to the default StorageClass.
                       type: string
@@ -179,9 +179,6 @@ spec:
                         - Retain
                         - Delete
                       default: Retain
-                  default:
-                    size: 2Gi
-                    retention: Retain
                   x-kubernetes-validations:
                     - rule: quantity(self.size).compareTo(quantity(oldSelf.size)) >= 0
                       message: "spec.storage.size cannot be decreased: volumes cannot shrink"
@@ -190,6 +187,9 @@ spec:
                         oldSelf.className)
                       message: "spec.storage.className is immutable: back up, and restore into a new cluster"
                       fieldPath: .className
+                  default:
+                    size: 2Gi
+                    retention: Retain
                 services:
                   description: Services through which clients reach the cluster. UDP and HTTP have separate Services.
                   type: object
@@ -210,9 +210,9 @@ spec:
                           description: Node port of a NodePort or LoadBalancer Service. It must be in the API server's node port range.
                             If unset, the API server allocates one.
                           type: integer
-                          format: int32
                           minimum: 1
                           maximum: 65535
+                          format: int32
                         annotations:
                           description: Annotations for the Service, typically used to configure the load balancer.
                           type: object
@@ -233,27 +233,27 @@ spec:
                           description: Client networks that the load balancer admits, in CIDR notation, if it supports this. By default
                             all are admitted.
                           type: array
-                          x-kubernetes-list-type: atomic
                           items:
                             type: string
                             pattern: ^([0-9.]+/[0-9]{1,2}|[0-9a-fA-F:.]+/[0-9]{1,3})$
                             maxLength: 50
+                          x-kubernetes-list-type: atomic
                           maxItems: 64
                         port:
                           description: Port of the Service, and of the node if hostNetwork is set. Defaults to 6969.
                           type: integer
-                          format: int32
-                          default: 6969
                           minimum: 1
                           maximum: 65535
-                      default:
-                        type: LoadBalancer
-                        externalTrafficPolicy: Local
-                        port: 6969
+                          format: int32
+                          default: 6969
                       x-kubernetes-validations:
                         - rule: "!has(self.nodePort) || self.type != 'ClusterIP'"
                           message: spec.services.udp.nodePort cannot be set for a Service of type ClusterIP
                           fieldPath: .nodePort
+                      default:
+                        type: LoadBalancer
+                        externalTrafficPolicy: Local
+                        port: 6969
                     http:
                       description: "Service for HTTP: announce, scrape, stats and metrics."
                       type: object
@@ -270,9 +270,9 @@ spec:
                           description: Node port of a NodePort or LoadBalancer Service. It must be in the API server's node port range.
                             If unset, the API server allocates one.
                           type: integer
-                          format: int32
                           minimum: 1
                           maximum: 65535
+                          format: int32
                         annotations:
                           description: Annotations for the Service, typically used to configure the load balancer.
                           type: object
@@ -293,40 +293,40 @@ spec:
                           description: Client networks that the load balancer admits, in CIDR notation, if it supports this. By default
                             all are admitted.
                           type: array
-                          x-kubernetes-list-type: atomic
                           items:
                             type: string
                             pattern: ^([0-9.]+/[0-9]{1,2}|[0-9a-fA-F:.]+/[0-9]{1,3})$
                             maxLength: 50
+                          x-kubernetes-list-type: atomic
                           maxItems: 64
                         port:
                           description: Port of the Service, and of the node if hostNetwork is set. Defaults to 8168.
                           type: integer
-                          format: int32
-                          default: 8168
                           minimum: 1
                           maximum: 65535
+                          format: int32
                           x-kubernetes-validations:
                             - rule: self != 5560 && self != 8169
                               message: "spec.services.http.port cannot be 5560 or 8169: the replicas use these ports internally"
+                          default: 8168
                         trustedProxies:
                           description: Networks of proxies whose X-Forwarded-For header is trusted, in CIDR notation, such as the
                             Ingress controller's pod network. By default no proxy is trusted.
                           type: array
-                          x-kubernetes-list-type: atomic
                           items:
                             type: string
                             pattern: ^([0-9.]+/[0-9]{1,2}|[0-9a-fA-F:.]+/[0-9]{1,3})$
                             maxLength: 50
+                          x-kubernetes-list-type: atomic
                           maxItems: 64
-                      default:
-                        type: LoadBalancer
-                        externalTrafficPolicy: Local
-                        port: 8168
                       x-kubernetes-validations:
                         - rule: "!has(self.nodePort) || self.type != 'ClusterIP'"
                           message: spec.services.http.nodePort cannot be set for a Service of type ClusterIP
                           fieldPath: .nodePort
+                      default:
+                        type: LoadBalancer
+                        externalTrafficPolicy: Local
+                        port: 8168
                     perReplica:
                       description: Additional Services that give each replica its own address, for use as announce URL tiers (BEP
                         12).
@@ -396,9 +396,9 @@ spec:
                       description: "IPv4 multicast group and port. Each cluster on a network link needs its own. The IPv6 group is
                         ff15:: followed by the same four bytes. Defaults to 239.192.69.69:5556."
                       type: string
-                      default: 239.192.69.69:5556
                       pattern: ^(22[4-9]|23[0-9])(\.[0-9]{1,3}){3}:[0-9]{1,5}$
                       maxLength: 21
+                      default: 239.192.69.69:5556
                     resources:
                       description: Compute resources of the sidecar container. By default it requests 20m CPU and 96Mi of memory.
                       type: object
@@ -453,11 +453,11 @@ spec:
                     dnsNames:
                       description: Additional DNS names and IP addresses for the operator-generated certificate. At most 32 entries.
                       type: array
-                      x-kubernetes-list-type: atomic
                       items:
                         type: string
                         pattern: ^(\*\.)?[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?$|^[0-9a-fA-F:.]+$
                         maxLength: 253
+                      x-kubernetes-list-type: atomic
                       maxItems: 32
                     hsts:
                       description: Send the Strict-Transport-Security (HSTS) header, which tells browsers to use only HTTPS.
@@ -514,11 +514,11 @@ spec:
                     1000 entries; [] clears the list. If unset, the list is managed with `skep ctl access
                     networks`, so removing this field leaves the current list active.
                   type: array
-                  x-kubernetes-list-type: atomic
                   items:
                     type: string
                     pattern: ^([0-9.]+/[0-9]{1,2}|[0-9a-fA-F:.]+/[0-9]{1,3})$
                     maxLength: 50
+                  x-kubernetes-list-type: atomic
                   maxItems: 1000
                 consistency:
                   description: 'When the tracker responds to a request that changes state: "committed" (after a majority of
@@ -532,30 +532,30 @@ spec:
                 keepalive:
                   description: Raft heartbeat interval, as a duration from 50ms to 1m, such as 500ms. Defaults to 1s.
                   type: string
-                  default: 1s
                   pattern: ^([0-9]+(ms|s|m))+$
                   maxLength: 16
                   x-kubernetes-validations:
                     - rule: duration(self) >= duration('50ms') && duration(self) <= duration('1m')
                       message: spec.keepalive must be a duration from 50ms to 1m
+                  default: 1s
                 missed:
                   description: Number of missed heartbeats after which the leader is considered failed, from 2 to 100. Together
                     with keepalive, it determines the election timeout. Defaults to 2.
                   type: integer
-                  format: int32
-                  default: 2
                   minimum: 2
                   maximum: 100
+                  format: int32
+                  default: 2
                 memory:
                   description: Memory for each replica's swarm table, as a quantity such as 512Mi. Immutable after the cluster
                     has bootstrapped. Defaults to 512Mi.
                   type: string
-                  default: 512Mi
                   pattern: ^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|k|M|G|T)?$
                   maxLength: 32
                   x-kubernetes-validations:
                     - rule: quantity(self).compareTo(quantity('16Mi')) >= 0
                       message: spec.memory must be at least 16Mi
+                  default: 512Mi
                 allowPrivate:
                   description: 'How to treat peers with private IP addresses: "auto" (return them only to clients that also have
                     private addresses), "on" (treat them like any other peer) or "off" (reject them). Quote
@@ -577,9 +577,9 @@ spec:
                   type: object
                   additionalProperties:
                     type: string
-                    minLength: 1
-                    maxLength: 4096
                     pattern: ^[^\n\x00]*$
+                    maxLength: 4096
+                    minLength: 1
                   maxProperties: 64
                   x-kubernetes-validations:
                     - rule: self.all(name, name.matches('^[a-z][a-z0-9-]*$'))
@@ -607,47 +607,47 @@ spec:
                     min:
                       description: Minimum number of replicas. Defaults to 3.
                       type: integer
-                      format: int32
-                      default: 3
                       minimum: 1
                       maximum: 32
+                      format: int32
+                      default: 3
                     max:
                       description: Maximum number of replicas. Defaults to 9.
                       type: integer
-                      format: int32
-                      default: 9
                       minimum: 1
                       maximum: 32
+                      format: int32
+                      default: 9
                     announcesPerSecondPerReplica:
                       description: Target announce rate per replica. The cluster scales up when the rate is above the target and
                         down when it is well below. Defaults to 20000.
                       type: integer
-                      format: int32
-                      default: 20000
                       minimum: 1
                       maximum: 100000000
+                      format: int32
+                      default: 20000
                     memoryPercent:
                       description: Swarm table usage, in percent, above which the status warns that the cluster needs more memory
                         rather than more replicas. Defaults to 85.
                       type: integer
-                      format: int32
-                      default: 85
                       minimum: 1
                       maximum: 100
+                      format: int32
+                      default: 85
                     upAfterSeconds:
                       description: Seconds that the load must stay high before scaling up. Defaults to 30.
                       type: integer
-                      format: int32
-                      default: 30
                       minimum: 0
                       maximum: 86400
+                      format: int32
+                      default: 30
                     downAfterSeconds:
                       description: Seconds that the load must stay low before scaling down. Defaults to 300.
                       type: integer
-                      format: int32
-                      default: 300
                       minimum: 0
                       maximum: 86400
+                      format: int32
+                      default: 300
                   x-kubernetes-validations:
                     - rule: self.min <= self.max
                       message: spec.autoscaling.min must not exceed spec.autoscaling.max
@@ -716,10 +716,10 @@ spec:
                     tolerations:
                       description: Tolerations for the pods.
                       type: array
-                      x-kubernetes-list-type: atomic
                       items:
                         type: object
                         x-kubernetes-preserve-unknown-fields: true
+                      x-kubernetes-list-type: atomic
                       maxItems: 64
                     affinity:
                       description: Affinity rules for the pods. They replace the anti-affinity that the operator generates.
@@ -739,25 +739,25 @@ spec:
                       description: Seconds that a terminating pod has before it is killed. Must be at least drainSeconds + 10.
                         Defaults to 60.
                       type: integer
-                      format: int32
-                      default: 60
                       minimum: 10
                       maximum: 3600
+                      format: int32
+                      default: 60
                     drainSeconds:
                       description: Seconds that a terminating replica keeps serving while load balancers stop routing to it, from 0
                         to 600. Defaults to 5.
                       type: integer
-                      format: int32
-                      default: 5
                       minimum: 0
                       maximum: 600
-                  default:
-                    terminationGracePeriodSeconds: 60
-                    drainSeconds: 5
+                      format: int32
+                      default: 5
                   x-kubernetes-validations:
                     - rule: self.terminationGracePeriodSeconds >= self.drainSeconds + 10
                       message: spec.pod.terminationGracePeriodSeconds must be at least spec.pod.drainSeconds + 10
                       fieldPath: .terminationGracePeriodSeconds
+                  default:
+                    terminationGracePeriodSeconds: 60
+                    drainSeconds: 5
                 paused:
                   description: Pause reconciliation. The operator only updates the status. Defaults to false.
                   type: boolean
@@ -778,10 +778,10 @@ spec:
                       description: Seconds that an updated pod must be ready before the next pod is replaced, from 0 to 3600.
                         Defaults to 5.
                       type: integer
-                      format: int32
-                      default: 5
                       minimum: 0
                       maximum: 3600
+                      format: int32
+                      default: 5
                   default:
                     surge: false
                     settleSeconds: 5
@@ -789,10 +789,10 @@ spec:
                   description: Seconds that a replica may be unreachable before the operator recreates it with an empty volume,
                     from 30 to 86400. Defaults to 300.
                   type: integer
-                  format: int32
-                  default: 300
                   minimum: 30
                   maximum: 86400
+                  format: int32
+                  default: 300
                 restoreFrom:
                   description: Backup to initialize a new cluster from. Used only at bootstrap and immutable afterwards.
                   type: object
@@ -815,6 +815,32 @@ spec:
                   x-kubernetes-validations:
                     - rule: has(self.backup) != has(self.claimName)
                       message: spec.restoreFrom requires exactly one of backup and claimName
+              x-kubernetes-validations:
+                - rule: "!has(self.tolerateFailures) || (has(self.autoscaling) ? self.autoscaling.min : self.replicas) >= 2 *
+                    self.tolerateFailures + 1"
+                  message: "spec.replicas (with autoscaling: spec.autoscaling.min) must be at least 2 * spec.tolerateFailures +
+                    1"
+                  fieldPath: .tolerateFailures
+                - rule: "!has(self.tolerateFailures) || self.maxVoters >= 2 * self.tolerateFailures + 1"
+                  message: spec.maxVoters must be at least 2 * spec.tolerateFailures + 1
+                  fieldPath: .maxVoters
+                - rule: "!self.hostNetwork || self.topologySpread.nodes != 'Off'"
+                  message: "spec.topologySpread.nodes cannot be Off with spec.hostNetwork: replicas on the same node would need
+                    the same ports"
+                  fieldPath: .topologySpread.nodes
+                - rule: self.hostNetwork || !has(self.xdp) || !has(self.xdp.interface)
+                  message: "spec.xdp.interface requires spec.hostNetwork: traffic to a pod network has already passed through
+                    the node's network stack"
+                  fieldPath: .xdp.interface
+                - rule: "!self.multicast.enabled || self.topologySpread.nodes != 'Off'"
+                  message: "spec.topologySpread.nodes cannot be Off with spec.multicast: replicas on the same node would need
+                    the same ports"
+                  fieldPath: .topologySpread.nodes
+                - rule: "!has(self.tls) || !has(self.tls.secretName) || !has(self.replicaTls) ||
+                    !has(self.replicaTls.secretName) || self.tls.secretName != self.replicaTls.secretName"
+                  message: "spec.replicaTls.secretName must differ from spec.tls.secretName: otherwise a client-facing
+                    certificate could authenticate as a replica"
+                  fieldPath: .replicaTls.secretName
               default:
                 replicas: 3
                 maxVoters: 5
@@ -855,32 +881,6 @@ spec:
                   surge: false
                   settleSeconds: 5
                 replaceAfterSeconds: 300
-              x-kubernetes-validations:
-                - rule: "!has(self.tolerateFailures) || (has(self.autoscaling) ? self.autoscaling.min : self.replicas) >= 2 *
-                    self.tolerateFailures + 1"
-                  message: "spec.replicas (with autoscaling: spec.autoscaling.min) must be at least 2 * spec.tolerateFailures +
-                    1"
-                  fieldPath: .tolerateFailures
-                - rule: "!has(self.tolerateFailures) || self.maxVoters >= 2 * self.tolerateFailures + 1"
-                  message: spec.maxVoters must be at least 2 * spec.tolerateFailures + 1
-                  fieldPath: .maxVoters
-                - rule: "!self.hostNetwork || self.topologySpread.nodes != 'Off'"
-                  message: "spec.topologySpread.nodes cannot be Off with spec.hostNetwork: replicas on the same node would need
-                    the same ports"
-                  fieldPath: .topologySpread.nodes
-                - rule: self.hostNetwork || !has(self.xdp) || !has(self.xdp.interface)
-                  message: "spec.xdp.interface requires spec.hostNetwork: traffic to a pod network has already passed through
-                    the node's network stack"
-                  fieldPath: .xdp.interface
-                - rule: "!self.multicast.enabled || self.topologySpread.nodes != 'Off'"
-                  message: "spec.topologySpread.nodes cannot be Off with spec.multicast: replicas on the same node would need
-                    the same ports"
-                  fieldPath: .topologySpread.nodes
-                - rule: "!has(self.tls) || !has(self.tls.secretName) || !has(self.replicaTls) ||
-                    !has(self.replicaTls.secretName) || self.tls.secretName != self.replicaTls.secretName"
-                  message: "spec.replicaTls.secretName must differ from spec.tls.secretName: otherwise a client-facing
-                    certificate could authenticate as a replica"
-                  fieldPath: .replicaTls.secretName
             status:
               description: Most recently observed state of the cluster.
               type: object
@@ -892,9 +892,6 @@ spec:
                 conditions:
                   description: Current conditions of the resource.
                   type: array
-                  x-kubernetes-list-type: map
-                  x-kubernetes-list-map-keys:
-                    - type
                   items:
                     type: object
                     required:
@@ -927,6 +924,9 @@ spec:
                         description: The metadata.generation that this status is based on.
                         type: integer
                         format: int64
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys:
+                    - type
                 clusterID:
                   description: Cluster ID of 32 hexadecimal digits, assigned at bootstrap. While it is set, no pod can bootstrap
                     a new cluster.
@@ -978,9 +978,6 @@ spec:
                 members:
                   description: State of each replica and its Raft membership.
                   type: array
-                  x-kubernetes-list-type: map
-                  x-kubernetes-list-map-keys:
-                    - name
                   items:
                     type: object
                     required:
@@ -1026,6 +1023,9 @@ spec:
                       detail:
                         description: Explanation of why the member is not healthy.
                         type: string
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys:
+                    - name
                 lastStep:
                   description: The operator's most recent step and its reason.
                   type: object

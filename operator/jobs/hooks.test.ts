@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { KubeRequest } from '../kube/kube.ts'
-import { ApiError } from '../model/ports.ts'
+import { ApiError } from '../api/clients.ts'
+import type { KubeRequest } from '../kube/client.ts'
 import { applyDefinitions, type Definition, deleteCluster, type HookDependencies } from './hooks.ts'
 
 const definition = (name: string): Definition => ({ kind: 'CustomResourceDefinition', metadata: { name } })
@@ -21,7 +21,7 @@ function fakeHook(responses: readonly unknown[]): {
   const [asked, said, left]: [KubeRequest[], string[], unknown[]] = [[], [], [...responses]]
   const hook: HookDependencies = {
     kube: {
-      async ask(request) {
+      async request(request) {
         asked.push(request)
         const response = left.length > 1 ? left.shift() : left[0]
         if (response instanceof Error) throw response

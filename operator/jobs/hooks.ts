@@ -8,10 +8,10 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { complain } from '@skep/cli/errors.ts'
 import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
+import { ApiError, NOT_FOUND } from '../api/clients.ts'
+import { GROUP, type TrackerCluster } from '../api/types.ts'
+import { type Kube, openKube } from '../kube/client.ts'
 import { pathOf } from '../kube/kinds.ts'
-import { type Kube, openKube } from '../kube/kube.ts'
-import { ApiError, NOT_FOUND } from '../model/ports.ts'
-import { GROUP, type TrackerCluster } from '../model/types.ts'
 
 /** Timeouts for a CRD to become established and for a cluster to be deleted. */
 const ESTABLISH_TIMEOUT_MS = 30_000
@@ -20,7 +20,7 @@ const POLL_MS = 500
 
 /** The hooks' API client, output and timer. Tests replace them. */
 export type HookDependencies = {
-  readonly kube: Pick<Kube, 'ask'>
+  readonly kube: Pick<Kube, 'request'>
   readonly say: (line: string) => void
   readonly wait: (ms: number) => Promise<void>
 }
@@ -66,7 +66,7 @@ export async function applyDefinitions(
   for (const definition of definitions) {
     const { name } = definition.metadata
     const path = `/apis/apiextensions.k8s.io/v1/customresourcedefinitions/${name}`
-    await kube.ask({
+    await kube.request({
       method: 'PATCH',
       // Use Helm's field manager. With any other, a later release that installs these CRDs would fail with a
       // conflict.
@@ -76,7 +76,7 @@ export async function applyDefinitions(
     })
     if (
       !(await until(ESTABLISH_TIMEOUT_MS, wait, async () =>
-        established(await kube.ask({ method: 'GET', path })),
+        established(await kube.request({ method: 'GET', path })),
       ))
     ) {
       say(`${name}: applied, but not established after ${ESTABLISH_TIMEOUT_MS / 1000} s`)
@@ -113,7 +113,7 @@ export async function deleteCluster(
   const { kube, say, wait } = hook
   const path = pathOf('TrackerCluster', namespace, name)
   const read = (method: 'GET' | 'DELETE'): Promise<TrackerCluster | null> =>
-    kube.ask({ method, path }).then(
+    kube.request({ method, path }).then(
       (response) => response as TrackerCluster,
       (error) => {
         if (error instanceof ApiError && error.code === NOT_FOUND) return null

@@ -1,8 +1,7 @@
-// Implements `Api` (model/ports.ts) against a real API server. Reads come from watch caches, and writes use
+// Implements `Api` (api/clients.ts) against a real API server. Reads come from watch caches, and writes use
 // server-side apply with a single field manager. Only Skep's custom resources and objects with its cluster
 // label are cached. Other Secrets and ConfigMaps are read by name.
 
-import { CLUSTER_LABEL } from '../model/labels.ts'
 import {
   type Api,
   ApiError,
@@ -13,11 +12,12 @@ import {
   type KubeObject,
   NOT_FOUND,
   type WatchedKind,
-} from '../model/ports.ts'
+} from '../api/clients.ts'
+import { CLUSTER_LABEL } from '../api/labels.ts'
+import type { Kube } from './client.ts'
 import type { Clock } from './clock.ts'
 import { newEvents } from './events.ts'
 import { pathOf } from './kinds.ts'
-import type { Kube } from './kube.ts'
 import { type Cache, type Change, newCache, SILENT_MS } from './watch.ts'
 
 /** HTTP status of a validation failure. */
@@ -83,7 +83,7 @@ export const liveApi = (kube: Kube, clock: Clock, options: LiveOptions): LiveApi
     body?: unknown,
     type?: string,
   ) =>
-    (await kube.ask({
+    (await kube.request({
       method,
       path,
       ...(body === undefined ? {} : { body }),
@@ -208,15 +208,15 @@ const ignoreNotFound = async (done: Promise<unknown>): Promise<void> => {
 const PAGE_SIZE = 200
 
 const readClusterScoped = async (
-  kube: Pick<Kube, 'ask'>,
+  kube: Pick<Kube, 'request'>,
   kind: ClusterScopedKind,
   name: string | undefined,
 ): Promise<readonly KubeObject[] | null> => {
   try {
     const path = pathOf(kind, null, name)
-    if (name !== undefined) return [(await kube.ask({ method: 'GET', path })) as KubeObject]
+    if (name !== undefined) return [(await kube.request({ method: 'GET', path })) as KubeObject]
     type Page = { readonly items: readonly KubeObject[]; readonly metadata?: { readonly continue?: string } }
-    const { items, metadata } = (await kube.ask({
+    const { items, metadata } = (await kube.request({
       method: 'GET',
       path: `${path}?limit=${PAGE_SIZE}`,
     })) as Page
@@ -227,9 +227,9 @@ const readClusterScoped = async (
   }
 }
 
-export const getOrNull = async (kube: Pick<Kube, 'ask'>, path: string): Promise<KubeObject | null> => {
+export const getOrNull = async (kube: Pick<Kube, 'request'>, path: string): Promise<KubeObject | null> => {
   try {
-    return (await kube.ask({ method: 'GET', path })) as KubeObject
+    return (await kube.request({ method: 'GET', path })) as KubeObject
   } catch (error) {
     if (error instanceof ApiError && error.code === NOT_FOUND) return null
     throw error

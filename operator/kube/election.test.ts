@@ -3,10 +3,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ApiError, CONFLICT, NOT_FOUND } from '../model/ports.ts'
+import { ApiError, CONFLICT, NOT_FOUND } from '../api/clients.ts'
 import type { Clock } from './clock.ts'
-import { elect } from './elect.ts'
 import { LEASE_SECONDS } from './election.ts'
+import { elect } from './leader-elector.ts'
 
 type FakeRequest = {
   method: string
@@ -26,7 +26,7 @@ const server = () => {
     cut,
     holder: () => lease?.spec.holderIdentity,
     kube: (who: string) => ({
-      async ask(given: unknown) {
+      async request(given: unknown) {
         const { method, body } = given as FakeRequest
         if (cut.has(who)) throw new ApiError(0, 'no answer')
         if (method === 'GET') {

@@ -1,5 +1,5 @@
-// Decision logic for Lease-based leader election, without I/O (see elect.ts). Expiry is measured on the local
-// clock from when this process last saw the Lease change, so clocks need not be synchronized.
+// Decision logic for Lease-based leader election, without I/O (see leader-elector.ts). Expiry is measured on
+// the local clock from when this process last saw the Lease change, so clocks need not be synchronized.
 
 /** The relevant fields of a coordination.k8s.io/v1 Lease. */
 export type Lease = {

@@ -1,10 +1,10 @@
 // Records Kubernetes Events (events.k8s.io/v1). A repeated event increments the series count of the existing
 // Event, which is written at most once a minute. Failures are counted and never fail a reconcile.
 
-import type { EventNote } from '../model/ports.ts'
+import type { EventNote } from '../api/clients.ts'
+import type { Kube } from './client.ts'
 import type { Clock } from './clock.ts'
 import { pathOf } from './kinds.ts'
-import type { Kube } from './kube.ts'
 
 /**
  * Window in which a repeated event extends the existing series. The API server expires Events after an hour.
@@ -27,7 +27,7 @@ export type Events = {
 }
 
 export const newEvents = (
-  kube: Pick<Kube, 'ask'>,
+  kube: Pick<Kube, 'request'>,
   instance: string,
   clock: Pick<Clock, 'nowMs' | 'chance'>,
 ): Events => {
@@ -43,7 +43,7 @@ export const newEvents = (
       .padStart(NAME_LETTERS, '0')
     const name = `${metadata.name}.${letters}`
     const namespace = metadata.namespace ?? 'default'
-    await kube.ask({
+    await kube.request({
       method: 'POST',
       path: pathOf('Event', namespace),
       body: {
@@ -74,7 +74,7 @@ export const newEvents = (
     before.count++
     if (clock.nowMs() - before.writtenMs < COUNT_EVERY_MS) return
     before.writtenMs = clock.nowMs()
-    await kube.ask({
+    await kube.request({
       method: 'PATCH',
       path: pathOf('Event', note.about.metadata.namespace ?? 'default', before.name),
       contentType: 'application/merge-patch+json',

@@ -1,7 +1,7 @@
 // API paths of the kinds that the operator uses. The table is static; API discovery is not used.
 
-import type { ClusterScopedKind, WatchedKind } from '../model/ports.ts'
-import { GROUP, VERSION } from '../model/types.ts'
+import type { ClusterScopedKind, WatchedKind } from '../api/clients.ts'
+import { GROUP, VERSION } from '../api/types.ts'
 
 export type Kind = WatchedKind | ClusterScopedKind | 'Lease' | 'Event'
 

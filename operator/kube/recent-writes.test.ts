@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Api, KubeObject } from '../model/ports.ts'
+import type { Api, KubeObject } from '../api/clients.ts'
 import { newWriteTracker } from './recent-writes.ts'
 
 const set = (version: string, more: object = {}): KubeObject => ({

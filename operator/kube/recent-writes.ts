@@ -2,7 +2,7 @@
 // caught up. Planning from a stale cache would repeat a step. Entries expire, because another writer may have
 // undone a write before the cache saw it.
 
-import type { Api, KubeObject, WatchedKind } from '../model/ports.ts'
+import type { Api, KubeObject, WatchedKind } from '../api/clients.ts'
 
 /**
  * A write is no longer tracked after this time. By then the watch has stalled or another writer has undone

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ApiError, type KubeObject } from '../model/ports.ts'
+import { ApiError, type KubeObject } from '../api/clients.ts'
 import type { Clock } from './clock.ts'
 import { type Change, newCache, SILENT_MS } from './watch.ts'
 
@@ -58,7 +58,7 @@ const world = () => {
   } | null = null
   let refuse: Error | null = null
   const kube = {
-    async ask({ path }: { path: string }) {
+    async request({ path }: { path: string }) {
       asked.push(path)
       if (refuse !== null) throw refuse
       return { metadata: { resourceVersion: String(list.version) }, items: list.items }

@@ -3,10 +3,10 @@
 // because bookmarks arrive every minute and TCP alone does not detect a dead connection. The cache reports
 // how long ago it last heard from the server.
 
-import { ApiError, type KubeObject } from '../model/ports.ts'
+import { ApiError, type KubeObject } from '../api/clients.ts'
+import type { Kube } from './client.ts'
 import type { Clock } from './clock.ts'
 import { apiVersionOf, type Kind, pathOf } from './kinds.ts'
-import type { Kube } from './kube.ts'
 
 /** A watch is restarted after this long without an event. Bookmarks arrive about every 60 s. */
 const IDLE_TIMEOUT_MS = 90_000
@@ -53,7 +53,7 @@ type WatchEvent = {
 }
 
 export const newCache = (
-  kube: Pick<Kube, 'ask' | 'lines'>,
+  kube: Pick<Kube, 'request' | 'lines'>,
   of: WatchTarget,
   clock: Clock,
   onChange: (change: Change) => void,
@@ -86,7 +86,7 @@ export const newCache = (
     let listed: string
     do {
       const path = query({ limit: String(PAGE_SIZE), ...(next === '' ? {} : { continue: next }) })
-      const page = (await kube.ask({ method: 'GET', path })) as {
+      const page = (await kube.request({ method: 'GET', path })) as {
         metadata: { resourceVersion: string; continue?: string }
         items: readonly KubeObject[]
       }

@@ -2,18 +2,13 @@
 // certificate blocks a new cluster, which would otherwise serve plaintext. A running cluster continues
 // without it and reports the problem, so that no pod is replaced by one that cannot start.
 
-import { withDefaults } from '../model/defaults.ts'
-import { podName } from '../model/names.ts'
-import type {
-  CertificatePurpose,
-  CertificateReport,
-  Observed,
-  ObservedCertificate,
-} from '../model/observed.ts'
-import type { Decisions } from '../model/steps.ts'
-import type { Condition, TlsMode } from '../model/types.ts'
-import { rfc3339 } from '../model/units.ts'
-import { lacksFeature } from '../model/versions.ts'
+import { withDefaults } from '../api/defaults.ts'
+import { podName } from '../api/names.ts'
+import type { CertificatePurpose, CertificateReport, Observed, ObservedCertificate } from '../api/observed.ts'
+import type { Decisions } from '../api/steps.ts'
+import type { Condition, TlsMode } from '../api/types.ts'
+import { rfc3339 } from '../api/units.ts'
+import { lacksFeature } from '../api/versions.ts'
 import type { Verdict, View } from './view.ts'
 
 /** Warn if a certificate expires within 14 days. */

@@ -1,10 +1,10 @@
 // Computes a cluster's conditions and the rest of its status. To avoid a status write on every reconcile,
 // fast-changing numbers are rounded and timestamps are reported instead of durations.
 
-import { replicaSelector } from '../model/labels.ts'
-import type { MemberReport } from '../model/observed.ts'
-import type { Condition, ConditionType, MemberState, TrackerClusterStatus } from '../model/types.ts'
-import { epochMs, majority, rfc3339 } from '../model/units.ts'
+import { replicaSelector } from '../api/labels.ts'
+import type { MemberReport } from '../api/observed.ts'
+import type { Condition, ConditionType, MemberState, TrackerClusterStatus } from '../api/types.ts'
+import { epochMs, majority, rfc3339 } from '../api/units.ts'
 import { certificatesReady } from './certificates.ts'
 import { podStartProblem } from './lifecycle.ts'
 import { knownVoters, reachedVoters } from './membership.ts'
@@ -171,7 +171,7 @@ const degraded = (v: View, verdict: Verdict): ConditionState => {
     )
   if (v.scale.memory !== '') return condition('True', 'TableNearlyFull', v.scale.memory)
   const maxReplicas = maxSchedulableReplicas(v.seen, v.spec)
-  if (v.spec.autoscaling === null && v.spec.replicas > maxReplicas)
+  if (v.spec.autoscaling === undefined && v.spec.replicas > maxReplicas)
     return condition(
       'True',
       'TooFewNodes',

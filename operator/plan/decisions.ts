@@ -3,10 +3,10 @@
 // decisions. The rules ensure that a second cluster is never bootstrapped under the same name; see
 // docs/decisions/0006-operator-birth.md.
 
-import { withDefaults } from '../model/defaults.ts'
-import type { BootstrapMode, Observed } from '../model/observed.ts'
-import type { Decisions } from '../model/steps.ts'
-import type { TrackerClusterSpec } from '../model/types.ts'
+import { withDefaults } from '../api/defaults.ts'
+import type { BootstrapMode, Observed } from '../api/observed.ts'
+import type { Decisions } from '../api/steps.ts'
+import type { TrackerClusterSpec } from '../api/types.ts'
 import { certificatesAllowStart, decideTls } from './certificates.ts'
 import { decideMulticast } from './multicast.ts'
 import { decideXdp } from './xdp.ts'

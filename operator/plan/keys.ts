@@ -3,8 +3,8 @@
 // until no replica uses it. Only operator-generated keys are rotated. Users rotate their own Secrets in the
 // same three phases.
 
-import { ANNOTATIONS } from '../model/labels.ts'
-import { keyName } from '../model/names.ts'
+import { ANNOTATIONS } from '../api/labels.ts'
+import { keyName } from '../api/names.ts'
 import { type Verdict, type View, wait } from './view.ts'
 
 export const keyMissing = (v: View): Verdict | null => {

@@ -2,10 +2,10 @@
 // never modify a cluster whose ID differs from the recorded one, and never bootstrap a cluster where one may
 // already exist.
 
-import { FINALIZER } from '../model/labels.ts'
-import { ordinalOf } from '../model/names.ts'
-import { bytesOf } from '../model/units.ts'
-import { formatFieldErrors, validate } from '../model/validate.ts'
+import { FINALIZER } from '../api/labels.ts'
+import { ordinalOf } from '../api/names.ts'
+import { bytesOf } from '../api/units.ts'
+import { formatFieldErrors, validate } from '../api/validate.ts'
 import { clusterIdOf } from './decisions.ts'
 import { plural, podOf, resize, type Verdict, type View, wait } from './view.ts'
 

@@ -2,8 +2,8 @@
 // up and scale down. Membership changes need a leader and are made one at a time. A member is replaced only
 // after the grace period, and the cluster shrinks only when its desired size does.
 
-import type { MemberReport } from '../model/observed.ts'
-import { majority, oddUpTo, rfc3339 } from '../model/units.ts'
+import type { MemberReport } from '../api/observed.ts'
+import { majority, oddUpTo, rfc3339 } from '../api/units.ts'
 import {
   claimOf,
   desiredPodCount,

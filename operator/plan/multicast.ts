@@ -3,10 +3,10 @@
 // replacing a pod with one that cannot be scheduled. A cluster that already has sidecars keeps them when
 // nodes change.
 
-import { type ResolvedSpec, withDefaults } from '../model/defaults.ts'
-import type { Observed, ObservedMulticast } from '../model/observed.ts'
-import type { Condition } from '../model/types.ts'
-import { FIRST_VERSION_WITH, lacksFeature } from '../model/versions.ts'
+import { type ResolvedSpec, withDefaults } from '../api/defaults.ts'
+import type { Observed, ObservedMulticast } from '../api/observed.ts'
+import type { Condition } from '../api/types.ts'
+import { FIRST_VERSION_WITH, lacksFeature } from '../api/versions.ts'
 import type { View } from './view.ts'
 
 type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>

@@ -1,16 +1,16 @@
-// Runs the data-driven planner cases in testdata/plan/*.txt. `plan` starts from a fresh state. `again
+// Runs the data-driven planner cases in testdata/*.txt. `plan` starts from a fresh state. `again
 // after=5s` advances the clock, keeps the previous status and overrides only the lines that it lists.
 
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
-import type { TrackerClusterStatus } from '../model/types.ts'
-import { durationMs } from '../model/units.ts'
+import type { TrackerClusterStatus } from '../api/types.ts'
+import { durationMs } from '../api/units.ts'
+import { BEGIN_MS, linesOf, observedOf, planText } from './case-format.case.ts'
 import { plan } from './plan.ts'
-import { BEGIN_MS, linesOf, observedOf, planText } from './world.case.ts'
 
-const FOLDER = join(import.meta.dirname, '../testdata/plan')
+const FOLDER = join(import.meta.dirname, 'testdata')
 
 for (const file of readdirSync(FOLDER).filter((f) => f.endsWith('.txt')))
   test(file, async () => {

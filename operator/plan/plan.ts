@@ -3,11 +3,11 @@
 // is safe to repeat.
 
 import { counted } from '@skep/wire/format.ts'
-import { deprecationWarnings } from '../model/aliases.ts'
-import type { Observed } from '../model/observed.ts'
-import type { Plan, PlanEvent } from '../model/steps.ts'
-import type { Condition, LastStep } from '../model/types.ts'
-import { epochMs, fingerprint, rfc3339 } from '../model/units.ts'
+import { deprecationWarnings } from '../api/aliases.ts'
+import type { Observed } from '../api/observed.ts'
+import type { Plan, PlanEvent } from '../api/steps.ts'
+import type { Condition, LastStep } from '../api/types.ts'
+import { epochMs, fingerprint, rfc3339 } from '../api/units.ts'
 import { waitForCertificate } from './certificates.ts'
 import { conditionsOf, statusOf } from './conditions.ts'
 import { keyMissing, rotating, rotation } from './keys.ts'

@@ -3,9 +3,9 @@
 // and rejoin. Recovery can lose data, so it starts only if a user sets the annotation with the cluster ID and
 // the exact confirmation text, and only while there is no quorum.
 
-import { ANNOTATIONS, RECOVER_CONFIRMATION } from '../model/labels.ts'
-import type { Recovery } from '../model/types.ts'
-import { majority } from '../model/units.ts'
+import { ANNOTATIONS, RECOVER_CONFIRMATION } from '../api/labels.ts'
+import type { Recovery } from '../api/types.ts'
+import { majority } from '../api/units.ts'
 import { knownVoters, reachedVoters } from './membership.ts'
 import { cannotStart } from './rollout.ts'
 import { plural, podOf, readyPods, resize, type Verdict, type View, wait } from './view.ts'

@@ -2,8 +2,8 @@
 // after a leadership transfer. A running pod is not replaced while any member is lagging, unreachable or
 // newly started. Also checks version skew.
 
-import { ANNOTATIONS } from '../model/labels.ts'
-import type { ObservedPod } from '../model/observed.ts'
+import { ANNOTATIONS } from '../api/labels.ts'
+import type { ObservedPod } from '../api/observed.ts'
 import {
   desiredPodCount,
   memberAt,

@@ -2,10 +2,10 @@
 // high or low for a configured time, and the count changes by one replica at a time.
 
 import { counted } from '@skep/wire/format.ts'
-import type { ResolvedSpec } from '../model/defaults.ts'
-import type { MemberReport } from '../model/observed.ts'
-import type { TrackerClusterStatus } from '../model/types.ts'
-import { epochMs, rfc3339 } from '../model/units.ts'
+import type { ResolvedSpec } from '../api/defaults.ts'
+import type { MemberReport } from '../api/observed.ts'
+import type { TrackerClusterStatus } from '../api/types.ts'
+import { epochMs, rfc3339 } from '../api/units.ts'
 
 /** Scale down only if the remaining replicas would stay below this fraction of their target load. */
 const LOW_SHARE = 0.7
@@ -32,7 +32,7 @@ export const desiredScale = (
 ): DesiredScale => {
   const a = spec.autoscaling
   const fixed = { window: null, change: '', memory: '', dueMs: Number.POSITIVE_INFINITY }
-  if (a === null) return { ...fixed, replicas: spec.replicas }
+  if (a === undefined) return { ...fixed, replicas: spec.replicas }
   const clamp = (n: number): number => Math.min(a.max, Math.max(a.min, n))
   // Start from the current size if the status was lost or autoscaling was just enabled.
   const before = clamp((status.autoscaling === undefined ? size : status.desiredReplicas) ?? spec.replicas)

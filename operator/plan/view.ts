@@ -2,13 +2,13 @@
 // desired numbers of replicas and voters, and how long replicas have been unreachable. Membership always
 // comes from Raft and is never inferred from pods.
 
-import { upgradeStatus } from '../model/aliases.ts'
-import { type ResolvedSpec, withDefaults } from '../model/defaults.ts'
-import { claimName, ordinalOf, podName } from '../model/names.ts'
-import type { MemberReport, Observed, ObservedClaim, ObservedPod, RaftMember } from '../model/observed.ts'
-import type { Decisions, Step } from '../model/steps.ts'
-import type { Recovery, TrackerClusterStatus } from '../model/types.ts'
-import { durationMs, epochMs, majority, oddUpTo } from '../model/units.ts'
+import { upgradeStatus } from '../api/aliases.ts'
+import { type ResolvedSpec, withDefaults } from '../api/defaults.ts'
+import { claimName, ordinalOf, podName } from '../api/names.ts'
+import type { MemberReport, Observed, ObservedClaim, ObservedPod, RaftMember } from '../api/observed.ts'
+import type { Decisions, Step } from '../api/steps.ts'
+import type { Recovery, TrackerClusterStatus } from '../api/types.ts'
+import { durationMs, epochMs, majority, oddUpTo } from '../api/units.ts'
 import { decide, recordedId } from './decisions.ts'
 import { maxSchedulableReplicas } from './multicast.ts'
 import { type DesiredScale, desiredScale } from './scaling.ts'

@@ -2,10 +2,10 @@
 // condition warns about the firewall bypass as long as any replica uses AF_XDP, even after it is removed from
 // the spec.
 
-import { withDefaults } from '../model/defaults.ts'
-import type { Observed } from '../model/observed.ts'
-import type { Condition } from '../model/types.ts'
-import { FIRST_VERSION_WITH, lacksFeature } from '../model/versions.ts'
+import { withDefaults } from '../api/defaults.ts'
+import type { Observed } from '../api/observed.ts'
+import type { Condition } from '../api/types.ts'
+import { FIRST_VERSION_WITH, lacksFeature } from '../api/versions.ts'
 import type { View } from './view.ts'
 
 type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>

@@ -2,10 +2,10 @@
 // suggests a fix for each. A kind that could not be read is reported as unchecked.
 
 import { counted } from '@skep/wire/format.ts'
-import { upgradeStatus } from '../model/aliases.ts'
-import { withDefaults } from '../model/defaults.ts'
-import type { KubeObject } from '../model/ports.ts'
-import type { TrackerCluster } from '../model/types.ts'
+import { upgradeStatus } from '../api/aliases.ts'
+import type { KubeObject } from '../api/clients.ts'
+import { withDefaults } from '../api/defaults.ts'
+import type { TrackerCluster } from '../api/types.ts'
 
 export type Finding = {
   /** Pod name. Absent if the finding applies to the whole cluster. */

@@ -1,11 +1,11 @@
 // Formats the human-readable output of `kubectl skep`.
 
 import { counted } from '@skep/wire/format.ts'
-import { upgradeStatus } from '../model/aliases.ts'
-import { withDefaults } from '../model/defaults.ts'
-import { ORDINAL_LABEL, PART_LABEL, POD_LABEL, SCHEME_LABEL } from '../model/labels.ts'
-import type { KubeObject } from '../model/ports.ts'
-import type { TrackerCluster } from '../model/types.ts'
+import { upgradeStatus } from '../api/aliases.ts'
+import type { KubeObject } from '../api/clients.ts'
+import { withDefaults } from '../api/defaults.ts'
+import { ORDINAL_LABEL, PART_LABEL, POD_LABEL, SCHEME_LABEL } from '../api/labels.ts'
+import type { TrackerCluster } from '../api/types.ts'
 import type { Finding } from './doctor.ts'
 
 export type EventEntry = {

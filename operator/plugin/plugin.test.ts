@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { KubeObject } from '../model/ports.ts'
-import type { TrackerCluster } from '../model/types.ts'
+import type { KubeObject } from '../api/clients.ts'
+import type { TrackerCluster } from '../api/types.ts'
 import { type ClusterObjects, examine } from './doctor.ts'
 import { plugin } from './plugin.ts'
 

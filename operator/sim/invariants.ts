@@ -1,15 +1,15 @@
 // Safety invariants for the operator. Each write is checked against the simulation's ground truth at that
 // moment. Faults from the last few seconds are excused, because the operator cannot have observed them yet.
 
-import { modesOf } from '../desired/certificates.ts'
-import { POD_LABEL } from '../model/labels.ts'
-import { ordinalOf } from '../model/names.ts'
-import type { KubeObject, MemberResponse } from '../model/ports.ts'
-import type { Plan } from '../model/steps.ts'
-import type { TlsMode, TrackerClusterStatus } from '../model/types.ts'
-import { majority } from '../model/units.ts'
-import type { Group } from './group.ts'
-import type { Server } from './server.ts'
+import type { KubeObject, MemberResponse } from '../api/clients.ts'
+import { POD_LABEL } from '../api/labels.ts'
+import { ordinalOf } from '../api/names.ts'
+import type { Plan } from '../api/steps.ts'
+import type { TlsMode, TrackerClusterStatus } from '../api/types.ts'
+import { majority } from '../api/units.ts'
+import { modesOf } from '../resources/certificates.ts'
+import type { Server } from './api-server.ts'
+import type { Group } from './raft-group.ts'
 
 /**
  * Time for the operator to learn of a fault: failure detection by the leader, a status poll, and the expiry

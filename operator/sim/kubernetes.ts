@@ -5,11 +5,11 @@
 import { hkdfSync } from 'node:crypto'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { networkKeyName } from '@skep/wire/crypto/network-key.ts'
-import { CLUSTER_LABEL, ORDINAL_LABEL, PART_LABEL, PURPOSE_LABEL } from '../model/labels.ts'
-import { claimName, ordinalOf, podName } from '../model/names.ts'
-import { fingerprint, rfc3339 } from '../model/units.ts'
-import type { Group, Process } from './group.ts'
-import type { Json, Server, Stored } from './server.ts'
+import { CLUSTER_LABEL, ORDINAL_LABEL, PART_LABEL, PURPOSE_LABEL } from '../api/labels.ts'
+import { claimName, ordinalOf, podName } from '../api/names.ts'
+import { fingerprint, rfc3339 } from '../api/units.ts'
+import type { Json, Server, Stored } from './api-server.ts'
+import type { Group, Process } from './raft-group.ts'
 
 type Node = { up: boolean; lostMs: number }
 type Container = {

@@ -11,16 +11,16 @@ import {
   type MemberResponse,
   type Members,
   TOO_MANY_REQUESTS,
-} from '../model/ports.ts'
-import type { Plan } from '../model/steps.ts'
-import { newQueue } from '../queue.ts'
-import { reconcile } from '../reconcile.ts'
-import { keysToReconcile } from '../work.ts'
-import type { World } from '../world.ts'
-import type { Group, Process } from './group.ts'
+} from '../api/clients.ts'
+import type { Plan } from '../api/steps.ts'
+import type { World } from '../controller/context.ts'
+import { reconcile } from '../controller/reconcile.ts'
+import { keysToReconcile } from '../controller/workers.ts'
+import { newQueue } from '../kube/queue.ts'
+import { Cache, Crash, type Faults, type Server } from './api-server.ts'
 import { isReady, type Rules } from './invariants.ts'
 import type { Kubernetes } from './kubernetes.ts'
-import { Cache, Crash, type Faults, type Server } from './server.ts'
+import type { Group, Process } from './raft-group.ts'
 
 export type SimEnvironment = {
   readonly server: Server

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { LIFECYCLE_SCRIPT, LIFECYCLE_SECONDS, simulate } from './schedule.ts'
+import { LIFECYCLE_SCRIPT, LIFECYCLE_SECONDS, simulate } from './simulation.ts'
 
 const reproCommand = (seed: number): string => `npm run sim -- operator --seeds 1 --from ${seed} --trace`
 

@@ -3,8 +3,8 @@
 
 import assert from 'node:assert/strict'
 import { before, test } from 'node:test'
-import type { KubeObject } from '../model/ports.ts'
-import { LIFECYCLE_SCRIPT, LIFECYCLE_SECONDS, Simulation, simulate } from './schedule.ts'
+import type { KubeObject } from '../api/clients.ts'
+import { LIFECYCLE_SCRIPT, LIFECYCLE_SECONDS, Simulation, simulate } from './simulation.ts'
 
 const SEEDS = 2
 /** Distance between the tested crash points. */

@@ -2,7 +2,7 @@
 // command that reproduces each failing one.
 
 import { parseArgs } from 'node:util'
-import { LIFECYCLE_SCRIPT, LIFECYCLE_SECONDS, type Outcome, simulate } from './schedule.ts'
+import { LIFECYCLE_SCRIPT, LIFECYCLE_SECONDS, type Outcome, simulate } from './simulation.ts'
 
 const USAGE = `npm run sim -- operator [--seeds 1000] [--from 1] [--trouble 180] [--trace]
 

@@ -89,11 +89,11 @@ spec:
                   description: Info hashes in hexadecimal or base32, or magnet links. At most 10000 entries. They are combined
                     with those from infoHashesFrom.
                   type: array
-                  x-kubernetes-list-type: atomic
                   items:
                     type: string
                     minLength: 32
                     maxLength: 4096
+                  x-kubernetes-list-type: atomic
                   maxItems: 10000
                 infoHashesFrom:
                   description: A ConfigMap in the same namespace whose values list info hashes, one per line.
@@ -138,9 +138,6 @@ spec:
                 conditions:
                   description: Current conditions of the resource.
                   type: array
-                  x-kubernetes-list-type: map
-                  x-kubernetes-list-map-keys:
-                    - type
                   items:
                     type: object
                     required:
@@ -173,3 +170,6 @@ spec:
                         description: The metadata.generation that this status is based on.
                         type: integer
                         format: int64
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys:
+                    - type

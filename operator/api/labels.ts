@@ -1,0 +1,113 @@
+// Labels, annotations and owner references of a cluster's objects. Selectors use only the immutable identity
+// labels. Other labels, such as versions, can change while pods are running, and a selector that included
+// them would stop matching those pods.
+
+import type { KubeObject } from './clients.ts'
+import { GROUP, type TrackerCluster, VERSION } from './types.ts'
+
+/** Annotations that users set on a TrackerCluster to request one-time actions. */
+export const ANNOTATIONS = {
+  /**
+   * Recovers a cluster that lost its quorum from one surviving replica. The value must be `<clusterID> I
+   * accept losing what only the lost replicas had`.
+   */
+  recover: 'skep.dev/recover',
+  /** Any new value rotates the operator-generated network key. Both keys are valid during the rotation. */
+  rotateKey: 'skep.dev/rotate-key',
+  /** Any new value triggers a rolling restart, with the leader last. */
+  restart: 'skep.dev/restart',
+  /** Skips the version skew check for the given image tag. */
+  allowSkew: 'skep.dev/allow-skew',
+} as const
+
+/** Confirmation text that must follow the cluster ID and a space in the `skep.dev/recover` annotation. */
+export const RECOVER_CONFIRMATION = 'I accept losing what only the lost replicas had'
+export const FINALIZER = 'skep.dev/cluster'
+
+/**
+ * Holds the cluster's name. Apart from its custom resources, the operator caches only objects with this
+ * label.
+ */
+export const CLUSTER_LABEL = 'skep.dev/cluster'
+/** The component that an object belongs to. See `Part` for the values. */
+export const PART_LABEL = 'skep.dev/part'
+/** Name of the TrackerBackup that an object belongs to. */
+export const BACKUP_LABEL = 'skep.dev/backup'
+/** A Job's purpose: restore, recover or purge. */
+export const PURPOSE_LABEL = 'skep.dev/purpose'
+/** Set to https on an HTTP Service that requires TLS. */
+export const SCHEME_LABEL = 'skep.dev/scheme'
+export const ORDINAL_LABEL = 'skep.dev/ordinal'
+/** The pod's name, set by the StatefulSet controller. */
+export const POD_LABEL = 'statefulset.kubernetes.io/pod-name'
+/**
+ * Hash of the last applied desired object. It is the only way to detect a field that is no longer desired.
+ */
+export const HASH_ANNOTATION = 'skep.dev/desired'
+/** Replica count when the cluster is not hibernated. */
+export const SIZE_ANNOTATION = 'skep.dev/size'
+/** Hash of the options that a replica reads at startup. */
+export const CONFIG_ANNOTATION = 'skep.dev/config'
+/**
+ * On the network key Secret: the skep.dev/rotate-key value that last changed it, and the phase of that
+ * rotation.
+ */
+export const ROTATION_ANNOTATION = 'skep.dev/rotation'
+export const PHASE_ANNOTATION = 'skep.dev/rotation-phase'
+
+/** On a generated certificate Secret: a hash of the certificate's names, and its renewal time. */
+export const NAMES_ANNOTATION = 'skep.dev/certificate-names'
+export const RENEW_ANNOTATION = 'skep.dev/renew-after'
+
+export type Part = 'replica' | 'peers' | 'udp' | 'http' | 'own-udp' | 'own-http' | 'job' | 'backup'
+
+/** Returns the labels that never change during a cluster's lifetime, for use in selectors. */
+export const identity = (cluster: string, part: Part): Record<string, string> => ({
+  [CLUSTER_LABEL]: cluster,
+  [PART_LABEL]: part,
+})
+
+export const labels = (cluster: string, part: Part): Record<string, string> => ({
+  'app.kubernetes.io/name': 'skep',
+  'app.kubernetes.io/instance': cluster,
+  'app.kubernetes.io/component': part,
+  'app.kubernetes.io/managed-by': 'skep-operator',
+  ...identity(cluster, part),
+})
+
+/**
+ * Returns the owner reference by which an object is garbage collected with its owner. blockOwnerDeletion is
+ * omitted because it requires permission to update the owner's finalizers.
+ */
+export const ownedBy = (owner: {
+  readonly kind: string
+  readonly metadata: { readonly name: string; readonly uid: string }
+}): NonNullable<KubeObject['metadata']['ownerReferences']> => [
+  {
+    apiVersion: `${GROUP}/${VERSION}`,
+    kind: owner.kind,
+    name: owner.metadata.name,
+    uid: owner.metadata.uid,
+    controller: true,
+  },
+]
+
+/** Returns the metadata for an object owned by the cluster. */
+export const owned = (
+  { kind, metadata }: Pick<TrackerCluster, 'kind' | 'metadata'>,
+  name: string,
+  part: Part,
+  annotations: Readonly<Record<string, string>> = {},
+): KubeObject['metadata'] => ({
+  name,
+  namespace: metadata.namespace,
+  labels: labels(metadata.name, part),
+  ...(Object.keys(annotations).length === 0 ? {} : { annotations }),
+  ownerReferences: ownedBy({ kind, metadata }),
+})
+
+/** Returns the label selector for all replica pods, regardless of template revision. */
+export const replicaSelector = (cluster: string): string =>
+  Object.entries(identity(cluster, 'replica'))
+    .map(([key, value]) => `${key}=${value}`)
+    .join(',')

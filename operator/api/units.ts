@@ -1,0 +1,69 @@
+// Parses and formats durations, quantities and timestamps, with a few numeric helpers. The duration and
+// quantity parsers return null for invalid input, which validate.ts reports.
+
+const DURATIONS: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 }
+
+/** Parses a duration such as `500ms`, `1s` or `1h30m` into milliseconds. Returns null if it is invalid. */
+export const durationMs = (text: string): number | null => {
+  if (!/^(\d+(ms|s|m|h|d))+$/.test(text)) return null
+  let sum = 0
+  for (const [, n, unit] of text.matchAll(/(\d+)(ms|s|m|h|d)/g)) sum += Number(n) * DURATIONS[unit!]!
+  return sum
+}
+
+const SIZES: Readonly<Record<string, number>> = {
+  '': 1,
+  k: 1e3,
+  M: 1e6,
+  G: 1e9,
+  T: 1e12,
+  Ki: 2 ** 10,
+  Mi: 2 ** 20,
+  Gi: 2 ** 30,
+  Ti: 2 ** 40,
+}
+
+/** Parses a Kubernetes quantity such as 512Mi, 2Gi or 1.5G into bytes. Returns null if it is invalid. */
+export const bytesOf = (text: string): number | null => {
+  const m = /^(\d+(?:\.\d+)?)(Ki|Mi|Gi|Ti|k|M|G|T)?$/.exec(text)
+  return m === null ? null : Math.floor(Number(m[1]) * SIZES[m[2] ?? '']!)
+}
+
+export const mebibytes = (bytes: number): string => `${Math.ceil(bytes / 2 ** 20)}Mi`
+
+/** Formats milliseconds since the epoch as RFC 3339 in whole seconds, as Kubernetes does. */
+export const rfc3339 = (ms: number): string => `${new Date(ms).toISOString().slice(0, 19)}Z`
+
+/** Parses a timestamp into milliseconds since the epoch. Returns NaN if it is missing or invalid. */
+export const epochMs = (text: string | undefined): number =>
+  text === undefined ? Number.NaN : Date.parse(text)
+
+/** Returns the largest odd number that does not exceed `n`, and at least 1. */
+export const oddUpTo = (n: number): number => Math.max(1, n % 2 === 1 ? n : n - 1)
+
+export const majority = (voters: number): number => Math.floor(voters / 2) + 1
+
+/**
+ * Returns a non-cryptographic 64-bit hash in hexadecimal, for change detection. It concatenates two 32-bit
+ * FNV-1a hashes, of the text and of its reverse.
+ */
+export const fingerprint = (text: string): string => {
+  let a = 0x811c9dc5
+  let b = 0xcbf29ce4
+  for (let i = 0; i < text.length; i++) {
+    a = Math.imul(a ^ text.charCodeAt(i), 0x01000193)
+    b = Math.imul(b ^ text.charCodeAt(text.length - 1 - i), 0x01000193)
+  }
+  return [a, b].map((n) => (n >>> 0).toString(16).padStart(8, '0')).join('')
+}
+
+/**
+ * Returns the port of an IPv4 multicast endpoint such as `239.192.69.69:5556`, or null if the address or port
+ * is invalid.
+ */
+export const groupPort = (text: string): number | null => {
+  const [, first, ...rest] = /^(\d{1,3})\.(\d{1,3})\.(\d{1,3})\.(\d{1,3}):(\d{1,5})$/.exec(text) ?? []
+  const port = Number(rest.pop())
+  const fits = Number(first) >= 224 && Number(first) <= 239 && rest.every((byte) => Number(byte) <= 255)
+  return fits && port >= 1 && port <= 65_535 ? port : null
+}

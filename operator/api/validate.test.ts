@@ -1,0 +1,62 @@
+// Tests spec defaults and validation. The per-field cases are in testdata/validate.txt.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { runCases } from '@skep/testing/datadriven.ts'
+import { withDefaults, withRepository } from './defaults.ts'
+import type { TrackerCluster, TrackerClusterSpec } from './types.ts'
+import { bytesOf, durationMs } from './units.ts'
+import { validate } from './validate.ts'
+
+const bare = (spec: TrackerClusterSpec, name = 'public'): TrackerCluster => ({
+  apiVersion: 'skep.dev/v1alpha1',
+  kind: 'TrackerCluster',
+  metadata: { name, namespace: 'n', uid: 'u', generation: 1, resourceVersion: '1' },
+  spec,
+})
+const resource = (spec: TrackerClusterSpec, name?: string): TrackerCluster =>
+  withRepository(bare(spec, name), 'registry.example/skep')
+
+test('the image repository defaults to that of the operator, and validation fails if there is neither', () => {
+  const own = { image: { repository: 'a.example/skep', tag: '2' } }
+  assert.deepEqual(resource({ replicas: 3, image: { tag: '1' } }).spec.image, {
+    repository: 'registry.example/skep',
+    tag: '1',
+  })
+  assert.deepEqual(resource(own).spec, own)
+  const [error] = validate(bare({}))
+  assert.equal(error?.path, 'spec.image.repository')
+  assert.match(error.message, /docs\/kubernetes\/install\.md to build one/)
+})
+
+test('validates the specs in testdata/validate.txt', async () => {
+  await runCases(new URL('testdata/validate.txt', import.meta.url), (c) => {
+    const spec = JSON.parse(c.input === '' ? '{}' : c.input) as TrackerClusterSpec
+    const errors = validate(resource(spec, c.options.get('name')))
+    return errors.length === 0 ? 'ok' : errors.map((f) => `${f.path}: ${f.message}`).join('\n')
+  })
+})
+
+test('defaults fill in unset fields and keep set ones', () => {
+  const s = withDefaults(
+    { services: { udp: { type: 'NodePort', nodePort: 30_069 } }, pod: { drainSeconds: 1 } },
+    '1.2.3',
+  )
+  assert.equal(s.replicas, 3)
+  assert.equal(s.image.tag, '1.2.3')
+  assert.equal(s.services.udp.nodePort, 30_069)
+  assert.equal(s.services.udp.externalTrafficPolicy, 'Local')
+  assert.equal(s.services.http.type, 'LoadBalancer')
+  assert.equal(s.pod.drainSeconds, 1)
+  assert.equal(s.pod.terminationGracePeriodSeconds, 60)
+  assert.equal(s.autoscaling, undefined)
+})
+
+test('parses durations and quantities, and rejects malformed ones', () => {
+  assert.equal(durationMs('1h30m'), 5_400_000)
+  assert.equal(durationMs('500ms'), 500)
+  for (const wrong of ['', '1', 's', '1.5s', '-1s', '1s ']) assert.equal(durationMs(wrong), null, wrong)
+  assert.equal(bytesOf('512Mi'), 536_870_912)
+  assert.equal(bytesOf('1.5G'), 1_500_000_000)
+  for (const wrong of ['', 'Mi', '1MiB', '-1Mi', '1 Mi']) assert.equal(bytesOf(wrong), null, wrong)
+})

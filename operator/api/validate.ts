@@ -1,0 +1,193 @@
+// Validates a TrackerCluster: each field against its schema, then the constraints between fields. The API
+// server rejects most invalid specs earlier. This covers what a CRD cannot express, and objects that were
+// stored under an older CRD.
+
+import * as v from 'valibot'
+import { CLUSTER_SPEC } from './cluster-spec.ts'
+import { type ResolvedSpec, withDefaults } from './defaults.ts'
+import { CONTROL_PORT, HEALTH_PORT, PROXIED_PORT, REPLICA_PORT, SIDECAR_PORT } from './names.ts'
+import { RESERVED_OPTIONS } from './reserved-options.ts'
+import { MAX_NAME_LENGTH, type TrackerCluster } from './types.ts'
+import { bytesOf, groupPort, mebibytes } from './units.ts'
+
+export type FieldError = { readonly path: string; readonly message: string }
+
+/** Approximate memory that a replica needs in addition to the swarm table. */
+export const PROCESS_BYTES = 256 * 2 ** 20
+const DNS_LABEL = /^[a-z]([a-z0-9-]*[a-z0-9])?$/
+
+export const validate = (resource: TrackerCluster): readonly FieldError[] => {
+  const errors: FieldError[] = []
+  const report: Report = (path, message) => void errors.push({ path, message })
+  checkName(resource, report)
+  checkFields(resource, report)
+  const s = withDefaults(resource.spec, '0.0.0')
+  for (const check of [
+    sizes,
+    memoryLimit,
+    services,
+    xdp,
+    multicast,
+    certificates,
+    options,
+    image,
+    pods,
+    restore,
+  ])
+    check(s, report)
+  return errors
+}
+
+/** Joins validation errors into one message. */
+export const formatFieldErrors = (errors: readonly FieldError[]): string =>
+  errors.map((f) => `${f.path}: ${f.message}`).join('; ')
+
+type Report = (path: string, message: string) => void
+
+const checkName = ({ metadata }: TrackerCluster, report: Report): void => {
+  if (metadata.name.length > MAX_NAME_LENGTH || !DNS_LABEL.test(metadata.name))
+    report(
+      'metadata.name',
+      `must be lower-case letters, digits and hyphens, begin with a letter, and have at most ${MAX_NAME_LENGTH} characters`,
+    )
+}
+
+const checkFields = ({ spec }: TrackerCluster, report: Report): void => {
+  for (const { path = [], message } of v.safeParse(CLUSTER_SPEC, spec, { abortPipeEarly: true }).issues ??
+    []) {
+    const keys = path.filter(({ type }) => type !== 'array').map(({ key }) => key)
+    report(['spec', ...keys].join('.'), message)
+  }
+}
+
+const sizes = (s: ResolvedSpec, report: Report): void => {
+  const { autoscaling: a, tolerateFailures: f } = s
+  if (a !== undefined && a.min > a.max)
+    report('spec.autoscaling.min', `${a.min} exceeds spec.autoscaling.max (${a.max})`)
+  if (f === undefined) return
+  const required = 2 * f + 1
+  const [path, min] = a === undefined ? ['spec.replicas', s.replicas] : ['spec.autoscaling.min', a.min]
+  if (min < required) report(path, `must be at least ${required}, because spec.tolerateFailures is ${f}`)
+  if (s.maxVoters < required)
+    report('spec.maxVoters', `must be at least ${required}, because spec.tolerateFailures is ${f}`)
+}
+
+const memoryLimit = (s: ResolvedSpec, report: Report): void => {
+  const memory = bytesOf(s.memory)
+  const limit = s.resources?.limits?.memory
+  const limitBytes = limit === undefined ? null : bytesOf(String(limit))
+  if (limit !== undefined && limitBytes === null)
+    report('spec.resources.limits.memory', `must be a quantity such as 1Gi, not "${limit}"`)
+  if (limitBytes !== null && memory !== null && limitBytes < memory + PROCESS_BYTES)
+    report(
+      'spec.resources.limits.memory',
+      `${limit} is too low for spec.memory (${s.memory}) plus process overhead: must be at least ${mebibytes(memory + PROCESS_BYTES)}`,
+    )
+}
+
+const services = (s: ResolvedSpec, report: Report): void => {
+  const { udp, http } = s.services
+  for (const field of ['udp', 'http'] as const)
+    if (s.services[field].nodePort !== undefined && s.services[field].type === 'ClusterIP')
+      report(
+        `spec.services.${field}.nodePort`,
+        `cannot be set for a Service of type ClusterIP: set spec.services.${field}.type to NodePort or LoadBalancer`,
+      )
+  const onNodes = s.hostNetwork || s.multicast.enabled
+  for (const taken of [REPLICA_PORT, CONTROL_PORT, ...(onNodes ? [HEALTH_PORT, SIDECAR_PORT] : [])])
+    if (http.port === taken)
+      report('spec.services.http.port', `port ${taken} is reserved for the replicas' internal use`)
+  if (onNodes && udp.port === PROXIED_PORT)
+    report('spec.services.udp.port', `port ${PROXIED_PORT} is reserved for the replicas' internal use`)
+}
+
+const xdp = ({ xdp: { interface: name }, hostNetwork, options }: ResolvedSpec, report: Report): void => {
+  if (name !== undefined && !hostNetwork)
+    report(
+      'spec.xdp.interface',
+      "requires spec.hostNetwork: traffic to a pod network has already passed through the node's network stack",
+    )
+  const engine = options['udp-engine']
+  if (engine === 'xdp')
+    report('spec.options.udp-engine', 'xdp is set by the operator: use spec.xdp.interface')
+  else if (engine !== undefined && name !== undefined)
+    report('spec.options.udp-engine', 'conflicts with spec.xdp: remove this option')
+}
+
+const multicast = (
+  { multicast: m, services: { udp }, topologySpread, options }: ResolvedSpec,
+  report: Report,
+): void => {
+  if (!m.enabled) return
+  const port = groupPort(m.group)
+  if (port === udp.port || port === PROXIED_PORT)
+    report('spec.multicast.group', `port ${port} is already used by the replicas`)
+  if (topologySpread.nodes === 'Off')
+    report(
+      'spec.topologySpread.nodes',
+      'cannot be Off with spec.multicast: replicas on the same node would need the same ports',
+    )
+  for (const option of ['proxied-udp-port', 'proxied-udp-host'])
+    if (options[option] !== undefined)
+      report(`spec.options.${option}`, 'cannot be set with spec.multicast: the sidecar depends on it')
+}
+
+const certificates = ({ tls, replicaTls }: ResolvedSpec, report: Report): void => {
+  if (tls.secretName !== undefined && tls.dnsNames.length > 0)
+    report(
+      'spec.tls.dnsNames',
+      'applies only to operator-issued certificates and cannot be combined with spec.tls.secretName',
+    )
+  if (tls.secretName !== undefined && tls.secretName === replicaTls.secretName)
+    report(
+      'spec.replicaTls.secretName',
+      'must differ from spec.tls.secretName: otherwise a client-facing certificate could authenticate as a replica',
+    )
+  if (tls.mode === 'off' && tls.hsts)
+    report('spec.tls.hsts', 'requires TLS: it would lock browsers out while spec.tls.mode is off')
+}
+
+const options = (s: ResolvedSpec, report: Report): void => {
+  for (const name of Object.keys(s.options)) {
+    const path = `spec.options.${name}`
+    const instead = RESERVED_OPTIONS[name]
+    if (!/^[a-z][a-z0-9-]*$/.test(name))
+      report(
+        path,
+        'is not a valid option name: use a name from skep tracker --help-all, without the leading dashes',
+      )
+    else if (instead !== undefined)
+      report(
+        path,
+        instead === '' ? 'is set by the operator itself' : `is set by the operator: use ${instead}`,
+      )
+  }
+}
+
+const image = (s: ResolvedSpec, report: Report): void => {
+  if (s.image.repository === '')
+    report(
+      'spec.image.repository',
+      'is required, because the operator has no default (--image-repository) and no public image exists; see docs/kubernetes/install.md to build one',
+    )
+}
+
+const pods = (s: ResolvedSpec, report: Report): void => {
+  const { pod } = s
+  const min = pod.drainSeconds + 10
+  if (pod.terminationGracePeriodSeconds < min)
+    report(
+      'spec.pod.terminationGracePeriodSeconds',
+      `must be at least ${min}: spec.pod.drainSeconds (${pod.drainSeconds}) plus 10 seconds to shut down`,
+    )
+  if (s.hostNetwork && s.topologySpread.nodes === 'Off')
+    report(
+      'spec.topologySpread.nodes',
+      'cannot be Off with spec.hostNetwork: replicas on the same node would need the same ports',
+    )
+}
+
+const restore = ({ restoreFrom: r }: ResolvedSpec, report: Report): void => {
+  if (r !== undefined && (r.backup === undefined) === (r.claimName === undefined))
+    report('spec.restoreFrom', 'requires exactly one of backup and claimName')
+}

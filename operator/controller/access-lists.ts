@@ -1,0 +1,98 @@
+// Reads and writes a cluster's access lists and settings through a replica's control API. A list is replaced
+// atomically, and only if its revision has not changed.
+
+import {
+  AccessList,
+  AccessOperation,
+  AllowPrivateIps,
+  PasskeyMode,
+} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type { MemberAddress } from '../api/clients.ts'
+import type { TorrentPolicy, TrackerClusterSpec } from '../api/types.ts'
+import type { ControlClients } from './members.ts'
+
+/** `Networks` is the list of denied client networks. The other lists hold torrents. */
+type List = TorrentPolicy['spec']['list'] | 'Networks'
+export type ObservedAccessList = {
+  readonly active: boolean
+  readonly revision: number
+  /**
+   * Sorted entries of 40 hexadecimal digits: info hashes, or networks in the encoding of wire/net/network.ts.
+   */
+  readonly hashes: readonly string[]
+}
+
+export type Lists = {
+  read(at: MemberAddress, list: List): Promise<ObservedAccessList>
+  /** Replaces the list and returns its new revision. Rejects if the current revision is not `revision`. */
+  replace(at: MemberAddress, list: List, hashes: readonly string[], revision: number): Promise<number>
+  off(at: MemberAddress, list: List): Promise<void>
+  settings(at: MemberAddress): Promise<Partial<ManagedSettings>>
+  setSettings(at: MemberAddress, desired: Partial<ManagedSettings>): Promise<void>
+}
+
+/** Cluster-wide settings that are also fields of the spec. */
+export type ManagedSettings = Required<Pick<TrackerClusterSpec, 'allowPrivate' | 'passkeys'>>
+
+const LISTS = { Allow: AccessList.ALLOW, Deny: AccessList.DENY, Networks: AccessList.NETWORKS } as const
+const PRIVATE = { auto: AllowPrivateIps.AUTO, on: AllowPrivateIps.ON, off: AllowPrivateIps.OFF } as const
+const PASSKEY_MODES = {
+  off: PasskeyMode.OFF,
+  optional: PasskeyMode.OPTIONAL,
+  required: PasskeyMode.REQUIRED,
+} as const
+const TIMEOUT_MS = 10_000
+
+export const liveLists = (clients: ControlClients): Lists => {
+  const timeoutMs = TIMEOUT_MS
+  return {
+    async read(at, list) {
+      const { active, revision, infoHashes } = await clients(at).getAccess(
+        { list: LISTS[list] },
+        { timeoutMs },
+      )
+      return { active, revision, hashes: infoHashes.map((h) => Buffer.from(h).toString('hex')).sort() }
+    },
+    async replace(at, list, hashes, expectedRevision) {
+      const done = await clients(at).changeAccess(
+        {
+          list: LISTS[list],
+          operation: AccessOperation.REPLACE,
+          infoHashes: hashes.map((h) => new Uint8Array(Buffer.from(h, 'hex'))),
+          expectedRevision,
+        },
+        { timeoutMs },
+      )
+      return done.revision
+    },
+    async off(at, list) {
+      await clients(at).changeAccess({ list: LISTS[list], operation: AccessOperation.OFF }, { timeoutMs })
+    },
+    async settings(at) {
+      const { settings } = await clients(at).getSettings({}, { timeoutMs })
+      return {
+        ...enumField('allowPrivate', PRIVATE, settings?.allowPrivateIps),
+        ...enumField('passkeys', PASSKEY_MODES, settings?.passkeys),
+      }
+    },
+    async setSettings(at, { allowPrivate, passkeys }) {
+      await clients(at).changeSettings(
+        {
+          ...(allowPrivate === undefined ? {} : { allowPrivateIps: PRIVATE[allowPrivate] }),
+          ...(passkeys === undefined ? {} : { passkeys: PASSKEY_MODES[passkeys] }),
+        },
+        { timeoutMs },
+      )
+    },
+  }
+}
+
+/** Returns `{ [key]: name }` for an enum value, or an empty object if an older replica does not report it. */
+const enumField = <K extends string>(
+  key: K,
+  names: Readonly<Record<string, number>>,
+  value: number | undefined,
+): Partial<Record<K, never>> => {
+  const name = Object.keys(names).find((n) => names[n] === value)
+  return name === undefined ? {} : ({ [key]: name } as Partial<Record<K, never>>)
+}

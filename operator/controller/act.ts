@@ -1,0 +1,328 @@
+// Executes the step that the planner chose. Each step checks its preconditions (UID, size, resource version)
+// and is safe to repeat after a crash at any point. If another writer changed the object first, the step
+// fails and the next reconcile plans again.
+
+import { hkdfSync } from 'node:crypto'
+import { networkKeyName } from '@skep/wire/crypto/network-key.ts'
+import {
+  ApiError,
+  CONFLICT,
+  type KubeObject,
+  type MemberAddress,
+  type MemberResponse,
+  type WatchedKind,
+} from '../api/clients.ts'
+import { withDefaults } from '../api/defaults.ts'
+import { FINALIZER, labels } from '../api/labels.ts'
+import { claimName, configName, jobName } from '../api/names.ts'
+import type { Observed } from '../api/observed.ts'
+import type { Decisions, Step } from '../api/steps.ts'
+import type { TrackerBackup, TrackerCluster } from '../api/types.ts'
+import { backupClaim } from '../resources/backup.ts'
+import { job, type RestoreSource } from '../resources/jobs.ts'
+import { desiredObjects, hashed } from '../resources/objects.ts'
+import { keySecret, keysOf } from '../resources/secret.ts'
+import { claimSpec } from '../resources/statefulset.ts'
+import { memoryOf, type World } from './context.ts'
+import { addressOf, existingState } from './observe.ts'
+
+/** A step could not be executed. The message is shown to users. */
+export class StepFailed extends Error {
+  override readonly name = 'StepFailed'
+}
+
+type StepOf<K extends Step['kind']> = Extract<Step, { kind: K }>
+
+/** Executes `step` and returns the resulting TrackerCluster. Rejects with `ApiError` or `StepFailed`. */
+export const act = async (world: World, observed: Observed, step: Step): Promise<TrackerCluster> => {
+  const writer = createWriter(world, observed.resource)
+  switch (step.kind) {
+    case 'none':
+    case 'record-bootstrap':
+    case 'record-recovery':
+      return observed.resource
+    case 'add-finalizer':
+    case 'remove-finalizer':
+      return await finalizer(writer, step.kind === 'add-finalizer')
+    case 'clear-recover':
+      return await clearRecover(writer, step)
+    case 'apply':
+      await apply(writer, step)
+      return observed.resource
+    case 'set-size':
+      await setSize(writer, step)
+      return observed.resource
+    case 'delete-pod':
+      await deletePod(writer, observed, step)
+      return observed.resource
+    case 'delete-claim':
+      await deleteClaim(writer, observed, step.claim, step.uid)
+      return observed.resource
+    case 'grow-claim':
+      await growClaim(writer, step)
+      return observed.resource
+    case 'replace-member':
+      await replaceMember(writer, observed, step)
+      return observed.resource
+    case 'promote':
+    case 'demote':
+    case 'remove-member':
+    case 'transfer':
+    case 'drain':
+      await callMember(writer, step)
+      return observed.resource
+    case 'rotate-key':
+      await rotateKey(writer, step)
+      return observed.resource
+    case 'run-job':
+      await runJob(writer, step)
+      return observed.resource
+    case 'delete-service':
+      await writer.remove('Service', step.service, step.uid)
+      return observed.resource
+    case 'delete-job':
+      await writer.remove('Job', step.job)
+      return observed.resource
+  }
+}
+
+/**
+ * Write operations for one cluster. Writes are recorded so that the next reconcile can wait for the caches to
+ * catch up.
+ */
+type Writer = {
+  readonly world: World
+  readonly resource: TrackerCluster
+  apply(object: KubeObject): Promise<KubeObject>
+  patch(metadata: Readonly<Record<string, unknown>>): Promise<TrackerCluster>
+  remove(kind: WatchedKind, name: string, uid?: string, force?: boolean): Promise<void>
+}
+
+const createWriter = (world: World, resource: TrackerCluster): Writer => {
+  const { api } = world
+  const { name, namespace } = resource.metadata
+  const { written } = memoryOf(world, resource)
+  return {
+    world,
+    resource,
+    async apply(object) {
+      const done = await api.apply(object)
+      written.wrote({ ...done, kind: object.kind }, world.nowMs())
+      return done
+    },
+    async patch(metadata) {
+      const { resourceVersion } = resource.metadata
+      const done = await api.patchMetadata('TrackerCluster', namespace, name, {
+        ...metadata,
+        resourceVersion,
+      })
+      written.wrote({ ...done, kind: 'TrackerCluster' }, world.nowMs())
+      return done as unknown as TrackerCluster
+    },
+    async remove(kind, what, uid, force = false) {
+      await api.delete(kind, namespace, what, { force, ...(uid === undefined ? {} : { uid }) })
+      if (uid !== undefined) written.deleted(kind, namespace, what, uid, world.nowMs())
+    },
+  }
+}
+
+const finalizer = ({ resource, patch }: Writer, desired: boolean): Promise<TrackerCluster> => {
+  const others = (resource.metadata.finalizers ?? []).filter((f) => f !== FINALIZER)
+  return patch({ finalizers: desired ? [...others, FINALIZER] : others })
+}
+
+const clearRecover = async (
+  { resource, patch }: Writer,
+  { value }: StepOf<'clear-recover'>,
+): Promise<TrackerCluster> => {
+  const found = Object.entries(resource.metadata.annotations ?? {}).find(([, v]) => v === value)
+  return found === undefined ? resource : await patch({ annotations: { [found[0]]: null } })
+}
+
+const desiredOf = ({ world, resource }: Writer, decided: Decisions): readonly KubeObject[] => {
+  const s = withDefaults(resource.spec, world.version)
+  return desiredObjects(resource, s, decided, existingState(world.api, resource), {
+    key: world.makeKey,
+    certificate: world.makeCertificate,
+    nowMs: world.nowMs,
+  })
+}
+
+const apply = async (writer: Writer, { objects, decided }: StepOf<'apply'>): Promise<void> => {
+  const { api } = writer.world
+  const { certificates } = existingState(api, writer.resource)
+  for (const object of desiredOf(writer, decided)) {
+    const { kind, metadata } = object
+    if (!objects.some((o) => o.kind === kind && o.name === metadata.name)) continue
+    // Check the API server before generating a Secret. A stale cache must not cause the network key, or a CA
+    // that clients trust, to be replaced.
+    const renewed = certificates.has(metadata.name)
+    if (kind === 'Secret' && !renewed && (await api.get(kind, metadata.namespace!, metadata.name)) !== null)
+      continue
+    await writer.apply(object)
+  }
+}
+
+const setSize = async (writer: Writer, step: StepOf<'set-size'>): Promise<void> => {
+  const { name, namespace } = writer.resource.metadata
+  const existing = await writer.world.api.get('StatefulSet', namespace, name)
+  const now = (existing?.spec as { replicas?: number } | undefined)?.replicas
+  if (existing === null || now !== step.from)
+    throw new ApiError(CONFLICT, `StatefulSet ${name} has ${now ?? 'no'} replicas, expected ${step.from}`)
+  const desired = desiredOf(writer, step.decided)
+  const config = desired.find((o) => o.kind === 'ConfigMap' && o.metadata.name === configName(name))!
+  const set = desired.find((o) => o.kind === 'StatefulSet')!
+  const { resourceVersion } = existing.metadata
+  const sized = {
+    ...set,
+    metadata: { ...set.metadata, ...(resourceVersion === undefined ? {} : { resourceVersion }) },
+  }
+  // When scaling up, write the ConfigMap first so that new pods find their join addresses. When scaling down,
+  // write it last.
+  for (const object of step.to > step.from ? [config, sized] : [sized, config]) await writer.apply(object)
+}
+
+const deletePod = async (writer: Writer, observed: Observed, step: StepOf<'delete-pod'>): Promise<void> => {
+  const { namespace } = writer.resource.metadata
+  const ready = observed.pods.find((p) => p.uid === step.uid)?.ready === true
+  // Evict a ready pod so that the disruption budget applies, since a node drain may be in progress. Delete an
+  // unready pod directly: the budget would block its eviction for as long as it is broken.
+  if (step.why === 'rollout' && ready) {
+    await writer.world.api.evict(namespace, step.pod, step.uid)
+    memoryOf(writer.world, writer.resource).written.deleted(
+      'Pod',
+      namespace,
+      step.pod,
+      step.uid,
+      writer.world.nowMs(),
+    )
+  } else await writer.remove('Pod', step.pod, step.uid, step.force)
+}
+
+/**
+ * Expands a claim. Only the requested size changes; the storage class is reapplied with its current value.
+ */
+const growClaim = async (writer: Writer, step: StepOf<'grow-claim'>): Promise<void> => {
+  const { name, namespace } = writer.resource.metadata
+  const existing = await writer.world.api.get('PersistentVolumeClaim', namespace, step.claim)
+  if (existing === null || existing.metadata.uid !== step.uid)
+    throw new ApiError(
+      CONFLICT,
+      `PersistentVolumeClaim ${step.claim} was deleted or recreated (expected UID ${step.uid})`,
+    )
+  const { storageClassName: className } = existing.spec as { storageClassName?: string }
+  await writer.apply({
+    apiVersion: 'v1',
+    kind: 'PersistentVolumeClaim',
+    metadata: { name: step.claim, namespace, uid: step.uid, labels: labels(name, 'replica') },
+    spec: claimSpec({ size: step.size, ...(className === undefined ? {} : { className }) }) as Record<
+      string,
+      unknown
+    >,
+  })
+}
+
+/**
+ * Deletes a claim and the finished Jobs that used it. PVC protection would otherwise wait forever for the
+ * pods of those Jobs.
+ */
+const deleteClaim = async (writer: Writer, observed: Observed, claim: string, uid: string): Promise<void> => {
+  const ordinal = observed.claims.find((c) => c.name === claim)?.ordinal
+  for (const ended of observed.jobs.filter((j) => j.ordinal === ordinal && j.state !== 'running'))
+    await writer.remove('Job', ended.name)
+  await writer.remove('PersistentVolumeClaim', claim, uid)
+}
+
+const replaceMember = async (
+  writer: Writer,
+  observed: Observed,
+  step: StepOf<'replace-member'>,
+): Promise<void> => {
+  // Delete the claim first. Its deletion waits for the old pod, and the replacement pod then waits for a new
+  // claim.
+  if (step.claimUid !== null) await deleteClaim(writer, observed, step.claim, step.claimUid)
+  if (step.podUid !== null) await writer.remove('Pod', step.pod, step.podUid, true)
+}
+
+const callMember = async (
+  writer: Writer,
+  step: StepOf<'promote' | 'demote' | 'remove-member' | 'transfer' | 'drain'>,
+): Promise<void> => {
+  const { members } = writer.world
+  const at = memberAddress(writer, step.at)
+  const response = await (step.kind === 'promote'
+    ? members.promote(at, step.members)
+    : step.kind === 'demote'
+      ? members.demote(at, step.members)
+      : step.kind === 'remove-member'
+        ? members.remove(at, step.member)
+        : step.kind === 'drain'
+          ? members.drain(at, step.undo)
+          : members.transfer(at, step.to))
+  assertDone(step.at, response)
+}
+
+const assertDone = (pod: string, response: MemberResponse): void => {
+  if (response.kind === 'done') return
+  const how = { later: 'temporarily unavailable', refused: 'refused', unknown: 'no response' }[response.kind]
+  throw new StepFailed(`${pod}: ${how}: ${response.sentence}`)
+}
+
+const memberAddress = ({ world, resource }: Writer, pod: string): MemberAddress => {
+  const object = world.api.cached('Pod', resource.metadata.namespace, pod)
+  const address = object === null ? null : addressOf(resource, object)
+  if (address === null) throw new StepFailed(`pod ${pod} no longer has an IP address`)
+  return address
+}
+
+const rotateKey = async (writer: Writer, step: StepOf<'rotate-key'>): Promise<void> => {
+  const { world, resource } = writer
+  const { namespace } = resource.metadata
+  const secret = await world.api.get('Secret', namespace, step.secretName)
+  if (secret === null) throw new StepFailed(`Secret ${step.secretName} not found`)
+  const { lines } = keysOf(secret, withDefaults(resource.spec, world.version).networkKey.key)
+  const names = lines.map((line) => networkKeyName(line, hkdfSync))
+  if (names.join() !== step.from.join())
+    throw new ApiError(CONFLICT, `the keys in Secret ${step.secretName} changed during the rotation step`)
+  const next = {
+    add: { lines: [...lines, world.makeKey()], phase: 'Adding' },
+    swap: { lines: [...lines.slice(-1), ...lines.slice(0, -1)], phase: 'Swapping' },
+    drop: { lines: lines.slice(0, 1), phase: 'Done' },
+  } as const
+  const desired = hashed(keySecret(resource, { ...next[step.phase], rotation: step.rotation }))
+  const { resourceVersion } = secret.metadata
+  const pinned = { ...desired.metadata, ...(resourceVersion === undefined ? {} : { resourceVersion }) }
+  await writer.apply({ ...desired, metadata: pinned })
+  memoryOf(world, resource).keys = next[step.phase].lines
+}
+
+const runJob = async (writer: Writer, { purpose, ordinal }: StepOf<'run-job'>): Promise<void> => {
+  const { world, resource } = writer
+  const { name, namespace } = resource.metadata
+  const s = withDefaults(resource.spec, world.version)
+  if ((await world.api.get('Job', namespace, jobName(name, purpose, ordinal))) !== null) return
+  const source = purpose === 'restore' ? restoreSource(writer) : null
+  if (purpose === 'restore') {
+    // Create the claim here: the StatefulSet is created only after the restore, and adopts the claim by name.
+    const claim = claimName(name, ordinal)
+    if ((await world.api.get('PersistentVolumeClaim', namespace, claim)) === null)
+      await writer.apply({
+        apiVersion: 'v1',
+        kind: 'PersistentVolumeClaim',
+        metadata: { name: claim, namespace, labels: labels(name, 'replica') },
+        spec: claimSpec(s.storage) as Record<string, unknown>,
+      })
+  }
+  await writer.apply(job(resource, s, purpose, ordinal, source))
+}
+
+const restoreSource = ({ world, resource }: Writer): RestoreSource => {
+  const { backup, claimName: claim, file } = resource.spec.restoreFrom ?? {}
+  if (claim !== undefined) return { claimName: claim, ...(file === undefined ? {} : { file }) }
+  if (backup === undefined) throw new StepFailed('spec.restoreFrom sets neither backup nor claimName')
+  const found = world.api.cached('TrackerBackup', resource.metadata.namespace, backup)
+  if (found === null) throw new StepFailed(`spec.restoreFrom.backup: TrackerBackup ${backup} not found`)
+  const taken = found as unknown as TrackerBackup
+  const last = file ?? taken.status?.lastFile
+  return { claimName: backupClaim(taken), ...(last === undefined ? {} : { file: last }) }
+}

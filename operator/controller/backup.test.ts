@@ -1,0 +1,140 @@
+// Tests TrackerBackup reconciliation (Job, CronJob and status) and the naming and ordering of backup files.
+
+import assert from 'node:assert/strict'
+import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import type { TrackerBackup } from '../api/types.ts'
+import { fileName, newestFirst } from '../jobs/backup.ts'
+import { purgeRun } from '../jobs/purge.ts'
+import { reconcileBackup } from './backup.ts'
+import { putCluster, type TestWorld, testWorld } from './context.case.ts'
+
+const put = ({ server }: TestWorld, spec: Partial<TrackerBackup['spec']> = {}): void => {
+  server.create({
+    apiVersion: 'skep.dev/v1alpha1',
+    kind: 'TrackerBackup',
+    metadata: { name: 'b', namespace: 'ns' },
+    spec: { clusterName: 'demo', storage: {}, ...spec },
+  })
+}
+const status = ({ server }: TestWorld): NonNullable<TrackerBackup['status']> =>
+  (server.get('TrackerBackup', 'ns', 'b') as unknown as TrackerBackup).status!
+const readyCondition = (w: TestWorld): string => {
+  const [c] = status(w).conditions ?? []
+  return `${c?.status} ${c?.reason}: ${c?.message}`
+}
+
+/** Marks the named Job as finished and creates its pod with the given termination message. */
+const finishJob = (
+  { server }: TestWorld,
+  name: string,
+  type: 'Complete' | 'Failed',
+  at: string,
+  message: string,
+): void => {
+  const job = server.get('Job', 'ns', name)!
+  server.update(job, {
+    status: {
+      completionTime: at,
+      conditions: [{ type, status: 'True', lastTransitionTime: at, message: 'x' }],
+    },
+  })
+  server.create({
+    apiVersion: 'v1',
+    kind: 'Pod',
+    metadata: {
+      name: `${name}-pod`,
+      namespace: 'ns',
+      labels: { ...job.metadata.labels, 'batch.kubernetes.io/job-name': name },
+    },
+    spec: {},
+    status: { containerStatuses: [{ state: { terminated: { message: message, finishedAt: at } } }] },
+  })
+}
+
+test('a one-time backup creates a claim and a Job once the cluster exists, and reports the file in status', async () => {
+  const w = testWorld()
+  put(w)
+  await reconcileBackup(w, 'ns', 'b')
+  assert.equal(readyCondition(w), 'Unknown NoCluster: TrackerCluster demo not found')
+  putCluster(w, {}, { clusterID: 'c', replicas: 3 })
+  await reconcileBackup(w, 'ns', 'b')
+  assert.deepEqual(
+    w.done.filter((d) => d.startsWith('apply')),
+    ['apply PersistentVolumeClaim b-backup', 'apply Job b-backup'],
+  )
+  finishJob(
+    w,
+    'b-backup',
+    'Complete',
+    '2026-01-03T12:00:09Z',
+    '{"file":"demo-20260103T120001Z.skep","bytes":42}',
+  )
+  await reconcileBackup(w, 'ns', 'b')
+  assert.equal(readyCondition(w), 'True Saved: demo-20260103T120001Z.skep was saved at 2026-01-03T12:00:09Z')
+  assert.deepEqual(
+    [status(w).lastFile, status(w).lastBytes, status(w).lastSuccess],
+    ['demo-20260103T120001Z.skep', 42, '2026-01-03T12:00:09Z'],
+  )
+  // The status keeps the last backup after its Job and pod are deleted.
+  w.server.delete('Job', 'ns', 'b-backup', {})
+  w.server.delete('Pod', 'ns', 'b-backup-pod', { force: true })
+  await reconcileBackup(w, 'ns', 'b')
+  assert.equal(status(w).lastFile, 'demo-20260103T120001Z.skep')
+})
+
+test('a scheduled backup creates a CronJob that tracks the cluster size, and reports why a run failed', async () => {
+  const w = testWorld()
+  putCluster(w, {}, { clusterID: 'c', replicas: 3 })
+  put(w, { schedule: '0 3 * * *', storage: { claimName: 'disk' } })
+  await reconcileBackup(w, 'ns', 'b')
+  const cron = (): string => JSON.stringify(w.server.get('CronJob', 'ns', 'b-backup')!.spec)
+  assert.match(cron(), /demo-2\.demo-replicas\.ns\.svc/)
+  assert.equal(w.server.get('PersistentVolumeClaim', 'ns', 'b-backup'), null)
+  const writes = w.done.length
+  await reconcileBackup(w, 'ns', 'b')
+  assert.equal(w.done.length, writes, 'nothing is written when nothing changes')
+  w.server.update(w.server.get('TrackerCluster', 'ns', 'demo')!, { status: { clusterID: 'c', replicas: 5 } })
+  await reconcileBackup(w, 'ns', 'b')
+  assert.match(cron(), /demo-4\.demo-replicas/)
+  w.server.create({
+    apiVersion: 'batch/v1',
+    kind: 'Job',
+    metadata: { name: 'b-backup-1', namespace: 'ns', labels: { 'skep.dev/backup': 'b' } },
+    spec: {},
+  })
+  finishJob(
+    w,
+    'b-backup-1',
+    'Failed',
+    '2026-01-04T03:00:00Z',
+    'backup failed on every replica: connection refused',
+  )
+  await reconcileBackup(w, 'ns', 'b')
+  assert.equal(readyCondition(w), 'False Failed: backup failed on every replica: connection refused')
+  assert.match(status(w).lastFailure ?? '', /^2026-01-04T03:00:00Z: backup failed/)
+})
+
+test('backup files are named by time, and listing skips partial files and other clusters', () => {
+  assert.equal(fileName('demo', Date.parse('2026-11-21T14:05:01.999Z')), 'demo-20261121T140501Z.skep')
+  const names = [
+    'demo-20251231T235959Z.skep',
+    'demo-20260101T000000Z.skep',
+    '.demo-20260101T000001Z.skep.part',
+    'demo-2-20260102T000000Z.skep',
+    'notes.txt',
+  ]
+  assert.deepEqual(newestFirst(names, 'demo'), ['demo-20260101T000000Z.skep', 'demo-20251231T235959Z.skep'])
+  assert.equal(newestFirst(names, null)[0], 'demo-2-20260102T000000Z.skep')
+})
+
+test('purge empties a volume except for lost+found', async () => {
+  const folder = mkdtempSync(join(tmpdir(), 'skep-purge-'))
+  for (const name of ['network.key', 'lost+found']) writeFileSync(join(folder, name), '')
+  assert.equal(await purgeRun(['--data-dir', folder]), 0)
+  assert.deepEqual(readdirSync(folder), ['lost+found'])
+  assert.equal(await purgeRun(['--data-dir', folder]), 0, 'again is fine')
+  rmSync(folder, { recursive: true })
+})

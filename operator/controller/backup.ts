@@ -1,0 +1,202 @@
+// Reconciles a TrackerBackup: its claim, its Job or CronJob, and its status. The snapshot itself is taken by
+// operator/jobs/backup.ts in the Job's pod. Deleting a TrackerBackup does not delete its files.
+
+import type { KubeObject } from '../api/clients.ts'
+import { withDefaults, withRepository } from '../api/defaults.ts'
+import { BACKUP_LABEL } from '../api/labels.ts'
+import type { Condition, TrackerBackup, TrackerCluster } from '../api/types.ts'
+import { rfc3339 } from '../api/units.ts'
+import { backupRun, backupVolume } from '../resources/backup.ts'
+import { difference } from '../resources/drift.ts'
+import { hashed } from '../resources/objects.ts'
+import type { World } from './context.ts'
+import { observeStatefulSet } from './observe-objects.ts'
+import { writeIfNew } from './status.ts'
+
+const REQUEUE_RUNNING_MS = 10_000
+const REQUEUE_IDLE_MS = 60_000
+
+/** Returns the requeue delay in milliseconds, or null if the TrackerBackup was deleted. */
+export const reconcileBackup = async (
+  world: World,
+  namespace: string,
+  name: string,
+): Promise<number | null> => {
+  const found = world.api.cached('TrackerBackup', namespace, name)
+  if (found === null || found.metadata.deletionTimestamp !== undefined) return null
+  const backup = found as unknown as TrackerBackup
+  const cluster = world.api.cached('TrackerCluster', namespace, backup.spec.clusterName)
+  if (cluster !== null)
+    await applyObjects(world, backup, withRepository(cluster as unknown as TrackerCluster, world.repository))
+  const runs = runsOf(world, backup)
+  const status = statusOf(world, backup, cluster === null, runs)
+  const [condition] = status.conditions
+  const before = backup.status?.conditions?.find((c) => c.type === 'Ready')
+  if (condition !== undefined && before?.reason !== condition.reason)
+    await world.api.event({
+      about: found,
+      type: condition.status === 'False' ? 'Warning' : 'Normal',
+      reason: condition.reason,
+      message: condition.message,
+    })
+  await writeIfNew(world, found, status)
+  return runs.some((r) => r.state === 'running') ? REQUEUE_RUNNING_MS : REQUEUE_IDLE_MS
+}
+
+const applyObjects = async (
+  { api, version }: World,
+  backup: TrackerBackup,
+  cluster: TrackerCluster,
+): Promise<void> => {
+  const { namespace } = backup.metadata
+  const volume = backupVolume(backup)
+  if (volume !== null && api.cached('PersistentVolumeClaim', namespace, volume.metadata.name) === null)
+    await api.apply(volume)
+  // A Job would fail until the cluster has bootstrapped.
+  if (cluster.status?.clusterID === undefined) return
+  const size = cluster.status.replicas ?? 1
+  const s = withDefaults(cluster.spec, version)
+  const set = api.cached('StatefulSet', cluster.metadata.namespace, cluster.metadata.name)
+  // Follow the StatefulSet, not the spec: if TLS is requested but not yet rolled out, the backup would wait
+  // for a missing certificate.
+  const plain = set === null || observeStatefulSet(set).tls === 'off'
+  const settled = plain ? { ...s, tls: { ...s.tls, mode: 'off' as const } } : s
+  const run = hashed(backupRun(backup, cluster, settled, size))
+  const kind = run.kind as 'Job' | 'CronJob'
+  const existing = api.cached(kind, namespace, run.metadata.name)
+  // Jobs are immutable, so only a CronJob is updated.
+  if (existing === null || (kind === 'CronJob' && difference(run, existing) !== null)) await api.apply(run)
+  const other = kind === 'Job' ? 'CronJob' : 'Job'
+  // Delete the other kind of object in case a schedule was added or removed.
+  if (api.cached(other, namespace, run.metadata.name) !== null)
+    await api.delete(other, namespace, run.metadata.name, {})
+}
+
+type Run = {
+  readonly state: 'running' | 'succeeded' | 'failed'
+  /** RFC 3339. */
+  readonly at: string
+  readonly message: string
+  readonly file: string | null
+  readonly bytes: number | null
+}
+
+type JobStatus = {
+  readonly completionTime?: string
+  readonly conditions?: readonly {
+    readonly type: string
+    readonly status: string
+    readonly lastTransitionTime?: string
+    readonly message?: string
+  }[]
+}
+
+/** Returns the backup's runs, newest first. */
+const runsOf = ({ api }: World, { metadata }: TrackerBackup): Run[] => {
+  const selector = { [BACKUP_LABEL]: metadata.name }
+  const pods = api.list('Pod', metadata.namespace, selector)
+  const runs = api.list('Job', metadata.namespace, selector).map((job): Run => {
+    const status = (job.status ?? {}) as JobStatus
+    const ended = status.conditions?.find((c) => c.status === 'True' && /^(Complete|Failed)$/.test(c.type))
+    const message = terminationMessage(
+      pods.filter((p) => p.metadata.labels?.['batch.kubernetes.io/job-name'] === job.metadata.name),
+    )
+    if (ended === undefined)
+      return {
+        state: 'running',
+        at: job.metadata.creationTimestamp ?? '',
+        message: '',
+        file: null,
+        bytes: null,
+      }
+    const at = status.completionTime ?? ended.lastTransitionTime ?? ''
+    if (ended.type === 'Failed')
+      return {
+        state: 'failed',
+        at,
+        message: message === '' ? (ended.message ?? '') : message,
+        file: null,
+        bytes: null,
+      }
+    return { state: 'succeeded', at, message: '', ...fileOf(message) }
+  })
+  return runs.sort((a, b) => (a.at < b.at ? 1 : -1))
+}
+
+type Terminated = {
+  readonly state?: { readonly terminated?: { readonly message?: string; readonly finishedAt?: string } }
+}
+
+/** Returns the last line of the termination message of a Job's most recently finished pod. */
+const terminationMessage = (pods: readonly KubeObject[]): string => {
+  const messages = pods.flatMap((pod) => {
+    const statuses = (pod.status as { containerStatuses?: readonly Terminated[] } | undefined)
+      ?.containerStatuses
+    const ended = statuses?.[0]?.state?.terminated
+    return ended === undefined ? [] : [{ at: ended.finishedAt ?? '', text: (ended.message ?? '').trim() }]
+  })
+  return (
+    messages
+      .sort((a, b) => (a.at < b.at ? 1 : -1))[0]
+      ?.text.split('\n')
+      .at(-1) ?? ''
+  )
+}
+
+const fileOf = (message: string): { file: string | null; bytes: number | null } => {
+  try {
+    const { file, bytes } = JSON.parse(message) as { file?: unknown; bytes?: unknown }
+    return {
+      file: typeof file === 'string' ? file : null,
+      bytes: typeof bytes === 'number' ? bytes : null,
+    }
+  } catch {
+    return { file: null, bytes: null }
+  }
+}
+
+type Status = NonNullable<TrackerBackup['status']> & { readonly conditions: readonly Condition[] }
+
+const statusOf = (world: World, backup: TrackerBackup, orphan: boolean, runs: readonly Run[]): Status => {
+  const good = runs.find((r) => r.state === 'succeeded')
+  const bad = runs.find((r) => r.state === 'failed')
+  const before = backup.status ?? {}
+  // Old Jobs are garbage collected, so fall back to the previous status.
+  const lastSuccess = good?.at ?? before.lastSuccess
+  const lastFile = good?.file ?? before.lastFile
+  const lastBytes = good?.bytes ?? before.lastBytes
+  const lastFailure = bad === undefined ? before.lastFailure : `${bad.at}: ${bad.message}`
+  const failedLast = bad !== undefined && (good === undefined || bad.at > good.at)
+  const readyCondition = failedLast
+    ? { status: 'False' as const, reason: 'Failed', message: bad.message }
+    : lastSuccess !== undefined
+      ? {
+          status: 'True' as const,
+          reason: 'Saved',
+          message: `${lastFile ?? 'a snapshot'} was saved at ${lastSuccess}`,
+        }
+      : orphan
+        ? {
+            status: 'Unknown' as const,
+            reason: 'NoCluster',
+            message: `TrackerCluster ${backup.spec.clusterName} not found`,
+          }
+        : { status: 'Unknown' as const, reason: 'Waiting', message: 'no backup has completed yet' }
+  const old = before.conditions?.find((c) => c.type === 'Ready')
+  return {
+    observedGeneration: backup.metadata.generation,
+    ...(lastSuccess === undefined ? {} : { lastSuccess }),
+    ...(lastFile === undefined ? {} : { lastFile }),
+    ...(lastBytes === undefined ? {} : { lastBytes }),
+    ...(lastFailure === undefined ? {} : { lastFailure }),
+    conditions: [
+      {
+        type: 'Ready',
+        ...readyCondition,
+        observedGeneration: backup.metadata.generation,
+        lastTransitionTime:
+          old?.status === readyCondition.status ? old.lastTransitionTime : rfc3339(world.nowMs()),
+      },
+    ],
+  }
+}

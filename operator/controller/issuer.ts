@@ -1,0 +1,33 @@
+// Issues certificates for clusters that do not supply their own. Each purpose has a long-lived private CA,
+// which signs short-lived certificates that are renewed well before they expire. Browsers trust them only if
+// the CA's ca.crt is installed.
+
+import { CertificateAuthority, createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
+import type { MakeCertificate } from '../resources/certificates.ts'
+
+const CA_DAYS = 3650
+/** Certificate lifetime. A certificate is renewed when a third of its lifetime remains. */
+const DAYS = 90
+const RENEW_DAYS = 60
+const DAY_MS = 86_400_000
+
+export const makeCertificate: MakeCertificate = (purpose, names, existing) => {
+  const authority =
+    loadCa(existing) ?? createCertificateAuthority(`Skep ${purpose} of ${names.at(-2) ?? names[0]}`, CA_DAYS)
+  const { cert, key } = authority.issue({ names, days: DAYS })
+  const { cert: ca, key: caKey } = authority.pair
+  return { ca, caKey, cert, key, renewMs: Date.now() + RENEW_DAYS * DAY_MS }
+}
+
+/**
+ * Loads the CA from the existing Secret. Returns null if there is none or it is invalid, in which case a new
+ * CA is created.
+ */
+const loadCa = (existing: Parameters<MakeCertificate>[2]): CertificateAuthority | null => {
+  if (existing === null) return null
+  try {
+    return new CertificateAuthority({ cert: existing.ca, key: existing.caKey })
+  } catch {
+    return null
+  }
+}

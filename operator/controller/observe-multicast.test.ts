@@ -1,0 +1,141 @@
+// Tests observation of the multicast prerequisites: eligible nodes, Pod Security and group conflicts.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { KubeObject } from '../api/clients.ts'
+import type { ObservedMulticast, ObservedStatefulSet } from '../api/observed.ts'
+import type { TrackerCluster, TrackerClusterSpec } from '../api/types.ts'
+import { SIDECAR } from '../resources/sidecar.ts'
+import { type TestWorld, testWorld } from './context.case.ts'
+import { observeMulticast } from './observe-multicast.ts'
+import { observePod } from './observe-objects.ts'
+
+const node = (name: string, spec: object = {}, labels: Record<string, string> = {}): KubeObject => ({
+  apiVersion: 'v1',
+  kind: 'Node',
+  metadata: { name, labels },
+  spec: spec as Record<string, unknown>,
+})
+const taint = (key: string, effect = 'NoSchedule') => ({ taints: [{ key, effect }] })
+
+const replica = (
+  name: string,
+  cluster: string,
+  nodeName: string,
+  containers: readonly string[],
+): KubeObject => ({
+  apiVersion: 'v1',
+  kind: 'Pod',
+  metadata: { name, namespace: 'ns', labels: { 'skep.dev/cluster': cluster, 'skep.dev/part': 'replica' } },
+  spec: { nodeName, hostNetwork: true, containers: containers.map((one) => ({ name: one })) },
+  status: { podIP: '10.0.0.1' },
+})
+
+const SET = { uid: 's', replicas: 3, size: 3, revision: 'r', deleting: false } as const
+
+const seenBy = async (
+  w: TestWorld,
+  spec: TrackerClusterSpec,
+  set: ObservedStatefulSet | null = null,
+  own: readonly KubeObject[] = [],
+): Promise<ObservedMulticast | null> => {
+  const resource: TrackerCluster = {
+    apiVersion: 'skep.dev/v1alpha1',
+    kind: 'TrackerCluster',
+    metadata: {
+      name: 'demo',
+      namespace: 'ns',
+      uid: 'u',
+      generation: 1,
+      resourceVersion: '1',
+      creationTimestamp: '2026-01-01T00:00:00Z',
+    },
+    spec,
+  }
+  const at = { pod: '', podUid: '', ip: '10.0.0.1', namespace: 'ns', cluster: 'demo', tls: false }
+  const pods = own.map((object) => ({ seen: observePod('demo', object)!, object, at }))
+  return observeMulticast(w, resource, set, pods)
+}
+const ON = { multicast: { enabled: true } } as const
+
+test('node eligibility considers cordons, taints, the node selector and ports used by other clusters', async () => {
+  const w = testWorld()
+  w.server.create(replica('other-0', 'other', 'held', []))
+  w.wide.Node = [
+    node('free'),
+    node('cordoned', { unschedulable: true }),
+    node('ours', { unschedulable: true }),
+    node('control', taint('node-role.kubernetes.io/control-plane')),
+    node('hinted', taint('x', 'PreferNoSchedule')),
+    node('away', taint('node.kubernetes.io/unreachable', 'NoExecute')),
+    node('held'),
+  ]
+  const own = [replica('demo-0', 'demo', 'ours', ['tracker', SIDECAR])]
+  const seen = await seenBy(w, ON, null, own)
+  assert.equal(seen?.nodes, 4, 'free, ours, hinted, away')
+  assert.deepEqual(seen.holders, ['ns/other'])
+  assert.deepEqual(seen.sidecars, [{ ordinal: 0, fault: '' }])
+  const tolerations = [{ key: 'node-role.kubernetes.io/control-plane', operator: 'Exists' }]
+  assert.equal((await seenBy(w, { ...ON, pod: { tolerations } }, null, own))?.nodes, 5)
+  assert.equal((await seenBy(w, { ...ON, pod: { nodeSelector: { disk: 'ssd' } } }, null, own))?.nodes, 1)
+})
+
+test('nodes are read only when needed, and are unknown if access is forbidden', async () => {
+  const w = testWorld()
+  const requestedKinds: string[] = []
+  const { look } = w.api
+  const counting = {
+    ...w,
+    api: {
+      ...w.api,
+      look(...of: Parameters<typeof look>) {
+        requestedKinds.push(of[0])
+        return look(...of)
+      },
+    },
+  }
+  assert.equal(await seenBy(counting, {}), null)
+  assert.equal(
+    (
+      await seenBy(counting, ON, {
+        ...SET,
+        multicast: true,
+        tls: 'off',
+        replicaTls: 'off',
+        replicaSecret: '',
+      })
+    )?.nodes,
+    null,
+  )
+  assert.deepEqual(requestedKinds, [])
+  const unknown = await seenBy(counting, ON, {
+    ...SET,
+    multicast: false,
+    tls: 'off',
+    replicaTls: 'off',
+    replicaSecret: '',
+  })
+  assert.deepEqual([unknown?.nodes, unknown?.podSecurity], [null, ''])
+  assert.deepEqual(requestedKinds, ['Node', 'Namespace'])
+})
+
+test('reports the Pod Security level of the namespace and an older cluster with the same group', async () => {
+  const w = testWorld()
+  const labels = { 'pod-security.kubernetes.io/enforce': 'baseline' }
+  w.wide.Namespace = [{ apiVersion: 'v1', kind: 'Namespace', metadata: { name: 'ns', labels } }]
+  const other = (name: string, createdAt: string, group?: string): void => {
+    w.now = Date.parse(createdAt)
+    w.server.create({
+      apiVersion: 'skep.dev/v1alpha1',
+      kind: 'TrackerCluster',
+      metadata: { name, namespace: 'far' },
+      spec: { multicast: { enabled: true, ...(group === undefined ? {} : { group }) } },
+    })
+  }
+  other('younger', '2030-01-01T00:00:00Z')
+  other('elsewhere', '2020-01-01T00:00:00Z', '239.1.1.1:5556')
+  const before = await seenBy(w, ON)
+  assert.deepEqual([before?.podSecurity, before?.rival], ['baseline', ''])
+  other('older', '2020-01-01T00:00:00Z')
+  assert.equal((await seenBy(w, ON))?.rival, 'far/older')
+})

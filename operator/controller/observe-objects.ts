@@ -1,0 +1,183 @@
+// Pure functions that convert Kubernetes objects to the observed state in operator/api/observed.ts, with
+// defaults for absent fields.
+
+import type { KubeObject } from '../api/clients.ts'
+import { ORDINAL_LABEL, POD_LABEL, PURPOSE_LABEL, SIZE_ANNOTATION } from '../api/labels.ts'
+import { ordinalOf } from '../api/names.ts'
+import type {
+  JobPurpose,
+  ObservedClaim,
+  ObservedJob,
+  ObservedPod,
+  ObservedReplicaService,
+  ObservedService,
+  ObservedStatefulSet,
+} from '../api/observed.ts'
+import { bytesOf, epochMs } from '../api/units.ts'
+import { modesOf } from '../resources/certificates.ts'
+import { SIDECAR } from '../resources/sidecar.ts'
+
+type KubeCondition = {
+  readonly type: string
+  readonly status: string
+  readonly reason?: string
+  readonly message?: string
+  readonly lastTransitionTime?: string
+}
+
+export const observeStatefulSet = (object: KubeObject): ObservedStatefulSet => {
+  const spec = object.spec as {
+    replicas?: number
+    template?: {
+      spec?: {
+        containers?: readonly { name: string; args?: readonly string[] }[]
+        volumes?: readonly { name: string; secret?: { secretName?: string } }[]
+      }
+    }
+  }
+  const status = object.status as { observedGeneration?: number; updateRevision?: string } | undefined
+  const { containers = [], volumes = [] } = spec.template?.spec ?? {}
+  const replicas = spec.replicas ?? 1
+  const size = Number(object.metadata.annotations?.[SIZE_ANNOTATION])
+  return {
+    uid: object.metadata.uid ?? '',
+    replicas,
+    size: Number.isSafeInteger(size) && size > 0 ? size : Math.max(1, replicas),
+    multicast: containers.some((c) => c.name === SIDECAR),
+    ...modesOf(containers.find((c) => c.name === 'tracker')?.args ?? []),
+    replicaSecret: volumes.find((v) => v.name === 'replica-tls')?.secret?.secretName ?? '',
+    revision: status?.observedGeneration === object.metadata.generation ? (status?.updateRevision ?? '') : '',
+    deleting: object.metadata.deletionTimestamp !== undefined,
+  }
+}
+
+type Terminated = { readonly exitCode: number }
+type ContainerStatus = {
+  readonly name: string
+  readonly state?: {
+    readonly waiting?: { readonly reason?: string; readonly message?: string }
+    readonly terminated?: Terminated
+  }
+  readonly lastState?: { readonly terminated?: Terminated }
+}
+type PodStatus = {
+  readonly phase?: ObservedPod['phase']
+  readonly hostIP?: string
+  readonly conditions?: readonly KubeCondition[]
+  readonly containerStatuses?: readonly ContainerStatus[]
+}
+
+/** Waiting reasons that are a normal part of startup. */
+const STARTUP_REASONS = ['ContainerCreating', 'PodInitializing']
+
+/** Returns null if the pod does not belong to the cluster's StatefulSet. */
+export const observePod = (cluster: string, object: KubeObject): ObservedPod | null => {
+  const ordinal = ordinalOf(cluster, object.metadata.name)
+  if (ordinal === null) return null
+  const status = (object.status ?? {}) as PodStatus
+  const ready = status.conditions?.find((c) => c.type === 'Ready')
+  const sinceMs = epochMs(ready?.lastTransitionTime)
+  return {
+    name: object.metadata.name,
+    ordinal,
+    uid: object.metadata.uid ?? '',
+    revision: object.metadata.labels?.['controller-revision-hash'] ?? '',
+    phase: status.phase ?? 'Unknown',
+    ready: ready?.status === 'True',
+    readySinceMs: Number.isNaN(sinceMs) ? null : sinceMs,
+    deleting: object.metadata.deletionTimestamp !== undefined,
+    createdMs: epochMs(object.metadata.creationTimestamp),
+    node: (object.spec as { nodeName?: string } | undefined)?.nodeName ?? '',
+    ...(status.hostIP === undefined ? {} : { hostIP: status.hostIP }),
+    ...waitingOf(status),
+  }
+}
+
+const waitingOf = (status: PodStatus): Pick<ObservedPod, 'waiting' | 'waitingMessage' | 'exitCode'> => {
+  const scheduled = status.conditions?.find((c) => c.type === 'PodScheduled')
+  const tracker = status.containerStatuses?.find((c) => c.name === 'tracker')
+  const ended = tracker?.state?.terminated ?? tracker?.lastState?.terminated
+  const exitCode = ended?.exitCode ?? null
+  if (scheduled?.status === 'False')
+    return { waiting: scheduled.reason ?? 'Unschedulable', waitingMessage: scheduled.message ?? '', exitCode }
+  const { reason = '', message = '' } = tracker?.state?.waiting ?? {}
+  if (reason === '' || STARTUP_REASONS.includes(reason)) return { waiting: '', exitCode }
+  return { waiting: reason, waitingMessage: message, exitCode }
+}
+
+/** Returns null if the claim is not a replica's data volume. */
+export const observeClaim = (cluster: string, object: KubeObject): ObservedClaim | null => {
+  const ordinal = ordinalOf(`data-${cluster}`, object.metadata.name)
+  if (ordinal === null) return null
+  const spec = object.spec as { resources?: { requests?: { storage?: string } } } | undefined
+  return {
+    name: object.metadata.name,
+    ordinal,
+    uid: object.metadata.uid ?? '',
+    phase: ((object.status as { phase?: ObservedClaim['phase'] } | undefined)?.phase ??
+      'Pending') as ObservedClaim['phase'],
+    deleting: object.metadata.deletionTimestamp !== undefined,
+    bytes: bytesOf(spec?.resources?.requests?.storage ?? '') ?? 0,
+  }
+}
+
+export const observeService = (object: KubeObject, protocol: 'udp' | 'http'): ObservedService => {
+  const spec = (object.spec ?? {}) as {
+    type?: string
+    externalTrafficPolicy?: string
+    ports?: readonly { nodePort?: number }[]
+  }
+  const status = object.status as
+    | { loadBalancer?: { ingress?: readonly { ip?: string; hostname?: string }[] } }
+    | undefined
+  return {
+    name: object.metadata.name,
+    protocol,
+    type: spec.type ?? 'ClusterIP',
+    externalTrafficPolicy: spec.externalTrafficPolicy ?? '',
+    nodePort: spec.ports?.[0]?.nodePort ?? null,
+    addresses: (status?.loadBalancer?.ingress ?? []).flatMap((i) => i.ip ?? i.hostname ?? []),
+  }
+}
+
+/** Returns null if the Service is not a per-replica Service or is being deleted. */
+export const observeReplicaService = (cluster: string, object: KubeObject): ObservedReplicaService | null => {
+  const ordinal = Number(object.metadata.labels?.[ORDINAL_LABEL] ?? Number.NaN)
+  if (!Number.isSafeInteger(ordinal) || object.metadata.deletionTimestamp !== undefined) return null
+  const { selector = {} } = (object.spec ?? {}) as { selector?: Readonly<Record<string, string>> }
+  return {
+    name: object.metadata.name,
+    uid: object.metadata.uid ?? '',
+    ordinal,
+    target: ordinalOf(cluster, selector[POD_LABEL] ?? ''),
+  }
+}
+
+const PURPOSES: readonly string[] = ['restore', 'recover', 'purge'] satisfies JobPurpose[]
+
+/** Returns null if the Job is not a restore, recover or purge Job. */
+export const observeJob = (object: KubeObject): ObservedJob | null => {
+  const purpose = object.metadata.labels?.[PURPOSE_LABEL] ?? ''
+  const ordinal = Number(object.metadata.labels?.[ORDINAL_LABEL])
+  if (!PURPOSES.includes(purpose) || !Number.isSafeInteger(ordinal)) return null
+  const conditions =
+    (object.status as { conditions?: readonly KubeCondition[] } | undefined)?.conditions ?? []
+  const holds = (type: string): KubeCondition | undefined =>
+    conditions.find((c) => c.type === type && c.status === 'True')
+  const failed = holds('Failed')
+  return {
+    name: object.metadata.name,
+    purpose: purpose as JobPurpose,
+    ordinal,
+    state: holds('Complete') !== undefined ? 'succeeded' : failed !== undefined ? 'failed' : 'running',
+    message: failed === undefined ? '' : `${failed.reason ?? ''}: ${failed.message ?? ''}`,
+  }
+}
+
+type Slice = { readonly endpoints?: readonly { readonly conditions?: { readonly ready?: boolean } }[] }
+
+/** Counts the ready endpoints. An EndpointSlice has them at the top level, not in spec or status. */
+export const readyEndpoints = (slices: readonly KubeObject[]): number =>
+  slices
+    .flatMap((slice) => (slice as unknown as Slice).endpoints ?? [])
+    .filter((e) => e.conditions?.ready !== false).length

@@ -1,0 +1,190 @@
+// Reconciles a TorrentPolicy: writes its list to the cluster's leader and reports in the status how many
+// replicas have applied it. Deleting the policy disables the list. Policies for the same list are not merged;
+// the oldest wins.
+
+import { counted } from '@skep/wire/format.ts'
+import type { KubeObject, MemberAddress } from '../api/clients.ts'
+import type { Condition, TorrentPolicy, TrackerCluster } from '../api/types.ts'
+import { rfc3339 } from '../api/units.ts'
+import type { Lists, ObservedAccessList } from './access-lists.ts'
+import { replicasOf, type World } from './context.ts'
+import { addressOf } from './observe.ts'
+import { desiredList, precedingPolicy } from './policy-list.ts'
+import { writeIfNew } from './status.ts'
+
+const POLICY_FINALIZER = 'skep.dev/policy'
+const RETRY_MS = 5000
+/** Resync interval, which reverts changes made with `skep ctl access`. */
+const RESYNC_MS = 60_000
+
+type ReadyState = { readonly ok: boolean; readonly reason: string; readonly message: string }
+type Outcome = {
+  readonly said: ReadyState
+  readonly more: Partial<NonNullable<TorrentPolicy['status']>>
+  readonly againMs: number
+  /** The updated policy if this reconcile patched it, or null. */
+  readonly written: KubeObject | null
+}
+
+/** Returns the requeue delay in milliseconds, or null if the policy was deleted. */
+export const reconcilePolicy = async (
+  world: World,
+  lists: Lists,
+  namespace: string,
+  name: string,
+): Promise<number | null> => {
+  const found = world.api.cached('TorrentPolicy', namespace, name)
+  if (found === null) return null
+  const policy = found as unknown as TorrentPolicy
+  const cluster = world.api.cached('TrackerCluster', namespace, policy.spec.clusterName)
+  const resource = cluster === null ? null : (cluster as unknown as TrackerCluster)
+  if (policy.metadata.deletionTimestamp !== undefined) return await finalize(world, lists, policy, resource)
+  const { said, more, againMs, written } = await enforce(world, lists, policy, resource)
+  const condition: Condition = {
+    type: 'Ready',
+    status: said.ok ? 'True' : 'False',
+    reason: said.reason,
+    message: said.message,
+    observedGeneration: policy.metadata.generation,
+    lastTransitionTime: sinceOf(policy, said.ok) ?? rfc3339(world.nowMs()),
+  }
+  const status = { ...more, observedGeneration: policy.metadata.generation, conditions: [condition] }
+  const before = policy.status?.conditions?.find((c) => c.type === 'Ready')
+  if (before?.reason !== said.reason)
+    await world.api.event({
+      about: found,
+      type: said.ok ? 'Normal' : 'Warning',
+      reason: said.reason,
+      message: said.message,
+    })
+  await writeIfNew(world, written ?? found, status)
+  return againMs
+}
+
+const sinceOf = ({ status }: TorrentPolicy, ok: boolean): string | undefined => {
+  const before = status?.conditions?.find((c) => c.type === 'Ready')
+  return (before?.status === 'True') === ok ? before?.lastTransitionTime : undefined
+}
+
+const enforce = async (
+  world: World,
+  lists: Lists,
+  policy: TorrentPolicy,
+  cluster: TrackerCluster | null,
+): Promise<Outcome> => {
+  const { namespace, finalizers = [] } = policy.metadata
+  const notReady = (reason: string, message: string, againMs = RETRY_MS): Outcome => ({
+    said: { ok: false, reason, message },
+    more: {},
+    againMs,
+    written: null,
+  })
+  if (cluster === null) return notReady('NoCluster', `TrackerCluster ${policy.spec.clusterName} not found`)
+  const all = world.api.list('TorrentPolicy', namespace) as unknown as readonly TorrentPolicy[]
+  const preceding = precedingPolicy(policy, all)
+  if (preceding !== null)
+    return notReady(
+      'Conflict',
+      `the older TorrentPolicy ${preceding.metadata.name} already manages this list`,
+      RESYNC_MS,
+    )
+  const texts = await textsOf(world, policy)
+  if (texts === null)
+    return notReady(
+      'NoConfigMap',
+      `ConfigMap ${policy.spec.infoHashesFrom?.configMapName} or the requested entry was not found`,
+    )
+  const desired = desiredList(policy.spec, texts)
+  if (desired.kind === 'fault') return notReady('InvalidSpec', desired.message)
+  const replicas = addressesOf(world, cluster)
+  const leader = replicas.find((at) => at.pod === cluster.status?.leader)
+  if (leader === undefined) return notReady('NoLeader', 'cannot update the list: the cluster has no leader')
+  if (cluster.spec.paused === true) return notReady('Paused', 'the cluster is paused')
+  // Add the finalizer before changing the list, so that deleting the policy always cleans up.
+  const written = finalizers.includes(POLICY_FINALIZER)
+    ? null
+    : await setFinalizers(world, policy, [...finalizers, POLICY_FINALIZER])
+  const { list } = policy.spec
+  const current = await lists.read(leader, list)
+  const revision = isSame(current, desired.hashes)
+    ? current.revision
+    : await lists.replace(leader, list, desired.hashes, current.revision)
+  const seen = await Promise.allSettled(replicas.map((at) => lists.read(at, list)))
+  const applied = seen.filter((s) => s.status === 'fulfilled' && isSame(s.value, desired.hashes)).length
+  const appliedText = `${applied} of ${replicas.length}`
+  const complete = applied === replicas.length
+  return {
+    said: {
+      ok: complete,
+      reason: complete ? 'Applied' : 'Propagating',
+      message: `${counted(desired.hashes.length, 'torrent')}, applied on ${appliedText} replicas`,
+    },
+    more: { entries: desired.hashes.length, revision, appliedReplicas: appliedText, inForce: appliedText },
+    againMs: complete ? RESYNC_MS : RETRY_MS,
+    written,
+  }
+}
+
+const isSame = (current: ObservedAccessList, desired: readonly string[]): boolean =>
+  current.active &&
+  current.hashes.length === desired.length &&
+  current.hashes.every((h, i) => h === desired[i])
+
+const textsOf = async (
+  { api }: World,
+  { metadata, spec }: TorrentPolicy,
+): Promise<Readonly<Record<string, string>> | null> => {
+  const from = spec.infoHashesFrom
+  if (from === undefined) return {}
+  // The user's ConfigMap lacks the cluster label, so it is not cached.
+  const found = await api.get('ConfigMap', metadata.namespace, from.configMapName)
+  const data = found?.data
+  if (data === undefined) return null
+  if (from.key === undefined) return data
+  return data[from.key] === undefined ? null : { [from.key]: data[from.key]! }
+}
+
+const addressesOf = ({ api }: World, cluster: TrackerCluster): MemberAddress[] =>
+  replicasOf(api, cluster).flatMap((pod) => addressOf(cluster, pod) ?? [])
+
+const setFinalizers = (
+  world: World,
+  policy: TorrentPolicy,
+  finalizers: readonly string[],
+): Promise<KubeObject> => {
+  const { name, namespace, resourceVersion } = policy.metadata
+  return world.api.patchMetadata('TorrentPolicy', namespace, name, { finalizers, resourceVersion })
+}
+
+/**
+ * Finalizes a deleted policy by disabling its list. This is skipped if the cluster is gone or the policy was
+ * never applied.
+ */
+const finalize = async (
+  world: World,
+  lists: Lists,
+  policy: TorrentPolicy,
+  cluster: TrackerCluster | null,
+): Promise<number | null> => {
+  const { finalizers = [], namespace } = policy.metadata
+  if (!finalizers.includes(POLICY_FINALIZER)) return null
+  if (cluster !== null && cluster.metadata.deletionTimestamp === undefined) {
+    const others = (world.api.list('TorrentPolicy', namespace) as unknown as readonly TorrentPolicy[]).filter(
+      (p) =>
+        p.metadata.uid !== policy.metadata.uid &&
+        p.metadata.deletionTimestamp === undefined &&
+        p.spec.clusterName === policy.spec.clusterName &&
+        p.spec.list === policy.spec.list,
+    )
+    const leader = addressesOf(world, cluster).find((at) => at.pod === cluster.status?.leader)
+    if (leader === undefined) return RETRY_MS
+    // If another policy exists for the list, leave the list enabled for it to take over.
+    if (others.length === 0) await lists.off(leader, policy.spec.list)
+  }
+  await setFinalizers(
+    world,
+    policy,
+    finalizers.filter((f) => f !== POLICY_FINALIZER),
+  )
+  return null
+}

@@ -1,0 +1,56 @@
+// Tests that cluster-wide settings are updated when they differ from the spec, and left alone when the spec
+// omits them.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Lists, ManagedSettings, ObservedAccessList } from './access-lists.ts'
+import { putCluster, putPods, testWorld } from './context.case.ts'
+import { syncSettings } from './settings.ts'
+
+const leader = () => {
+  const settings: ManagedSettings = { allowPrivate: 'auto', passkeys: 'optional' }
+  const asked: string[] = []
+  let networks: ObservedAccessList = { active: true, revision: 7, hashes: ['00'.repeat(20)] }
+  const lists: Pick<Lists, 'settings' | 'setSettings' | 'read' | 'replace'> = {
+    settings: async () => settings,
+    async setSettings(at, desired) {
+      asked.push(`${at.pod} ${JSON.stringify(desired)}`)
+      Object.assign(settings, desired)
+    },
+    read: async () => networks,
+    async replace(_at, list, hashes, revision) {
+      assert.deepEqual([list, revision], ['Networks', networks.revision])
+      asked.push(`${list} ${hashes.join(' ')}`)
+      networks = { active: true, revision: revision + 1, hashes }
+      return revision + 1
+    },
+  }
+  return { lists, asked }
+}
+
+test('the passkey mode and denied networks are set from the spec once', async () => {
+  const w = testWorld()
+  const { lists, asked } = leader()
+  putCluster(
+    w,
+    { passkeys: 'required', denyNetworks: ['2001:db8::/32', '192.0.2.0/24', '192.0.2.0/24'] },
+    { leader: 'demo-1', term: 3 },
+  )
+  putPods(w, 2)
+  await syncSettings(w, lists, 'ns', 'demo')
+  assert.equal(asked[0], 'demo-1 {"passkeys":"required"}')
+  assert.match(asked[1]!, /^Networks 0000002020010db8[0]{24} 00000078[0]{20}ffffc0000200$/)
+  assert.ok(w.done.some((line) => line.includes('updated the deny list: 2 networks')))
+  w.now += 120_000
+  await syncSettings(w, lists, 'ns', 'demo')
+  assert.equal(asked.length, 2)
+})
+
+test('settings that the spec omits keep their manually set values', async () => {
+  const w = testWorld()
+  const { lists, asked } = leader()
+  putCluster(w, {}, { leader: 'demo-0', term: 3 })
+  putPods(w, 1)
+  await syncSettings(w, lists, 'ns', 'demo')
+  assert.deepEqual(asked, [])
+})

@@ -1,0 +1,74 @@
+// Syncs the cluster-wide settings stored in the Raft log with the spec. Command-line options only set their
+// initial values at bootstrap, so later changes are sent to the leader and need no restart. The settings are
+// rechecked when the spec or the leader changes, and periodically.
+
+import { counted } from '@skep/wire/format.ts'
+import { parseNetwork } from '@skep/wire/net/network.ts'
+import type { KubeObject, MemberAddress } from '../api/clients.ts'
+import { withDefaults } from '../api/defaults.ts'
+import type { TrackerCluster } from '../api/types.ts'
+import type { Lists } from './access-lists.ts'
+import { memoryOf, replicasOf, type World } from './context.ts'
+import { addressOf } from './observe.ts'
+
+/** Resync interval, which reverts changes made with `skep ctl settings`. */
+const RESYNC_MS = 60_000
+
+export const syncSettings = async (
+  world: World,
+  lists: Pick<Lists, 'settings' | 'setSettings' | 'read' | 'replace'>,
+  namespace: string,
+  name: string,
+): Promise<void> => {
+  const found = world.api.cached('TrackerCluster', namespace, name)
+  if (found === null || found.metadata.deletionTimestamp !== undefined) return
+  const resource = found as unknown as TrackerCluster
+  const { spec, status, metadata } = resource
+  if (status?.leader === undefined || spec.paused === true || spec.hibernated === true) return
+  const memory = memoryOf(world, resource)
+  const of = `${metadata.generation} ${status.leader} ${status.term}`
+  const { settingsKept: before } = memory
+  if (before.of === of && world.nowMs() - before.atMs < RESYNC_MS) return
+  const pod = replicasOf(world.api, resource).find((p) => p.metadata.name === status.leader)
+  const at = pod === undefined ? null : addressOf(resource, pod)
+  if (at === null) return
+  const { allowPrivate, passkeys } = withDefaults(spec, world.version)
+  // Settings that the spec omits are left to `skep ctl settings`.
+  const desired = { allowPrivate, ...(passkeys === undefined ? {} : { passkeys }) }
+  const current = await lists.settings(at)
+  const changed = (Object.keys(desired) as (keyof typeof desired)[]).filter(
+    (key) => current[key] !== desired[key],
+  )
+  if (changed.length > 0) {
+    await lists.setSettings(at, Object.fromEntries(changed.map((key) => [key, desired[key]])))
+    await world.api.event({
+      about: found,
+      type: 'Normal',
+      reason: 'SettingChanged',
+      message: `updated settings: ${changed.map((key) => `${key} is ${desired[key]}`).join(', ')}`,
+    })
+  }
+  await syncDeniedNetworks(world, lists, at, found, spec.denyNetworks)
+  memory.settingsKept = { of, atMs: world.nowMs() }
+}
+
+/**
+ * Replaces the denied networks with those in the spec. If the spec omits them, they are left to `skep ctl
+ * access networks`.
+ */
+const syncDeniedNetworks = async (
+  world: World,
+  lists: Pick<Lists, 'read' | 'replace'>,
+  at: MemberAddress,
+  about: KubeObject,
+  networks: readonly string[] | undefined,
+): Promise<void> => {
+  if (networks === undefined) return
+  const desired = networks.map((text) => Buffer.from(parseNetwork(text) ?? []).toString('hex'))
+  const hashes = [...new Set(desired)].filter((entry) => entry !== '').sort()
+  const seen = await lists.read(at, 'Networks')
+  if (seen.hashes.join() === hashes.join()) return
+  await lists.replace(at, 'Networks', hashes, seen.revision)
+  const message = `updated the deny list: ${counted(hashes.length, 'network')}`
+  await world.api.event({ about, type: 'Normal', reason: 'SettingChanged', message })
+}

@@ -1,0 +1,20 @@
+// Writes a resource's status only if it changed, to avoid needless API requests and watch events.
+
+import type { KubeObject } from '../api/clients.ts'
+import type { World } from './context.ts'
+
+/** Returns the updated object, or null if the status was unchanged. */
+export const writeIfNew = async (
+  { api }: Pick<World, 'api'>,
+  object: KubeObject,
+  status: object,
+): Promise<KubeObject | null> =>
+  canonicalJson(object.status ?? {}) === canonicalJson(status) ? null : await api.putStatus(object, status)
+
+/** Serializes to JSON with sorted keys, because the API server does not preserve key order. */
+const canonicalJson = (value: unknown): string =>
+  JSON.stringify(value, (_, v: unknown) =>
+    typeof v === 'object' && v !== null && !Array.isArray(v)
+      ? Object.fromEntries(Object.entries(v).sort(([a], [b]) => (a < b ? -1 : 1)))
+      : v,
+  )

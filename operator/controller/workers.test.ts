@@ -1,0 +1,96 @@
+// Tests which watch events trigger a reconcile, and the worker pool's concurrency.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { KubeObject } from '../api/clients.ts'
+import { newQueue } from '../kube/queue.ts'
+import { keysToReconcile, work } from './workers.ts'
+
+const cluster = (more: object = {}): KubeObject => ({
+  apiVersion: 'skep.dev/v1alpha1',
+  kind: 'TrackerCluster',
+  metadata: { name: 'demo', namespace: 'ns', uid: 'u', generation: 1, ...more },
+})
+const owned = (labels: Record<string, string>): KubeObject => ({
+  apiVersion: 'v1',
+  kind: 'Pod',
+  metadata: { name: 'x', namespace: 'ns', labels },
+})
+
+test('a change to the spec or metadata triggers a reconcile, and a status change does not', () => {
+  const marks = new Map<string, string>()
+  const woken = (object: KubeObject, type: 'put' | 'gone' = 'put'): string[] =>
+    keysToReconcile('TrackerCluster', { type, object }, marks)
+  assert.deepEqual(woken(cluster()), ['TrackerCluster/ns/demo'])
+  assert.deepEqual(woken(cluster({ resourceVersion: '2' })), [])
+  assert.deepEqual(woken({ ...cluster(), status: { replicas: 3 } }), [])
+  for (const change of [
+    { generation: 2 },
+    { generation: 2, annotations: { 'skep.dev/restart': '1' } },
+    { generation: 2, deletionTimestamp: 'now' },
+  ])
+    assert.deepEqual(woken(cluster(change)), ['TrackerCluster/ns/demo'])
+  assert.deepEqual(woken(cluster(), 'gone'), ['TrackerCluster/ns/demo'])
+  assert.equal(marks.size, 0)
+})
+
+test('a change to an owned object triggers a reconcile of its owner', () => {
+  const woken = (labels: Record<string, string>): string[] =>
+    keysToReconcile('Pod', { type: 'put', object: owned(labels) }, new Map())
+  assert.deepEqual(woken({ 'skep.dev/cluster': 'demo' }), ['TrackerCluster/ns/demo'])
+  assert.deepEqual(woken({ 'skep.dev/cluster': 'demo', 'skep.dev/backup': 'b' }), ['TrackerBackup/ns/b'])
+  assert.deepEqual(woken({ app: 'other' }), [])
+})
+
+test('workers respect the concurrency limit, never share a key, and finish before shutdown', async () => {
+  const queue = newQueue()
+  const stop = new AbortController()
+  const open: (() => void)[] = []
+  const now = new Set<string>()
+  let maxConcurrent = 0
+  let done = 0
+  const working = work(
+    queue,
+    2,
+    {
+      nowMs: () => performance.now(),
+      chance: () => 0.5,
+      // No key in this test is delayed, so only an abort ends the wait.
+      wait: (_, signal) =>
+        new Promise((resolve) => signal.addEventListener('abort', () => resolve(), { once: true })),
+    },
+    stop.signal,
+    async (key) => {
+      assert.ok(!now.has(key))
+      now.add(key)
+      maxConcurrent = Math.max(maxConcurrent, now.size)
+      await new Promise<void>((resolve) => open.push(resolve))
+      now.delete(key)
+      done++
+      return null
+    },
+    () => assert.fail('no pass fails'),
+  )
+  for (const key of ['a', 'b', 'c', 'a']) queue.add(key, 0)
+  working.wake()
+  while (done < 3) {
+    await new Promise((resolve) => setImmediate(resolve))
+    open.shift()?.()
+  }
+  queue.add('a', 0)
+  working.wake()
+  while (!now.has('a')) await new Promise((resolve) => setImmediate(resolve))
+  stop.abort()
+  let ended = false
+  working.ended.then(() => {
+    ended = true
+  })
+  await new Promise((resolve) => setImmediate(resolve))
+  assert.equal(ended, false)
+  while (!ended) {
+    open.shift()?.()
+    await new Promise((resolve) => setImmediate(resolve))
+  }
+  assert.equal(maxConcurrent, 2)
+  assert.equal(now.size, 0)
+})

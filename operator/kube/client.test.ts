@@ -1,0 +1,144 @@
+// Tests the API client against an HTTP server on loopback: requests, timeouts, token rotation and streams. A
+// stream whose end, failure or abort went undetected would make a watch hang forever.
+
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
+import { type TestContext, test } from 'node:test'
+import { openKube } from './client.ts'
+
+/** Starts a server and returns a client for it. `next` resolves with the server's next request. */
+async function setUp(t: TestContext) {
+  const server = createServer().listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const folder = mkdtempSync(join(tmpdir(), 'skep-kube-'))
+  t.after(() => {
+    server.closeAllConnections()
+    server.close()
+    rmSync(folder, { recursive: true })
+  })
+  const tokenFile = join(folder, 'token')
+  writeFileSync(tokenFile, 'first')
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+  const kubeconfig = {
+    clusters: [{ name: 'c', cluster: { server: url, 'insecure-skip-tls-verify': true } }],
+    users: [{ name: 'u', user: { 'auth-provider': { name: 'tokenFile', config: { tokenFile } } } }],
+    contexts: [{ name: 'x', context: { cluster: 'c', user: 'u' } }],
+    'current-context': 'x',
+  }
+  process.env.KUBECONFIG = join(folder, 'kubeconfig')
+  writeFileSync(process.env.KUBECONFIG, JSON.stringify(kubeconfig))
+  const next = () => once(server, 'request') as Promise<[IncomingMessage, ServerResponse]>
+  return { kube: openKube(), next, tokenFile }
+}
+
+const GET = { method: 'GET', path: '/api/v1/pods?limit=1' } as const
+
+test('bodies pass unchanged in both directions', async (t) => {
+  const { kube, next } = await setUp(t)
+  const body = {
+    apiVersion: 'v1',
+    kind: 'Pod',
+    metadata: { creationTimestamp: '2026-01-01T00:00:00Z' },
+    spec: { future: 1 },
+  }
+  const result = kube.request({
+    method: 'PATCH',
+    path: '/p?force=true',
+    body,
+    contentType: 'application/apply-patch+yaml',
+  })
+  const [request, response] = await next()
+  assert.deepEqual(
+    [request.method, request.url, request.headers['content-type']],
+    ['PATCH', '/p?force=true', 'application/apply-patch+yaml'],
+  )
+  response.end(await text(request))
+  assert.deepEqual(await result, body)
+})
+
+test('an error response rejects with its status code and message', async (t) => {
+  const { kube, next } = await setUp(t)
+  const result = kube.request(GET)
+  const [, response] = await next()
+  response.writeHead(403).end('{"message":"forbidden"}')
+  await assert.rejects(result, { name: 'ApiError', code: 403, message: 'GET /api/v1/pods: 403 forbidden' })
+})
+
+test('a request times out if the headers or the body do not arrive', async (t) => {
+  const { kube, next } = await setUp(t)
+  const timedOut = { name: 'ApiError', code: 0, message: /no response within \d+ ms/ }
+  next().then(([, response]) => response.write('{'))
+  await assert.rejects(kube.request({ ...GET, timeoutMs: 300 }), timedOut)
+  await assert.rejects(kube.request({ ...GET, timeoutMs: 20 }), timedOut)
+})
+
+test('requests reuse connections and pick up a rotated token', async (t) => {
+  t.mock.timers.enable({ apis: ['Date'] })
+  const { kube, next, tokenFile } = await setUp(t)
+  const sockets = new Set<unknown>()
+  const tokens = ['first', 'second', 'third', 'fourth']
+  for (const token of tokens) {
+    writeFileSync(tokenFile, token)
+    t.mock.timers.tick(61_000)
+    const result = kube.request(GET)
+    const [request, response] = await next()
+    assert.equal(request.headers.authorization, `Bearer ${token}`)
+    sockets.add(request.socket)
+    response.end()
+    await result
+  }
+  assert.ok(sockets.size < tokens.length)
+})
+
+/** Opens a stream. `firstLine` resolves when the client has received a line. */
+async function openStream(t: TestContext, signal = new AbortController().signal) {
+  const { kube, next } = await setUp(t)
+  const lines: string[] = []
+  const first = Promise.withResolvers<void>()
+  const done = kube.lines(
+    '/watch',
+    signal,
+    () => {},
+    (line) => {
+      lines.push(line)
+      first.resolve()
+    },
+  )
+  const [, response] = await next()
+  return { response, lines, done, firstLine: first.promise }
+}
+
+test('lines are reassembled from arbitrary chunks, and a clean end resolves', async (t) => {
+  const { response, lines, done } = await openStream(t)
+  for (const byte of Buffer.from('{"a":1}\n{"name":"größe"}\n\n{"b":2}\n'))
+    response.write(Buffer.from([byte]))
+  response.end()
+  await done
+  assert.deepEqual(lines, ['{"a":1}', '{"name":"größe"}', '{"b":2}'])
+})
+
+test('a broken stream rejects with ApiError', async (t) => {
+  const { response, lines, done, firstLine } = await openStream(t)
+  response.write('{"a":1}\n{"half')
+  await firstLine
+  response.socket!.destroy()
+  await assert.rejects(done, { name: 'ApiError', code: 0 })
+  assert.deepEqual(lines, ['{"a":1}'])
+})
+
+test('an aborted stream rejects with ApiError and closes its connection', async (t) => {
+  const stop = new AbortController()
+  const { response, done, firstLine } = await openStream(t, stop.signal)
+  response.write('{}\n')
+  await firstLine
+  const closed = once(response, 'close')
+  stop.abort()
+  await assert.rejects(done, { name: 'ApiError', code: 0 })
+  await closed
+})

@@ -1,0 +1,179 @@
+// Sends requests to the Kubernetes API with the credentials and HTTP transport of @kubernetes/client-node,
+// and adds timeouts. It does not retry. Bodies stay plain JSON, because the library's `KubernetesObjectApi`
+// drops fields that its models do not know (docs/decisions/0030-operator-libraries.md).
+
+import { readFileSync } from 'node:fs'
+import {
+  createConfiguration,
+  type DispatcherOptions,
+  HttpMethod,
+  KubeConfig,
+  RequestContext,
+  type ResponseContext,
+} from '@kubernetes/client-node'
+import { ApiError } from '../api/clients.ts'
+
+/** Default request timeout. For a stream, it covers only the response headers. */
+const REQUEST_TIMEOUT_MS = 15_000
+/** Maximum length of a response, such as one page of a list, or of one line of a stream. */
+const MAX_CHARACTERS = 64 * 1024 * 1024
+/** File with the service account's namespace. */
+const NAMESPACE_FILE = '/var/run/secrets/kubernetes.io/serviceaccount/namespace'
+
+export type KubeRequest = {
+  readonly method: 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE'
+  /** Request path, including the query string. */
+  readonly path: string
+  readonly body?: unknown
+  readonly contentType?: string
+  readonly timeoutMs?: number
+}
+
+export type Kube = {
+  readonly server: string
+  /** Namespace of the service account or of the current kubeconfig context. */
+  readonly namespace: string
+  /** Sends a request and returns the parsed JSON response. Rejects with `ApiError`. */
+  request(request: KubeRequest): Promise<unknown>
+  /**
+   * Streams a response line by line until it ends. Rejects with `ApiError` if the request fails, the stream
+   * breaks or `signal` is aborted.
+   */
+  lines(path: string, signal: AbortSignal, onOpen: () => void, onLine: (line: string) => void): Promise<void>
+}
+
+/**
+ * Disables HTTP/2, which shares one connection among all requests. With HTTP/1.1, aborting a stalled request
+ * closes its connection, so the retry uses a new one.
+ */
+class Http1Config extends KubeConfig {
+  override createDispatcherOptions(
+    ...args: Parameters<KubeConfig['createDispatcherOptions']>
+  ): DispatcherOptions {
+    const options = super.createDispatcherOptions(...args)
+    if (options.type === 'proxy' || options.type === 'socks') return options
+    const connect = {
+      ...(options.type === 'agent' ? options.connect : {}),
+      allowH2: false,
+      keepAlive: true,
+      keepAliveInitialDelay: 15_000,
+    }
+    return { type: 'agent', connect }
+  }
+}
+
+/**
+ * Creates a client from $KUBECONFIG, ~/.kube/config or the pod's service account. The library rereads a
+ * rotated token. Throws if no cluster is configured.
+ */
+export const openKube = (): Kube => {
+  const config = new Http1Config()
+  config.loadFromDefault()
+  const server = config.getCurrentCluster()?.server
+  if (server === undefined) throw new Error('no service account or kubeconfig found')
+  const { httpApi } = createConfiguration()
+  let pool: ReturnType<RequestContext['getDispatcher']>
+
+  /** Resolves when the headers of a successful response have arrived. */
+  const send = async (request: KubeRequest, signal: AbortSignal): Promise<ResponseContext> => {
+    const context = new RequestContext(server + request.path, HttpMethod[request.method])
+    context.setSignal(signal)
+    context.setHeaderParam('Accept', 'application/json')
+    context.setHeaderParam('User-Agent', 'skep-operator')
+    if (request.body !== undefined) {
+      context.setHeaderParam('Content-Type', request.contentType ?? 'application/json')
+      context.setBody(JSON.stringify(request.body))
+    }
+    await config.applySecurityAuthentication(context)
+    // The library creates a connection pool for each request. Reusing the first one avoids TLS handshakes.
+    pool ??= context.getDispatcher()!
+    context.setDispatcher(pool)
+    const response = await httpApi.send(context).toPromise()
+    const code = response.httpStatusCode
+    if (code >= 200 && code < 300) return response
+    throw new ApiError(code, `${nameOf(request)}: ${code} ${messageOf(await textOf(response))}`)
+  }
+
+  return {
+    server,
+    namespace: ownNamespace(config),
+    async request(request) {
+      const text = await withTimeout(request, async (timeout) => textOf(await send(request, timeout)))
+      return text === '' ? {} : JSON.parse(text)
+    },
+    async lines(path, signal, onOpen, onLine) {
+      const request = { method: 'GET', path } as const
+      const response = await withTimeout(request, (timeout) =>
+        send(request, AbortSignal.any([signal, timeout])),
+      )
+      onOpen()
+      await readLines(response, onLine).catch((error) => {
+        throw asApiError(request, error)
+      })
+    },
+  }
+}
+
+const ownNamespace = (config: KubeConfig): string => {
+  try {
+    return readFileSync(NAMESPACE_FILE, 'utf8').trim()
+  } catch {
+    return config.getContextObject(config.getCurrentContext())?.namespace ?? 'default'
+  }
+}
+
+/** Calls `run` with a signal that aborts if `run` exceeds the request's timeout. Rejects with `ApiError`. */
+async function withTimeout<T>(request: KubeRequest, run: (timeout: AbortSignal) => Promise<T>): Promise<T> {
+  const { timeoutMs = REQUEST_TIMEOUT_MS } = request
+  const timeout = new AbortController()
+  const timer = setTimeout(() => timeout.abort(new Error(`no response within ${timeoutMs} ms`)), timeoutMs)
+  try {
+    return await run(timeout.signal)
+  } catch (error) {
+    throw asApiError(request, error)
+  } finally {
+    clearTimeout(timer)
+  }
+}
+
+const chunksOf = (response: ResponseContext): AsyncIterable<string> | [] =>
+  (response.body.stream() as ReadableStream | null)?.pipeThrough(new TextDecoderStream()) ?? []
+
+async function textOf(response: ResponseContext): Promise<string> {
+  let text = ''
+  for await (const chunk of chunksOf(response)) {
+    text += chunk
+    if (text.length > MAX_CHARACTERS) throw new Error(`the response exceeds ${MAX_CHARACTERS} characters`)
+  }
+  return text
+}
+
+async function readLines(response: ResponseContext, onLine: (line: string) => void): Promise<void> {
+  let rest = ''
+  for await (const chunk of chunksOf(response)) {
+    const lines = (rest + chunk).split('\n')
+    rest = lines.pop()!
+    if (rest.length > MAX_CHARACTERS) throw new Error(`a line exceeds ${MAX_CHARACTERS} characters`)
+    for (const line of lines) if (line !== '') onLine(line)
+  }
+}
+
+const nameOf = ({ method, path }: KubeRequest): string => `${method} ${path.split('?')[0]}`
+
+const asApiError = (request: KubeRequest, error: unknown): ApiError => {
+  if (error instanceof ApiError) return error
+  // The message of a network error is "fetch failed". Its cause has the details.
+  const { message, cause } = error as Error & { cause?: Error }
+  return new ApiError(0, `${nameOf(request)}: ${cause?.message || message}`, { cause: error })
+}
+
+/** Returns the message of a Status object, or the start of any other error body. */
+const messageOf = (text: string): string => {
+  try {
+    const { message } = JSON.parse(text) as { message?: unknown }
+    if (typeof message === 'string') return message
+  } catch {
+    // Not JSON, for example a proxy's error page.
+  }
+  return text.slice(0, 200)
+}

@@ -1,0 +1,146 @@
+// Leader election loop: acquires and renews the Lease, or waits for it. The operator stops immediately if it
+// loses the Lease, because two operators must never reconcile at the same time. The decision logic is in
+// election.ts.
+
+import { ApiError, CONFLICT } from '../api/clients.ts'
+import { getOrNull } from './api.ts'
+import type { Kube } from './client.ts'
+import type { Clock } from './clock.ts'
+import {
+  LEASE_SECONDS,
+  type Lease,
+  nextMove,
+  type ObservedLease,
+  observeLease,
+  RENEW_DEADLINE_MS,
+  RETRY_MS,
+} from './election.ts'
+import { pathOf } from './kinds.ts'
+
+export type Election = {
+  readonly namespace: string
+  readonly lease: string
+  /** Unique holder identity of this process. */
+  readonly identity: string
+}
+
+type LeaseObject = {
+  readonly metadata: { readonly resourceVersion: string }
+  readonly spec?: {
+    readonly holderIdentity?: string
+    readonly renewTime?: string
+    readonly leaseDurationSeconds?: number
+    readonly leaseTransitions?: number
+  }
+}
+
+/**
+ * Runs the election until the signal is aborted, then releases the Lease so that another operator can take
+ * over immediately. Calls `onChange` whenever the holder changes. Resolves with `lost` if a held Lease could
+ * not be renewed; the process must then exit.
+ */
+export const elect = async (
+  kube: Pick<Kube, 'request'>,
+  election: Election,
+  clock: Clock,
+  signal: AbortSignal,
+  onChange: (ours: boolean, holder: string) => void,
+): Promise<'stopped' | 'lost'> => {
+  let watching: ObservedLease | null = null
+  let renewedMs: number | null = null
+  let lastHolder = ''
+  while (!signal.aborted) {
+    try {
+      watching = observeLease(watching, await read(kube, election), clock.nowMs())
+      const move = nextMove(watching, election.identity, clock.nowMs())
+      if (renewedMs !== null && move.kind !== 'renew') return 'lost'
+      if (move.kind !== 'wait') {
+        const requestedMs = clock.nowMs()
+        const lease: Lease = await write(kube, election, watching.lease, move.kind !== 'renew')
+        watching = observeLease(watching, lease, clock.nowMs())
+        // Count from when the request was sent, since the response may have been delayed.
+        renewedMs = requestedMs
+      }
+      const holder = watching.lease?.holder ?? ''
+      if (holder !== lastHolder) onChange(holder === election.identity, holder)
+      lastHolder = holder
+    } catch {
+      // The request failed or timed out. Retry until the renew deadline.
+    }
+    if (renewedMs !== null && clock.nowMs() - renewedMs > RENEW_DEADLINE_MS) return 'lost'
+    await clock.wait(RETRY_MS * (0.8 + 0.4 * clock.chance()), signal)
+  }
+  if (renewedMs !== null) await release(kube, election).catch(() => {})
+  return 'stopped'
+}
+
+/** Shorter than the renew deadline, so that there is time to retry a request that hangs. */
+const TIMEOUT_MS = 4000
+
+const read = async (kube: Pick<Kube, 'request'>, { namespace, lease }: Election): Promise<Lease | null> => {
+  const object = await getOrNull(
+    { request: (request) => kube.request({ ...request, timeoutMs: TIMEOUT_MS }) },
+    pathOf('Lease', namespace, lease),
+  )
+  return object === null ? null : leaseOf(object as unknown as LeaseObject)
+}
+
+const leaseOf = ({ metadata, spec = {} }: LeaseObject): Lease => ({
+  holder: spec.holderIdentity ?? '',
+  renewTime: spec.renewTime ?? '',
+  durationSeconds: spec.leaseDurationSeconds ?? LEASE_SECONDS,
+  transitions: spec.leaseTransitions ?? 0,
+  resourceVersion: metadata.resourceVersion,
+})
+
+const write = async (
+  kube: Pick<Kube, 'request'>,
+  { namespace, lease, identity }: Election,
+  before: Lease | null,
+  acquired: boolean,
+): Promise<Lease> => {
+  const now = `${new Date().toISOString().slice(0, 23)}000Z`
+  const transitions = (before?.transitions ?? -1) + (acquired ? 1 : 0)
+  const spec = {
+    holderIdentity: identity,
+    leaseDurationSeconds: LEASE_SECONDS,
+    renewTime: now,
+    ...(acquired ? { acquireTime: now } : {}),
+    leaseTransitions: Math.max(0, transitions),
+  }
+  const head = { apiVersion: 'coordination.k8s.io/v1', kind: 'Lease' }
+  const timeoutMs = TIMEOUT_MS
+  const done =
+    before === null
+      ? await kube.request({
+          method: 'POST',
+          path: pathOf('Lease', namespace),
+          body: { ...head, metadata: { name: lease, namespace }, spec },
+          timeoutMs,
+        })
+      : // The resourceVersion makes the write conditional: the second writer gets 409.
+        await kube.request({
+          method: 'PATCH',
+          path: pathOf('Lease', namespace, lease),
+          contentType: 'application/merge-patch+json',
+          body: { metadata: { resourceVersion: before.resourceVersion }, spec },
+          timeoutMs,
+        })
+  return leaseOf(done as LeaseObject)
+}
+
+const release = async (kube: Pick<Kube, 'request'>, election: Election): Promise<void> => {
+  const lease = await read(kube, election)
+  if (lease?.holder !== election.identity) return
+  try {
+    await kube.request({
+      method: 'PATCH',
+      path: pathOf('Lease', election.namespace, election.lease),
+      contentType: 'application/merge-patch+json',
+      body: { metadata: { resourceVersion: lease.resourceVersion }, spec: { holderIdentity: '' } },
+      timeoutMs: TIMEOUT_MS,
+    })
+  } catch (error) {
+    if (!(error instanceof ApiError) || error.code !== CONFLICT) throw error
+  }
+}

@@ -1,0 +1,19 @@
+// Tests the operator's condition gauges.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Plan } from './api/steps.ts'
+import { newMetrics } from './metrics.ts'
+
+test('CertificatesReady has a gauge, which is removed with the cluster', async () => {
+  const metrics = newMetrics(
+    () => [],
+    () => 0,
+  )
+  const conditions = [{ type: 'CertificatesReady', status: 'False' }]
+  const plan = { step: { kind: 'none' }, status: {}, conditions } as unknown as Plan
+  metrics.pass('TrackerCluster', 'n/t', 0, 'done', plan, false)
+  assert.match(await metrics.text(), /^skep_cluster_condition\{cluster="n\/t",type="CertificatesReady"\} 0$/m)
+  metrics.gone('n/t')
+  assert.doesNotMatch(await metrics.text(), /CertificatesReady/)
+})

@@ -1,0 +1,17 @@
+// Builds the PodDisruptionBudget, which allows one replica to be evicted at a time. `maxUnavailable` is
+// relative to the StatefulSet's size, so it needs no update on scaling. `minAvailable` would be briefly wrong
+// after every resize and would block all node drains if it were too high.
+
+import type { KubeObject } from '../api/clients.ts'
+import { identity, owned } from '../api/labels.ts'
+import type { TrackerCluster } from '../api/types.ts'
+
+export const disruptionBudget = (resource: TrackerCluster): KubeObject => ({
+  apiVersion: 'policy/v1',
+  kind: 'PodDisruptionBudget',
+  metadata: owned(resource, resource.metadata.name, 'replica'),
+  spec: {
+    maxUnavailable: 1,
+    selector: { matchLabels: identity(resource.metadata.name, 'replica') },
+  },
+})

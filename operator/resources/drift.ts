@@ -1,0 +1,90 @@
+// Detects drift between a desired object and the live one. Every desired field must be present with the same
+// value; fields added by the API server or other writers are ignored. A field removed from the desired object
+// is detected through the hash annotation.
+
+import type { KubeObject } from '../api/clients.ts'
+import { HASH_ANNOTATION } from '../api/labels.ts'
+
+/** Returns the path of the first field that differs, or null if there is no drift. */
+export const difference = (desired: KubeObject, actual: KubeObject): string | null => {
+  if (actual.metadata.annotations?.[HASH_ANNOTATION] !== desired.metadata.annotations?.[HASH_ANNOTATION])
+    return `metadata.annotations[${HASH_ANNOTATION}]`
+  const { apiVersion: _, kind: __, ...rest } = desired
+  return findMismatch(rest, actual, '')
+}
+
+const findMismatch = (desired: unknown, actual: unknown, path: string): string | null => {
+  if (isEmpty(desired)) return isEmpty(actual) ? null : path
+  if (Array.isArray(desired)) {
+    if (!Array.isArray(actual) || actual.length !== desired.length) return path
+    return first(desired.map((item, i) => () => findMismatch(item, actual[i], `${path}[${i}]`)))
+  }
+  if (typeof desired === 'object') {
+    if (typeof actual !== 'object' || actual === null || Array.isArray(actual)) return path
+    return first(
+      Object.entries(desired as object).map(
+        ([key, value]) =>
+          () =>
+            findMismatch(
+              value,
+              (actual as Record<string, unknown>)[key],
+              path === '' ? key : `${path}.${key}`,
+            ),
+      ),
+    )
+  }
+  return same(desired, actual, path) ? null : path
+}
+
+const first = (checks: readonly (() => string | null)[]): string | null => {
+  for (const check of checks) {
+    const found = check()
+    if (found !== null) return found
+  }
+  return null
+}
+
+/** True for empty values. The API server omits them, so they are equivalent to absent fields. */
+const isEmpty = (value: unknown): boolean =>
+  value === undefined ||
+  value === null ||
+  value === '' ||
+  (Array.isArray(value) && value.length === 0) ||
+  (typeof value === 'object' && Object.keys(value as object).length === 0)
+
+const QUANTITIES = /\.(requests|limits)\.[^.]+$|\.sizeLimit$/
+
+/**
+ * Compares scalars. Quantities are compared by value because the API server normalizes them (1000m to 1,
+ * 1024Mi to 1Gi).
+ */
+const same = (desired: unknown, actual: unknown, path: string): boolean => {
+  if (desired === actual) return true
+  if (!QUANTITIES.test(path)) return false
+  const [a, b] = [quantity(String(desired)), quantity(String(actual))]
+  return a !== null && a === b
+}
+
+const SUFFIXES: Readonly<Record<string, number>> = {
+  n: 1e-9,
+  u: 1e-6,
+  m: 1e-3,
+  '': 1,
+  k: 1e3,
+  M: 1e6,
+  G: 1e9,
+  T: 1e12,
+  P: 1e15,
+  E: 1e18,
+  Ki: 2 ** 10,
+  Mi: 2 ** 20,
+  Gi: 2 ** 30,
+  Ti: 2 ** 40,
+  Pi: 2 ** 50,
+  Ei: 2 ** 60,
+}
+
+const quantity = (text: string): number | null => {
+  const m = /^([+-]?\d+(?:\.\d+)?(?:[eE][+-]?\d+)?)(n|u|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$/.exec(text)
+  return m === null ? null : Number(m[1]) * SUFFIXES[m[2] ?? '']!
+}

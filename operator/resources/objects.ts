@@ -1,0 +1,78 @@
+// Builds all objects that a cluster owns, in apply order: the pods' dependencies first, the StatefulSet last.
+// Each object is annotated with a hash of its content, so removed fields are detected as drift. Claims and
+// Jobs are not included: the StatefulSet creates claims and the planner starts Jobs.
+
+import type { KubeObject } from '../api/clients.ts'
+import { effectiveSpec, type ResolvedSpec } from '../api/defaults.ts'
+import { HASH_ANNOTATION } from '../api/labels.ts'
+import type { Decisions } from '../api/steps.ts'
+import type { TrackerCluster } from '../api/types.ts'
+import { fingerprint } from '../api/units.ts'
+import { certificateSecrets, type MakeCertificate, type StoredCertificate } from './certificates.ts'
+import { configMap } from './config.ts'
+import { disruptionBudget } from './disruption-budget.ts'
+import { type Keys, keySecret } from './secret.ts'
+import { serviceAccount } from './service-account.ts'
+import { httpService, perReplicaServices, replicasService, udpService } from './services.ts'
+import { statefulSet, type VolumeTemplate } from './statefulset.ts'
+
+/** Existing state that must be carried over because it is immutable or stored nowhere else. */
+export type ExistingState = {
+  readonly volumeTemplate: VolumeTemplate | null
+  /** The operator-generated network keys, or null if there are none yet. */
+  readonly keys: Keys | null
+  /** Operator-generated certificates by Secret name. */
+  readonly certificates: ReadonlyMap<string, StoredCertificate>
+}
+
+/** Sources of randomness and time. */
+export type Generators = {
+  /** Generates a network key. */
+  key(): string
+  readonly certificate: MakeCertificate
+  /** Milliseconds since the epoch. */
+  nowMs(): number
+}
+
+export const desiredObjects = (
+  resource: TrackerCluster,
+  requested: ResolvedSpec,
+  decided: Decisions,
+  existing: ExistingState,
+  make: Generators,
+): readonly KubeObject[] => {
+  const s = effectiveSpec(requested, decided)
+  const keys = (): Keys => existing.keys ?? { lines: [make.key()], rotation: '', phase: 'Done' }
+  return [
+    configMap(resource, s, decided),
+    ...(s.networkKey.secretName === undefined ? [keySecret(resource, keys())] : []),
+    // Uses the spec's TLS modes, not the current ones, because the rollout waits for these Secrets to exist.
+    ...certificateSecrets(resource, requested, existing.certificates, make.nowMs(), make.certificate),
+    ...(s.pod.serviceAccountName === undefined ? [serviceAccount(resource)] : []),
+    replicasService(resource),
+    udpService(resource, s),
+    httpService(resource, s),
+    ...decided.targets.flatMap((target, ordinal) => perReplicaServices(resource, s, ordinal, target)),
+    disruptionBudget(resource),
+    ...(decided.startPods ? [statefulSet(resource, s, decided, existing.volumeTemplate)] : []),
+  ].map(hashed)
+}
+
+/**
+ * Returns the object with its content hash as an annotation. The hash excludes a Secret's data, because
+ * annotations are not confidential. It also excludes volume claim templates, which are immutable and are
+ * copied from the server's normalized form after the first reconcile.
+ */
+export const hashed = (object: KubeObject): KubeObject => {
+  const { data, spec, ...rest } = object
+  const { volumeClaimTemplates: _, ...changing } = spec ?? {}
+  const shown = { ...rest, spec: changing }
+  const text = JSON.stringify(object.kind === 'Secret' ? shown : { ...shown, data })
+  return {
+    ...object,
+    metadata: {
+      ...object.metadata,
+      annotations: { ...object.metadata.annotations, [HASH_ANNOTATION]: fingerprint(text) },
+    },
+  }
+}

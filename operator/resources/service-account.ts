@@ -1,0 +1,16 @@
+// Builds the replicas' ServiceAccount. Replicas never call the Kubernetes API, so no token is mounted and no
+// role is bound.
+
+import type { KubeObject } from '../api/clients.ts'
+import { owned } from '../api/labels.ts'
+import { accountName } from '../api/names.ts'
+import type { TrackerCluster } from '../api/types.ts'
+
+export const serviceAccount = (
+  resource: TrackerCluster,
+): KubeObject & { automountServiceAccountToken: false } => ({
+  apiVersion: 'v1',
+  kind: 'ServiceAccount',
+  metadata: owned(resource, accountName(resource.metadata.name), 'replica'),
+  automountServiceAccountToken: false,
+})

@@ -1,0 +1,139 @@
+// Builds a cluster's Services. UDP and HTTP have separate Services because merge patches drop entries when
+// two protocols share a port, and many load balancers support only one protocol. Services select all
+// replicas: any replica can respond, and followers forward writes to the leader.
+//
+// Optionally each replica gets its own pair of Services, whose addresses are listed as announce tiers in
+// torrents. Clients keep using an address they know, so a per-replica Service fails over to another replica
+// while its own is down.
+
+import type { KubeObject } from '../api/clients.ts'
+import type { ResolvedService, ResolvedSpec } from '../api/defaults.ts'
+import { identity, ORDINAL_LABEL, owned, POD_LABEL, SCHEME_LABEL } from '../api/labels.ts'
+import {
+  CONTROL_PORT,
+  httpName,
+  perReplicaServiceName,
+  podName,
+  REPLICA_PORT,
+  replicasName,
+  udpName,
+} from '../api/names.ts'
+import type { TrackerCluster } from '../api/types.ts'
+import { HTTP_PORT, UDP_PORT } from './config.ts'
+
+/**
+ * Returns the headless Service that gives the pods DNS names. It includes unready pods, because replicas must
+ * reach each other to become ready.
+ */
+export const replicasService = (resource: TrackerCluster): KubeObject => {
+  const { name } = resource.metadata
+  return {
+    apiVersion: 'v1',
+    kind: 'Service',
+    metadata: owned(resource, replicasName(name), 'peers'),
+    spec: {
+      clusterIP: 'None',
+      publishNotReadyAddresses: true,
+      selector: identity(name, 'replica'),
+      ports: [
+        { name: 'replica', protocol: 'TCP', port: REPLICA_PORT, targetPort: 'replica' },
+        { name: 'control', protocol: 'TCP', port: CONTROL_PORT, targetPort: 'control' },
+      ],
+    },
+  }
+}
+
+export const udpService = (resource: TrackerCluster, s: ResolvedSpec): KubeObject =>
+  clientService(resource, udpName(resource.metadata.name), 'udp', s.services.udp, UDP_PORT)
+
+export const httpService = (resource: TrackerCluster, s: ResolvedSpec): KubeObject => {
+  const base = clientService(resource, httpName(resource.metadata.name), 'http', s.services.http, HTTP_PORT)
+  const labels = { ...base.metadata.labels, ...schemeOf(s, 'http') }
+  return { ...base, metadata: { ...base.metadata, labels } }
+}
+
+/**
+ * Returns the label that tells metrics scrapers and URL printers to use HTTPS when plain HTTP is not served.
+ */
+const schemeOf = (s: ResolvedSpec, part: 'udp' | 'http'): Record<string, string> =>
+  part === 'http' && s.tls.mode === 'required' ? { [SCHEME_LABEL]: 'https' } : {}
+
+/**
+ * Returns the UDP and HTTP Services of one replica. They select pod `target`, which is the replica itself or
+ * its failover target.
+ */
+export const perReplicaServices = (
+  resource: TrackerCluster,
+  s: ResolvedSpec,
+  ordinal: number,
+  target: number,
+): KubeObject[] =>
+  (['udp', 'http'] as const).map((part) => {
+    const { name } = resource.metadata
+    // Do not inherit the shared Service's node port and annotations. A duplicate node port is rejected, and
+    // duplicate annotations could take over its host name.
+    const { nodePort: _, ...shared } = s.services[part]
+    const service = { ...shared, annotations: numbered(s.services.perReplica.annotations, ordinal) }
+    const defaultPort = part === 'udp' ? UDP_PORT : HTTP_PORT
+    const base = clientService(
+      resource,
+      perReplicaServiceName(name, part, ordinal),
+      part,
+      service,
+      defaultPort,
+    )
+    const metadata = owned(resource, base.metadata.name, `own-${part}`, service.annotations)
+    const selector = { ...identity(name, 'replica'), [POD_LABEL]: podName(name, target) }
+    return {
+      ...base,
+      metadata: {
+        ...metadata,
+        labels: { ...metadata.labels, [ORDINAL_LABEL]: String(ordinal), ...schemeOf(s, part) },
+      },
+      spec: { ...base.spec, selector },
+    }
+  })
+
+const numbered = (annotations: Readonly<Record<string, string>>, ordinal: number): Record<string, string> =>
+  Object.fromEntries(
+    Object.entries(annotations).map(([key, value]) => [key, value.replaceAll('$(ORDINAL)', String(ordinal))]),
+  )
+
+const clientService = (
+  resource: TrackerCluster,
+  name: string,
+  part: 'udp' | 'http',
+  service: ResolvedService,
+  defaultPort: number,
+): KubeObject => ({
+  apiVersion: 'v1',
+  kind: 'Service',
+  metadata: owned(resource, name, part, service.annotations),
+  spec: {
+    type: service.type,
+    selector: identity(resource.metadata.name, 'replica'),
+    ports: [
+      {
+        name: part,
+        protocol: part === 'udp' ? 'UDP' : 'TCP',
+        port: service.port ?? defaultPort,
+        targetPort: part,
+        ...(service.nodePort === undefined || service.type === 'ClusterIP'
+          ? {}
+          : { nodePort: service.nodePort }),
+      },
+    ],
+    // `Local` preserves the client's source address. The tracker returns the addresses it sees as peers, so
+    // with source NAT it would return the load balancer's address. Nodes without a ready replica fail the
+    // load balancer's health check and get no traffic.
+    ...(service.type === 'ClusterIP' ? {} : { externalTrafficPolicy: service.externalTrafficPolicy }),
+    ...(service.type === 'LoadBalancer' ? balancer(service) : {}),
+  },
+})
+
+const balancer = (service: ResolvedService): object => ({
+  ...(service.loadBalancerClass === undefined ? {} : { loadBalancerClass: service.loadBalancerClass }),
+  ...(service.loadBalancerSourceRanges === undefined
+    ? {}
+    : { loadBalancerSourceRanges: service.loadBalancerSourceRanges }),
+})

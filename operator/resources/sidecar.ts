@@ -1,0 +1,77 @@
+// Builds the multicast sidecar container, which listens on the node's link and forwards requests to the
+// replica over loopback. It has the same security restrictions as the replica, since joining a multicast
+// group needs no capability. It has no readiness probe, so that a failing sidecar cannot take unicast traffic
+// down. The operator polls it instead and reports the MulticastReady condition.
+
+import type { ResolvedSpec } from '../api/defaults.ts'
+import { CONTROL_PORT, PROXIED_PORT, SIDECAR_PORT } from '../api/names.ts'
+import { groupPort } from '../api/units.ts'
+import { KEY_FOLDER } from './config.ts'
+import { CONTAINER_SECURITY, imageOf } from './pod.ts'
+
+export const SIDECAR = 'multicast'
+
+/** The sidecar is mostly idle, but without a request it would be starved on a busy node. */
+const REQUESTS = { cpu: '20m', memory: '96Mi' } as const
+
+/**
+ * Derives the IPv6 group by appending the IPv4 group's four bytes to ff15::, as the default groups do.
+ * Clusters with different IPv4 groups thus have different IPv6 groups.
+ */
+const group6 = (group: string): string => {
+  const [address = '', port] = group.split(':')
+  const [a = 0, b = 0, c = 0, d = 0] = address.split('.').map(Number)
+  return `[ff15::${(a * 256 + b).toString(16)}:${(c * 256 + d).toString(16)}]:${port}`
+}
+
+export const sidecar = (s: ResolvedSpec): object => {
+  const { interface: name, group, resources } = s.multicast
+  return {
+    name: SIDECAR,
+    image: imageOf(s),
+    imagePullPolicy: s.image.pullPolicy,
+    args: [
+      'multicast',
+      ...(name === undefined ? [] : ['--interface', name]),
+      '--group',
+      group,
+      '--group6',
+      group6(group),
+      '--replica',
+      `127.0.0.1:${PROXIED_PORT}`,
+      '--control',
+      `127.0.0.1:${CONTROL_PORT}`,
+      '--network-key-file',
+      `${KEY_FOLDER}/network.key`,
+      // The kubelet, the operator and Prometheus connect to the node's address.
+      '--health-host',
+      '0.0.0.0',
+      '--health-port',
+      String(SIDECAR_PORT),
+    ],
+    // Declared so that the scheduler does not place pods that need the same host ports on one node.
+    ports: [
+      { name: 'group', containerPort: groupPort(group), protocol: 'UDP' },
+      { name: 'sidecar', containerPort: SIDECAR_PORT, protocol: 'TCP' },
+    ],
+    resources: {
+      requests: { ...REQUESTS, ...resources?.requests },
+      ...(resources?.limits === undefined ? {} : { limits: resources.limits }),
+    },
+    securityContext: CONTAINER_SECURITY,
+    livenessProbe: {
+      httpGet: { path: '/livez', port: 'sidecar' },
+      periodSeconds: 10,
+      failureThreshold: 6,
+      timeoutSeconds: 5,
+    },
+    // Outlast the replica's drain, so that leadership has moved to another node before the sidecar leaves the
+    // group.
+    lifecycle: { preStop: { sleep: { seconds: s.pod.drainSeconds + 1 } } },
+    terminationMessagePolicy: 'FallbackToLogsOnError',
+    volumeMounts: [
+      { name: 'key', mountPath: KEY_FOLDER, readOnly: true },
+      { name: 'tmp', mountPath: '/tmp' },
+    ],
+  }
+}

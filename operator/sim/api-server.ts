@@ -1,0 +1,220 @@
+// In-memory API server with resource versions, generations, UIDs, finalizers and preconditions. It keeps a
+// change log that each operator's cache follows at its own pace. It has no schema validation or
+// authorization.
+
+import type { Random } from '@skep/testing/sim/random.ts'
+import { ApiError, CONFLICT, type KubeObject, NOT_FOUND, type WatchedKind } from '../api/clients.ts'
+
+export type Json = Record<string, unknown>
+type Meta = { -readonly [K in keyof KubeObject['metadata']]: KubeObject['metadata'][K] }
+/** A stored object. It is replaced on update, never mutated. */
+export type Stored = KubeObject & { readonly kind: WatchedKind }
+
+export type Change = { readonly type: 'put' | 'gone'; readonly object: Stored }
+
+export const keyOf = (kind: string, namespace: string, name: string): string => `${kind}/${namespace}/${name}`
+
+/** Kinds with graceful deletion: pods wait for their kubelet, and claims for their pods. */
+const GRACEFUL: readonly string[] = ['Pod', 'PersistentVolumeClaim']
+
+export class Server {
+  readonly objects = new Map<string, Stored>()
+  readonly log: Change[] = []
+  private version = 0
+  private uids = 0
+  readonly nowText: () => string
+
+  constructor(nowText: () => string) {
+    this.nowText = nowText
+  }
+
+  get(kind: WatchedKind, namespace: string, name: string): Stored | null {
+    return this.objects.get(keyOf(kind, namespace, name)) ?? null
+  }
+
+  list(kind: WatchedKind): Stored[] {
+    return [...this.objects.values()].filter((o) => o.kind === kind)
+  }
+
+  create(object: KubeObject): Stored {
+    const { metadata } = object
+    if (this.get(object.kind as WatchedKind, metadata.namespace!, metadata.name) !== null)
+      throw new ApiError(CONFLICT, `${object.kind} ${metadata.name} is there`)
+    return this.put({
+      ...object,
+      metadata: { ...metadata, uid: `u${++this.uids}`, generation: 1, creationTimestamp: this.nowText() },
+    } as Stored)
+  }
+
+  /** Server-side apply by the sole field manager. Does nothing if the object is unchanged. */
+  apply(object: KubeObject): Stored {
+    const existing = this.get(object.kind as WatchedKind, object.metadata.namespace!, object.metadata.name)
+    if (existing === null) {
+      const { resourceVersion: _, ...metadata } = object.metadata
+      return this.create({ ...object, metadata })
+    }
+    this.expect(existing, object.metadata)
+    const changed =
+      JSON.stringify([object.spec, object.data]) !== JSON.stringify([existing.spec, existing.data])
+    const metadata: Meta = {
+      ...existing.metadata,
+      ...(object.metadata.labels === undefined ? {} : { labels: object.metadata.labels }),
+      ...(object.metadata.annotations === undefined ? {} : { annotations: object.metadata.annotations }),
+      ...(object.metadata.ownerReferences === undefined
+        ? {}
+        : { ownerReferences: object.metadata.ownerReferences }),
+      generation: (existing.metadata.generation ?? 0) + (changed ? 1 : 0),
+    }
+    const next = {
+      ...existing,
+      ...object,
+      metadata,
+      ...(existing.status === undefined ? {} : { status: existing.status }),
+    } as Stored
+    return JSON.stringify(next) === JSON.stringify(existing) ? existing : this.put(next)
+  }
+
+  update(object: Stored, change: { status?: object; spec?: Json; metadata?: Partial<Meta> }): Stored {
+    const existing = this.get(object.kind, object.metadata.namespace!, object.metadata.name)
+    if (existing === null) throw new ApiError(NOT_FOUND, `${object.kind} ${object.metadata.name} is gone`)
+    const same = (a: unknown, b: unknown): boolean => a === b || JSON.stringify(a) === JSON.stringify(b)
+    const unchanged =
+      (change.status === undefined || same(change.status, existing.status)) &&
+      (change.spec === undefined || same(change.spec, existing.spec)) &&
+      (change.metadata === undefined || same({ ...existing.metadata, ...change.metadata }, existing.metadata))
+    if (unchanged) return existing
+    const grown = change.spec === undefined ? 0 : 1
+    const next = {
+      ...existing,
+      ...(change.status === undefined ? {} : { status: change.status }),
+      ...(change.spec === undefined ? {} : { spec: change.spec }),
+      metadata: {
+        ...existing.metadata,
+        ...change.metadata,
+        generation: (existing.metadata.generation ?? 0) + grown,
+      },
+    } as Stored
+    const gone =
+      next.metadata.deletionTimestamp !== undefined && (next.metadata.finalizers ?? []).length === 0
+    if (gone && !GRACEFUL.includes(next.kind)) {
+      this.remove(next)
+      return next
+    }
+    return this.put(next)
+  }
+
+  patchMetadata(kind: WatchedKind, namespace: string, name: string, patch: Json): Stored {
+    const existing = this.get(kind, namespace, name)
+    if (existing === null) throw new ApiError(NOT_FOUND, `${kind} ${name} is gone`)
+    const { resourceVersion, annotations, ...rest } = patch as Json & { annotations?: Json }
+    this.expect(existing, { resourceVersion } as Meta)
+    const merged: Json = { ...existing.metadata.annotations, ...annotations }
+    for (const [key, value] of Object.entries(merged)) if (value === null) delete merged[key]
+    return this.update(existing, { metadata: { ...rest, annotations: merged as Record<string, string> } })
+  }
+
+  putStatus(object: KubeObject, status: object): Stored {
+    const existing = this.get(object.kind as WatchedKind, object.metadata.namespace!, object.metadata.name)
+    if (existing === null) throw new ApiError(NOT_FOUND, `${object.kind} ${object.metadata.name} is gone`)
+    this.expect(existing, object.metadata)
+    return this.update(existing, { status: JSON.parse(JSON.stringify(status)) as object })
+  }
+
+  /** Deletes an object. It is removed immediately unless it has finalizers or is deleted gracefully. */
+  delete(
+    kind: WatchedKind,
+    namespace: string,
+    name: string,
+    options: { uid?: string; force?: boolean },
+  ): void {
+    const existing = this.get(kind, namespace, name)
+    if (existing === null) return
+    this.expect(existing, { ...(options.uid === undefined ? {} : { uid: options.uid }) } as Meta)
+    const waits =
+      (GRACEFUL.includes(kind) && !(kind === 'Pod' && options.force === true)) ||
+      (existing.metadata.finalizers ?? []).length > 0
+    if (!waits) this.remove(existing)
+    else if (existing.metadata.deletionTimestamp === undefined)
+      this.put({ ...existing, metadata: { ...existing.metadata, deletionTimestamp: this.nowText() } })
+  }
+
+  remove(object: Stored): void {
+    const { namespace, name } = object.metadata
+    this.objects.delete(keyOf(object.kind, namespace!, name))
+    this.version++
+    this.log.push({ type: 'gone', object })
+  }
+
+  private put(object: Stored): Stored {
+    const next = { ...object, metadata: { ...object.metadata, resourceVersion: String(++this.version) } }
+    this.objects.set(keyOf(object.kind, object.metadata.namespace!, object.metadata.name), next)
+    this.log.push({ type: 'put', object: next })
+    return next
+  }
+
+  private expect(existing: Stored, expected: Partial<Meta>): void {
+    const { uid, resourceVersion } = expected
+    if (uid !== undefined && uid !== existing.metadata.uid)
+      throw new ApiError(CONFLICT, `${existing.kind} ${existing.metadata.name} is another one`)
+    if (resourceVersion !== undefined && resourceVersion !== existing.metadata.resourceVersion)
+      throw new ApiError(CONFLICT, `${existing.kind} ${existing.metadata.name} has changed`)
+  }
+}
+
+/** An operator's cache: the server's state up to some position in the change log. */
+export class Cache {
+  private readonly server: Server
+  private readonly objects = new Map<string, Stored>()
+  private at = 0
+
+  constructor(server: Server) {
+    this.server = server
+    // A new operator starts with a full list.
+    for (const [key, object] of server.objects) this.objects.set(key, object)
+    this.at = server.log.length
+  }
+
+  get behind(): number {
+    return this.server.log.length - this.at
+  }
+
+  /** Applies up to `limit` changes from the log. */
+  follow(limit: number, seen: (change: Change) => void): void {
+    const end = Math.min(this.server.log.length, this.at + limit)
+    for (; this.at < end; this.at++) {
+      const change = this.server.log[this.at]!
+      const { kind, metadata } = change.object
+      const key = keyOf(kind, metadata.namespace!, metadata.name)
+      if (change.type === 'put') this.objects.set(key, change.object)
+      else this.objects.delete(key)
+      seen(change)
+    }
+  }
+
+  get(kind: WatchedKind, namespace: string, name: string): Stored | null {
+    return this.objects.get(keyOf(kind, namespace, name)) ?? null
+  }
+
+  list(kind: WatchedKind, labels: Readonly<Record<string, string>>): Stored[] {
+    const expected = Object.entries(labels)
+    return [...this.objects.values()].filter(
+      (o) => o.kind === kind && expected.every(([k, v]) => o.metadata.labels?.[k] === v),
+    )
+  }
+}
+
+/** Thrown to simulate an operator crash, which aborts the running reconcile. */
+export class Crash extends Error {
+  override readonly name = 'Crash'
+}
+
+export type Faults = {
+  readonly random: Random
+  /** Probability that a request fails, before or after taking effect. */
+  failures: number
+  /**
+   * Number of crash points until the operator crashes, or Infinity for never. Each write has one before and
+   * one after it.
+   */
+  crashAfter: number
+}

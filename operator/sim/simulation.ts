@@ -1,0 +1,518 @@
+// One deterministic simulation run of a cluster, in three phases. In the fault phase, random spec changes and
+// faults are injected. In the recovery phase, faults stop and the cluster must converge to its spec. In the
+// idle phase, the operator must not write anything. The same seed and options always give the same run.
+
+import { Random } from '@skep/testing/sim/random.ts'
+import { ORDINAL_LABEL, POD_LABEL } from '../api/labels.ts'
+import type { TrackerClusterSpec } from '../api/types.ts'
+import { oddUpTo, rfc3339 } from '../api/units.ts'
+import { Crash, type Faults, Server, type Stored } from './api-server.ts'
+import { Rules } from './invariants.ts'
+import { Kubernetes, nodeOf } from './kubernetes.ts'
+import { Operator, type SimEnvironment } from './operator.ts'
+import { Group, type Process } from './raft-group.ts'
+
+export type SimOptions = {
+  readonly seed: number
+  /** Length of the fault phase in simulated seconds. Default 180. */
+  readonly troubleSeconds?: number
+  /** Scripted spec and annotation changes to use instead of random ones. `at` is in seconds. */
+  readonly specChanges?: readonly {
+    readonly at: number
+    readonly spec?: TrackerClusterSpec
+    readonly annotations?: Record<string, string>
+  }[]
+  /**
+   * Crash and restart the operator at this crash point (before or after a write). If absent, crashes are
+   * random.
+   */
+  readonly crashAt?: number
+  /** Inject no faults other than the `crashAt` crash. */
+  readonly calm?: boolean
+  /** Receives the trace output, line by line. */
+  readonly trace?: (line: string) => void
+}
+
+export type Outcome = {
+  readonly seed: number
+  readonly violation: string | null
+  /**
+   * Simulated seconds from the end of the fault phase until convergence, or null if the cluster never
+   * converged.
+   */
+  readonly settledSeconds: number | null
+  readonly passes: number
+  readonly writes: number
+  readonly crashes: number
+  readonly counts: ReadonlyMap<string, number>
+  readonly faults: ReadonlyMap<string, number>
+}
+
+const TICK_MS = 500
+const BEGIN_MS = Date.parse('2026-01-03T12:00:00Z')
+/**
+ * Deadline for convergence after the fault phase. It allows for detecting lost nodes and refilling volumes.
+ */
+const CONVERGENCE_TIMEOUT_MS = 900_000
+/** The idle phase begins after this many ticks without a write, or after the maximum number of ticks. */
+const QUIET_TICKS = 20
+const MAX_TICKS = 200
+/** Length of the idle phase. */
+const IDLE_MS = 120_000
+/**
+ * Returns the maximum number of reconciles in the idle phase: one per ten seconds, or per two with
+ * per-replica Services, plus some slack.
+ */
+const maxIdleReconciles = (hasPerReplicaServices: boolean): number =>
+  IDLE_MS / (hasPerReplicaServices ? 2000 : 10_000) + 6
+/** Maximum average write rate per simulated second. A higher rate indicates a hot loop. */
+const MAX_WRITES_PER_SECOND = 6
+
+const CONFIRMATION = 'I accept losing what only the lost replicas had'
+
+export class Simulation {
+  private readonly o: SimOptions
+  private readonly random: Random
+  private nowMs = BEGIN_MS
+  readonly server: Server
+  readonly group: Group
+  readonly kubernetes: Kubernetes
+  readonly rules: Rules
+  private readonly faults: Faults
+  private readonly surroundings: SimEnvironment
+  private operator: Operator
+  /** A previous operator that has lost its Lease but is still running. */
+  private staleOperator: { operator: Operator; untilMs: number } | null = null
+  private passes = 0
+  private crashes = 0
+  private downUntilMs = 0
+  private readonly counts = new Map<string, number>()
+  private healMs: { at: number; heal: () => void }[] = []
+
+  constructor(o: SimOptions) {
+    this.o = o
+    this.random = new Random(o.seed)
+    this.server = new Server(() => rfc3339(this.nowMs))
+    this.group = new Group(this.random.fork())
+    this.kubernetes = new Kubernetes(this.server, this.group, this.random.fork(), this.random.between(4, 7))
+    const calm = o.calm === true
+    this.faults = {
+      random: this.random,
+      failures: calm ? 0 : this.random.pick([0, 0, 0.01, 0.05]),
+      crashAfter: o.crashAt ?? this.nextCrash(),
+    }
+    this.rules = new Rules(this.server, this.group, () => this.nowMs)
+    this.surroundings = {
+      server: this.server,
+      group: this.group,
+      kubernetes: this.kubernetes,
+      faults: this.faults,
+      rules: this.rules,
+      random: this.random.fork(),
+      nowMs: () => this.nowMs,
+      trace: (line) => this.log(line),
+    }
+    this.server.create({
+      apiVersion: 'skep.dev/v1alpha1',
+      kind: 'TrackerCluster',
+      metadata: { name: 't', namespace: 'n', annotations: {} },
+      spec: o.specChanges?.[0]?.spec ?? this.firstSpec(),
+    })
+    this.operator = new Operator(this.surroundings)
+  }
+
+  private log(line: string): void {
+    this.o.trace?.(`${((this.nowMs - BEGIN_MS) / 1000).toFixed(2).padStart(8)} ${line}`)
+  }
+
+  private nextCrash(): number {
+    if (this.o.calm === true || this.o.crashAt !== undefined) return Number.POSITIVE_INFINITY
+    return this.random.chance(0.6) ? this.random.between(1, 40) : Number.POSITIVE_INFINITY
+  }
+
+  private firstSpec(): Record<string, unknown> {
+    const retention = this.random.pick(['Retain', 'Delete'])
+    return {
+      replicas: this.random.pick([1, 3, 3, 5]),
+      replaceAfterSeconds: 30,
+      image: { tag: '1.2.0' },
+      rollout: { surge: this.random.chance(0.3), settleSeconds: this.random.pick([0, 2, 5]) },
+      storage: { retention },
+      services: { perReplica: { enabled: this.o.seed % 2 === 0 } },
+    }
+  }
+
+  private hasPerReplicaServices(): boolean {
+    const spec = this.server.get('TrackerCluster', 'n', 't')?.spec as TrackerClusterSpec | undefined
+    return spec?.services?.perReplica?.enabled === true
+  }
+
+  async run(): Promise<Outcome> {
+    const troubleMs = (this.o.troubleSeconds ?? 180) * 1000
+    const faultsEndMs = BEGIN_MS + troubleMs
+    let settledMs: number | null = null
+    while (this.nowMs < faultsEndMs && this.rules.violation === null) {
+      this.injectFaults()
+      await this.tick(0.3)
+    }
+    this.stopFaults()
+    while (this.nowMs < faultsEndMs + CONVERGENCE_TIMEOUT_MS && this.rules.violation === null) {
+      this.requestRecovery()
+      await this.tick(0.1)
+      if (!this.hasConverged()) continue
+      settledMs = this.nowMs - faultsEndMs
+      break
+    }
+    if (this.rules.violation === null && settledMs === null)
+      this.rules.break(
+        `not converged ${CONVERGENCE_TIMEOUT_MS / 1000} seconds after the last fault: ${this.divergence()}`,
+      )
+    if (this.rules.violation === null) await this.checkIdle()
+    if (this.rules.violation === null && this.o.calm !== true && this.random.chance(0.3))
+      await this.deleteAndRecreate()
+    const seconds = (this.nowMs - BEGIN_MS) / 1000
+    if (this.rules.violation === null && this.rules.writes > seconds * MAX_WRITES_PER_SECOND)
+      this.rules.break(`${this.rules.writes} writes in ${seconds} seconds: a hot loop`)
+    return {
+      seed: this.o.seed,
+      violation: this.rules.violation,
+      settledSeconds: settledMs === null ? null : settledMs / 1000,
+      passes: this.passes + this.operator.passes,
+      writes: this.rules.writes,
+      crashes: this.crashes,
+      counts: this.rules.counts,
+      faults: this.counts,
+    }
+  }
+
+  /** Runs the idle phase: after convergence, the operator must not write for two minutes. */
+  private async checkIdle(): Promise<void> {
+    // Let late effects of the last fault play out first. An endless loop is caught below.
+    for (let quiet = 0, i = 0; quiet < QUIET_TICKS && i < MAX_TICKS; i++) {
+      const before = this.rules.writes
+      await this.tick(0)
+      quiet = this.rules.writes === before ? quiet + 1 : 0
+    }
+    const [writes, passes] = [this.rules.writes, this.operator.passes]
+    const until = this.nowMs + IDLE_MS
+    while (this.nowMs < until) await this.tick(0)
+    const wrote = this.rules.writes - writes
+    if (wrote > 0) this.rules.break(`${wrote} writes although nothing has changed`)
+    const passed = this.operator.passes - passes
+    if (passed > maxIdleReconciles(this.hasPerReplicaServices()))
+      this.rules.break(`${passed} passes in ${IDLE_MS / 1000} seconds although nothing has changed`)
+    if (!this.hasConverged()) this.rules.break(`diverged after converging: ${this.divergence()}`)
+  }
+
+  /**
+   * Deletes the resource. With retention Delete, the volumes must be gone. Otherwise, recreating the resource
+   * must bring back the same cluster.
+   */
+  private async deleteAndRecreate(): Promise<void> {
+    const { server, group } = this
+    const before = server.get('TrackerCluster', 'n', 't')!
+    const { storage } = before.spec as TrackerClusterSpec
+    const claims = server.list('PersistentVolumeClaim').length
+    this.rules.twoOwners = true
+    this.log(`DELETED, retention ${storage?.retention}`)
+    server.delete('TrackerCluster', 'n', 't', {})
+    const overlap = this.random.chance(0.5)
+    const gone = (): boolean =>
+      server.get('TrackerCluster', 'n', 't') === null && (overlap || this.kubernetes.pods().length === 0)
+    if (!(await this.until(gone))) return this.rules.break('the resource was deleted, and is not gone')
+    const left = server.list('PersistentVolumeClaim').length
+    if (storage?.retention === 'Delete') {
+      if (left > 0) this.rules.break(`${left} volumes are left`)
+      return
+    }
+    if (left !== claims) return this.rules.break(`${left} of ${claims} volumes are left`)
+    const { id, bootstraps } = { id: group.clusterID, bootstraps: group.bootstraps }
+    server.create({ ...before, metadata: { name: 't', namespace: 'n', annotations: {} } })
+    this.log('RECREATED')
+    if (!(await this.until(() => this.operator.last !== null && this.hasConverged())))
+      this.rules.break(`not converged after recreation: ${this.divergence()}`)
+    if (group.clusterID !== id || group.bootstraps !== bootstraps)
+      this.rules.break('recreation produced a different cluster')
+  }
+
+  private async until(is: () => boolean): Promise<boolean> {
+    const end = this.nowMs + CONVERGENCE_TIMEOUT_MS
+    while (this.nowMs < end && this.rules.violation === null) {
+      await this.tick(0.1)
+      if (is()) return true
+    }
+    return false
+  }
+
+  private async tick(lag: number): Promise<void> {
+    this.nowMs += TICK_MS
+    this.kubernetes.tick(this.nowMs)
+    this.group.tick(this.nowMs)
+    this.rules.tick()
+    this.rules.addresses(this.kubernetes.pods(), this.nowMs >= this.downUntilMs ? this.operator.last : null)
+    await this.tickStaleOperator()
+    if (this.nowMs < this.downUntilMs) return
+    try {
+      await this.operator.tick(lag)
+    } catch (error) {
+      if (!(error instanceof Crash)) throw error
+      this.crash(error.message)
+    }
+  }
+
+  private async tickStaleOperator(): Promise<void> {
+    if (this.staleOperator === null) return
+    try {
+      await this.staleOperator.operator.tick(0.8)
+    } catch (error) {
+      if (!(error instanceof Crash)) throw error
+      this.staleOperator = null
+      return
+    }
+    if (this.nowMs >= this.staleOperator.untilMs) this.staleOperator = null
+  }
+
+  private crash(where: string): void {
+    this.log(`CRASH ${where}`)
+    this.crashes++
+    this.passes += this.operator.passes
+    this.downUntilMs = this.nowMs + this.random.between(0, 8000)
+    this.faults.crashAfter = this.nextCrash()
+    if (this.o.calm !== true && this.random.chance(0.3))
+      this.staleOperator = {
+        operator: this.operator,
+        untilMs: this.nowMs + this.random.between(2000, 15_000),
+      }
+    this.operator = new Operator(this.surroundings)
+  }
+
+  // Spec changes and faults
+
+  private injectFaults(): void {
+    const seconds = (this.nowMs - BEGIN_MS) / 1000
+    for (const w of this.o.specChanges ?? [])
+      if (w.at > seconds - TICK_MS / 1000 && w.at <= seconds)
+        this.updateSpec(w.spec ?? {}, w.annotations ?? {})
+    for (const h of this.healMs.filter((x) => x.at <= this.nowMs)) h.heal()
+    this.healMs = this.healMs.filter((x) => x.at > this.nowMs)
+    if (this.o.calm === true) return
+    if (this.o.specChanges === undefined && this.random.chance(TICK_MS / 20_000)) this.randomSpecChange()
+    if (this.random.chance(TICK_MS / 25_000)) this.drawFault()
+    this.requestRecovery()
+  }
+
+  private updateSpec(spec: TrackerClusterSpec, annotations: Record<string, string>): void {
+    const existing = this.server.get('TrackerCluster', 'n', 't')
+    if (existing === null) return
+    this.log(`SPEC ${JSON.stringify({ ...spec, ...annotations })}`)
+    const next = { ...existing.spec, ...spec }
+    this.server.update(existing, {
+      ...(JSON.stringify(next) === JSON.stringify(existing.spec) ? {} : { spec: next }),
+      metadata: { annotations: { ...existing.metadata.annotations, ...annotations } },
+    })
+  }
+
+  private randomSpecChange(): void {
+    const { random } = this
+    const changes: (() => void)[] = [
+      () => this.updateSpec({ replicas: random.pick([1, 2, 3, 4, 5, 7]) }, {}),
+      () => this.updateSpec({ replicas: random.pick([3, 5]) }, {}),
+      () => this.updateSpec({ maxVoters: random.pick([1, 3, 5, 7]) }, {}),
+      () => this.updateSpec({ image: { tag: random.pick(['1.2.0', '1.2.1', '1.3.0', 'bad']) } }, {}),
+      () => this.updateSpec({ image: { tag: random.pick(['1.2.0', '1.2.1']) } }, {}),
+      () => this.updateSpec({}, { 'skep.dev/restart': String(random.below(100)) }),
+      () => this.updateSpec({}, { 'skep.dev/rotate-key': String(random.below(100)) }),
+      () => this.updateSpec({ hibernated: random.chance(0.5) }, {}),
+      () => this.updateSpec({ paused: random.chance(0.3) }, {}),
+      () => this.updateSpec({ storage: { retention: random.pick(['Retain', 'Delete']) } }, {}),
+      () => this.updateSpec({ multicast: { enabled: random.chance(0.5) } }, {}),
+      () => this.updateSpec({ replicaTls: { mode: random.pick(['off', 'optional', 'required']) } }, {}),
+    ]
+    random.pick(changes)()
+  }
+
+  private drawFault(): void {
+    const { random, kubernetes, server } = this
+    const pods = kubernetes.pods()
+    if (pods.length === 0) return
+    const pod = random.pick(pods)
+    const faults: [string, () => void][] = [
+      ['process killed', () => kubernetes.kill(pod, 137)],
+      ['pod deleted', () => server.delete('Pod', 'n', pod.metadata.name, {})],
+      ['node lost', () => this.loseNode(nodeOf(pod), random.between(3000, 120_000))],
+      ['node lost', () => this.loseNode(nodeOf(pod), random.between(3000, 20_000))],
+      ['volume lost', () => this.loseVolume(pod.metadata.name)],
+      ['scaled by hand', () => this.scaleByHand()],
+      ...(random.chance(0.1) ? [['majority lost', () => this.loseMajority()] as [string, () => void]] : []),
+    ]
+    const [what, strike] = random.pick(faults)
+    this.log(`FAULT ${what}: ${pod.metadata.name}`)
+    this.counts.set(what, (this.counts.get(what) ?? 0) + 1)
+    this.rules.faultMs = this.nowMs
+    strike()
+  }
+
+  private loseNode(node: string, forMs: number): void {
+    if (node === '' || !this.kubernetes.nodes.get(node)!.up) return
+    this.kubernetes.lose(node)
+    this.healMs.push({
+      at: this.nowMs + forMs,
+      heal: () => {
+        this.log(`HEAL ${node}`)
+        this.kubernetes.heal(node)
+      },
+    })
+  }
+
+  /**
+   * True if there are at least three voters, each with all acknowledged entries on a volume that is not being
+   * deleted. A terminating replica still responds for seconds after losing its volume, and another loss in
+   * that time could leave no data to recover from.
+   */
+  private isFullyReplicated(): boolean {
+    const { group, server } = this
+    const stays = (p: Process): boolean => {
+      const claim = server.get('PersistentVolumeClaim', 'n', `data-${p.pod}`)
+      return claim?.metadata.uid === p.claimUid && claim.metadata.deletionTimestamp === undefined
+    }
+    if (group.pending !== null || group.voters().length < 3) return false
+    return group.voters().every(({ id }) => {
+      const p = group.alive(id, this.nowMs)
+      return p !== null && stays(p) && group.match(id, this.nowMs) >= group.acked
+    })
+  }
+
+  /** Destroys one volume, but only if the group can tolerate its loss. */
+  private loseVolume(pod: string): void {
+    const p = this.kubernetes.processOf(pod)
+    const claim = this.server.get('PersistentVolumeClaim', 'n', `data-${pod}`)
+    if (p === null || claim === null || !this.isFullyReplicated()) return
+    this.server.delete('PersistentVolumeClaim', 'n', claim.metadata.name, {})
+    this.server.delete('Pod', 'n', pod, {})
+  }
+
+  /**
+   * Destroys the volumes of a majority of voters at once. The remaining ones are up to date, so a survivor
+   * can be chosen.
+   */
+  private loseMajority(): void {
+    const { group, server } = this
+    if (!this.isFullyReplicated()) return
+    const voters = group.voters()
+    for (const { name } of voters.slice(0, Math.floor(voters.length / 2) + 1)) {
+      server.delete('PersistentVolumeClaim', 'n', `data-${name}`, {})
+      server.delete('Pod', 'n', name, { force: true })
+      const p = [...group.processes.values()].find((x) => x.pod === name)
+      if (p !== undefined) group.processes.delete(p.podUid)
+    }
+  }
+
+  private scaleByHand(): void {
+    const set = this.server.get('StatefulSet', 'n', 't')
+    if (set === null) return
+    const { replicas } = set.spec as { replicas: number }
+    this.server.update(set, { spec: { ...set.spec, replicas: Math.max(0, replicas - 1) } })
+  }
+
+  /** If a majority of volumes is lost, sets the recover annotation as a user would. */
+  private requestRecovery(): void {
+    const { group, server } = this
+    if (group.clusterID === '' || !this.random.chance(TICK_MS / 5000)) return
+    const intact = group
+      .voters()
+      .filter((m) =>
+        [...group.disks].some(
+          ([uid, d]) =>
+            d?.memberID === m.id && server.list('PersistentVolumeClaim').some((c) => c.metadata.uid === uid),
+        ),
+      ).length
+    if (intact * 2 > group.voters().length) return
+    const recorded = (server.get('TrackerCluster', 'n', 't')?.status as { clusterID?: string } | undefined)
+      ?.clusterID
+    if (recorded !== undefined) this.updateSpec({}, { 'skep.dev/recover': `${recorded} ${CONFIRMATION}` })
+  }
+
+  private stopFaults(): void {
+    this.log('PEACE')
+    this.staleOperator = null
+    for (const h of this.healMs) h.heal()
+    this.healMs = []
+    Object.assign(this.faults, { failures: 0, crashAfter: Number.POSITIVE_INFINITY })
+    if (this.o.specChanges === undefined) {
+      const spec = this.server.get('TrackerCluster', 'n', 't')!.spec as { image: { tag: string } }
+      const tag = spec.image.tag === 'bad' ? '1.2.1' : spec.image.tag
+      this.updateSpec({ paused: false, hibernated: false, image: { tag } }, { 'skep.dev/allow-skew': tag })
+    }
+  }
+
+  // Convergence checks
+
+  private hasConverged(): boolean {
+    return this.divergence() === ''
+  }
+
+  /**
+   * Returns why the cluster has not converged, or '' if both the ground truth and the operator's status match
+   * the spec.
+   */
+  private divergence(): string {
+    const { server, group } = this
+    const resource = server.get('TrackerCluster', 'n', 't')
+    if (resource === null) return ''
+    const { replicas = 3, maxVoters = 5, hibernated } = resource.spec as TrackerClusterSpec
+    const pods = this.kubernetes.pods()
+    const plan = this.operator.last
+    if (plan === null) return 'no pass yet'
+    if (hibernated === true) return pods.length === 0 ? '' : 'pods of a cluster that is to sleep'
+    if (plan.reason !== 'Reconciled') return `${plan.reason}: ${plan.message}`
+    if (pods.length !== replicas) return `${pods.length} pods`
+    const set = server.get('StatefulSet', 'n', 't')
+    if (set === null) return 'no StatefulSet yet'
+    const { updateRevision: revision, observedGeneration } = set.status as {
+      updateRevision: string
+      observedGeneration: number
+    }
+    if (observedGeneration !== set.metadata.generation) return 'a template that nobody has looked at'
+    if (pods.some((p) => p.metadata.labels!['controller-revision-hash'] !== revision))
+      return 'pods of an older template'
+    if (group.members.length !== replicas) return `${group.members.length} members`
+    const own = server.list('Service').filter((s) => s.metadata.labels?.[ORDINAL_LABEL] !== undefined)
+    if (own.length !== (this.hasPerReplicaServices() ? 2 * replicas : 0))
+      return `${own.length} Services of replicas`
+    const away = own.find((s) => !s.metadata.name.endsWith(targetOf(s).replace(/^t/, '')))
+    if (away !== undefined) return `${away.metadata.name} leads to ${targetOf(away)}`
+    const voters = oddUpTo(Math.min(replicas, maxVoters))
+    if (group.voters().length !== voters) return `${group.voters().length} voters`
+    if (group.members.some((m) => group.alive(m.id, this.nowMs) === null)) return 'members that are not alive'
+    const ready = (resource.status as { conditions: { type: string; status: string }[] }).conditions.find(
+      (c) => c.type === 'Ready',
+    )
+    return ready?.status === 'True' ? '' : 'not Ready'
+  }
+}
+
+const targetOf = (service: Stored): string =>
+  (service.spec as { selector: Record<string, string> }).selector[POD_LABEL] ?? '-'
+
+/** A scripted lifecycle, used to test a crash at each of the operator's writes. */
+export const LIFECYCLE_SCRIPT: NonNullable<SimOptions['specChanges']> = [
+  {
+    at: 0,
+    spec: {
+      replicas: 3,
+      image: { tag: '1.2.0' },
+      rollout: { settleSeconds: 0 },
+      replaceAfterSeconds: 30,
+      services: { perReplica: { enabled: true } },
+    },
+  },
+  { at: 30, spec: { replicas: 5 } },
+  { at: 60, spec: { image: { tag: '1.2.1' } } },
+  { at: 90, spec: { replicas: 3, storage: { retention: 'Delete' } } },
+  { at: 120, annotations: { 'skep.dev/rotate-key': 'a' } },
+  { at: 150, spec: { hibernated: true } },
+  { at: 170, spec: { hibernated: false } },
+]
+export const LIFECYCLE_SECONDS = 190
+
+export const simulate = (o: SimOptions): Promise<Outcome> => new Simulation(o).run()

@@ -1,0 +1,65 @@
+// Tests the conversion of the operator's schemas to CRDs. e2e/kube-api/crd.kube.ts tests the CRDs against a
+// real API server.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import * as v from 'valibot'
+import {
+  applyDefaults,
+  assumed,
+  defaulted,
+  integer,
+  optional,
+  required,
+  STRING,
+  STRING_MAP,
+} from '../../operator/api/schema.ts'
+import { structuralSchema } from './crd.ts'
+import { differing, plainFiles } from './generate.ts'
+
+test('generated files are up to date (run `npm run generate -- manifests` to update them)', () => {
+  assert.deepEqual(differing(plainFiles()), [])
+})
+
+const LIMITS = v.object({
+  count: defaulted(integer(1, 9), 3, 'Count.'),
+  labels: assumed(STRING_MAP, {}, 'Labels.'),
+})
+const SPEC = v.object({ name: required(STRING, 'Name.'), limits: defaulted(LIMITS, {}, 'Limits.') })
+
+test('a field yields its description, limits and default, and an object default includes nested defaults', () => {
+  assert.deepEqual(structuralSchema(SPEC), {
+    type: 'object',
+    required: ['name'],
+    properties: {
+      name: { description: 'Name.', type: 'string' },
+      limits: {
+        description: 'Limits.',
+        type: 'object',
+        default: { count: 3 },
+        properties: {
+          count: {
+            description: 'Count. Defaults to 3.',
+            type: 'integer',
+            format: 'int32',
+            minimum: 1,
+            maximum: 9,
+            default: 3,
+          },
+          labels: { description: 'Labels.', type: 'object', additionalProperties: { type: 'string' } },
+        },
+      },
+    },
+  })
+})
+
+test('the operator applies the defaults of the CRD and the assumed ones, and keeps the order of keys', () => {
+  assert.deepEqual(applyDefaults(SPEC, { name: 'a' }), { name: 'a', limits: { count: 3, labels: {} } })
+  const spec = { limits: { labels: { prototype: 'x' }, count: 0 }, name: 'a' }
+  assert.equal(JSON.stringify(applyDefaults(SPEC, spec)), JSON.stringify(spec))
+})
+
+test('generation fails for a field without a description or with an unsupported type', () => {
+  assert.throws(() => structuralSchema(v.object({ bare: STRING })), /field bare has no description/)
+  assert.throws(() => structuralSchema(v.object({ at: optional(v.date(), 'Time.') })), /"date"/)
+})

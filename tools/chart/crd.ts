@@ -1,0 +1,199 @@
+// Builds the CustomResourceDefinitions as plain objects from the operator's valibot schemas. generate.ts
+// writes the files.
+
+import { type JsonSchema, type OverrideSchemaContext, toJsonSchema } from '@valibot/to-json-schema'
+import type { GenericSchema } from 'valibot'
+import { GROUP, SCHEMAS, VERSION } from '../../operator/api/types.ts'
+
+export type Schema = Record<string, unknown>
+export type Crd = { readonly file: string; readonly object: Record<string, unknown> }
+
+type Column = { name: string; type: string; jsonPath: string; description: string; priority?: number }
+
+const condition = (type: string, part = 'status'): string =>
+  `.status.conditions[?(@.type=="${type}")].${part}`
+const AGE: Column = {
+  name: 'Age',
+  type: 'date',
+  jsonPath: '.metadata.creationTimestamp',
+  description: 'Time since creation',
+}
+
+const KINDS: readonly {
+  kind: keyof typeof SCHEMAS
+  plural: string
+  short: string
+  columns: readonly Column[]
+  scale?: Record<string, string>
+}[] = [
+  {
+    kind: 'TrackerCluster',
+    plural: 'trackerclusters',
+    short: 'tc',
+    scale: {
+      specReplicasPath: '.spec.replicas',
+      statusReplicasPath: '.status.replicas',
+      labelSelectorPath: '.status.selector',
+    },
+    columns: [
+      column('Ready', 'string', condition('Ready'), 'Whether the cluster is serving clients'),
+      column('Leader', 'string', '.status.leader', 'Pod of the Raft leader'),
+      column('Term', 'integer', '.status.term', 'Current Raft term'),
+      column('Voters', 'integer', '.status.voters', 'Number of Raft voters'),
+      column('Replicas', 'integer', '.status.readyReplicas', 'Number of ready replicas'),
+      column('Announces/s', 'number', '.status.announcesPerSecond', 'Announces per second'),
+      AGE,
+      column('Desired', 'integer', '.status.desiredReplicas', 'Desired number of replicas', 1),
+      column('Torrents', 'integer', '.status.torrents', 'Torrents in the swarm table', 1),
+      column('Peers', 'integer', '.status.peers', 'Peers in the swarm table', 1),
+      column('Version', 'string', '.status.version', 'Oldest running version', 1),
+      column('Step', 'string', '.status.lastStep.kind', 'Most recent operator step', 1),
+    ],
+  },
+  {
+    kind: 'TorrentPolicy',
+    plural: 'torrentpolicies',
+    short: 'tp',
+    columns: [
+      column('Cluster', 'string', '.spec.clusterName', 'The TrackerCluster'),
+      column('List', 'string', '.spec.list', 'Allow or Deny'),
+      column('Entries', 'integer', '.status.entries', 'Torrents in the list'),
+      column('Applied', 'string', '.status.appliedReplicas', 'Replicas that have applied the list'),
+      AGE,
+    ],
+  },
+  {
+    kind: 'TrackerBackup',
+    plural: 'trackerbackups',
+    short: 'tb',
+    columns: [
+      column('Cluster', 'string', '.spec.clusterName', 'The TrackerCluster'),
+      column('Schedule', 'string', '.spec.schedule', 'Cron schedule in UTC'),
+      column('Last success', 'date', '.status.lastSuccess', 'Time of the last successful backup'),
+      column('File', 'string', '.status.lastFile', 'File of the last successful backup'),
+      AGE,
+    ],
+  },
+]
+
+function column(
+  name: string,
+  type: string,
+  jsonPath: string,
+  description: string,
+  priority?: number,
+): Column {
+  return { name, type, jsonPath, description, ...(priority === undefined ? {} : { priority }) }
+}
+
+/** Returns all CRDs. Throws if a field has no description. */
+export function definitions(): Crd[] {
+  return KINDS.map(({ kind, plural, short, columns, scale }) => ({
+    file: `${plural}.yaml`,
+    object: {
+      apiVersion: 'apiextensions.k8s.io/v1',
+      kind: 'CustomResourceDefinition',
+      metadata: { name: `${plural}.${GROUP}`, labels: { 'app.kubernetes.io/name': 'skep' } },
+      spec: {
+        group: GROUP,
+        scope: 'Namespaced',
+        names: {
+          kind,
+          listKind: `${kind}List`,
+          plural,
+          singular: kind.toLowerCase(),
+          shortNames: [short],
+          categories: ['skep'],
+        },
+        versions: [
+          {
+            name: VERSION,
+            served: true,
+            storage: true,
+            additionalPrinterColumns: columns,
+            subresources: { status: {}, ...(scale === undefined ? {} : { scale }) },
+            schema: { openAPIV3Schema: rootSchema(kind) },
+          },
+        ],
+      },
+    },
+  }))
+}
+
+function rootSchema(kind: keyof typeof SCHEMAS): Schema {
+  const schema = structuralSchema(SCHEMAS[kind])
+  const properties = {
+    apiVersion: { type: 'string', description: 'Version of the schema of this object.' },
+    kind: { type: 'string', description: `Always ${kind}.` },
+    metadata: { type: 'object' },
+    ...(schema.properties as Schema),
+  }
+  return { ...schema, properties }
+}
+
+/**
+ * Converts a valibot schema to a structural schema, the subset of OpenAPI 3.0 that Kubernetes accepts. Checks
+ * that are functions are left to the operator. Throws if a field has no description.
+ */
+export const structuralSchema = (schema: GenericSchema): Schema =>
+  sortKeywords(
+    toJsonSchema(schema, {
+      target: 'openapi-3.0',
+      ignoreActions: ['check'],
+      overrideSchema: (context) => toKubernetes(context) as JsonSchema | undefined,
+      // `RegExp.source` escapes slashes.
+      overrideAction: ({ valibotAction, jsonSchema }) =>
+        valibotAction.type === 'regex'
+          ? { ...jsonSchema, pattern: jsonSchema.pattern!.replaceAll('\\/', '/') }
+          : undefined,
+    }) as Schema,
+  )
+
+function toKubernetes({ valibotSchema, jsonSchema }: OverrideSchemaContext): Schema | undefined {
+  switch (valibotSchema.type) {
+    case 'object': {
+      const { required: names = [], ...rest } = jsonSchema
+      // The published v1alpha1 CRDs do not require the `status` of a condition.
+      const required = names.filter((name) => name !== 'status')
+      for (const [name, field] of fieldsOf(jsonSchema))
+        if (field.description === undefined) throw new Error(`the CRD field ${name} has no description`)
+      return required.length === 0 ? rest : { ...rest, required }
+    }
+    case 'array':
+      return { ...jsonSchema, 'x-kubernetes-list-type': 'atomic' }
+    case 'record':
+      return isEmptyObject(jsonSchema.additionalProperties)
+        ? { type: 'object', 'x-kubernetes-preserve-unknown-fields': true }
+        : undefined
+    // The only union that a structural schema allows.
+    case 'union':
+      return { 'x-kubernetes-int-or-string': true }
+    case 'exact_optional': {
+      const { default: value, ...rest } = jsonSchema
+      // See `assumed` in the operator's schema.ts.
+      if ('default' in valibotSchema && typeof valibotSchema.default === 'function') return rest
+      if (!isEmptyObject(value)) return undefined
+      // The API server validates the rules against this default before it applies the defaults of nested
+      // fields, so the default must already include them.
+      const nested = fieldsOf(jsonSchema).filter(([, field]) => field.default !== undefined)
+      return { ...rest, default: Object.fromEntries(nested.map(([name, field]) => [name, field.default])) }
+    }
+    default:
+      return undefined
+  }
+}
+
+const fieldsOf = ({ properties = {} }: JsonSchema) => Object.entries(properties) as [string, JsonSchema][]
+
+const isEmptyObject = (value: unknown): boolean => JSON.stringify(value) === '{}'
+
+/** Puts the description and type of each field first, for readers of the YAML files. */
+function sortKeywords({ description, type, required, ...rest }: Schema): Schema {
+  const sorted: Schema = { description, type, required, ...rest }
+  if (rest.items !== undefined) sorted.items = sortKeywords(rest.items as Schema)
+  if (rest.properties !== undefined)
+    sorted.properties = Object.fromEntries(
+      fieldsOf(rest).map(([name, field]) => [name, sortKeywords(field as Schema)]),
+    )
+  return Object.fromEntries(Object.entries(sorted).filter(([, value]) => value !== undefined))
+}

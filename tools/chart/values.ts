@@ -1,0 +1,162 @@
+// Generates the chart's JSON schema and README table from values.yaml. Values under `cluster:` use the schema
+// of the TrackerCluster spec. Every value must have a `# --` description.
+
+import { parse } from 'yaml'
+import { VALUE_ALIASES } from '../../operator/api/aliases.ts'
+import type { Schema } from './crd.ts'
+
+export type Value = { readonly path: readonly string[]; readonly words: string; readonly given: unknown }
+
+/** Additional constraints: enums for strings and ranges for numbers. */
+const CONSTRAINTS: Readonly<Record<string, Schema>> = {
+  'image.pullPolicy': { enum: ['Always', 'IfNotPresent', 'Never'] },
+  'operator.replicas': { minimum: 1, maximum: 5 },
+  'operator.scope': { enum: ['cluster', 'namespace'] },
+  'operator.logLevel': { enum: ['debug', 'info', 'warn', 'error'] },
+  'operator.metricsPort': { minimum: 1, maximum: 65_535 },
+  'cluster.name': { maxLength: 50 },
+  'agents.replicas': { minimum: 0, maximum: 1000 },
+  'agents.storage.retention': { enum: ['Retain', 'Delete'] },
+  'tests.timeoutSeconds': { minimum: 1, maximum: 600 },
+  'tests.k6.scenario': { enum: ['steady', 'flash-crowd', 'churn', 'life', 'scrape-storm', 'abuse'] },
+  'tests.k6.seconds': { minimum: 1, maximum: 86_400 },
+}
+/** Values that are lists of objects. All other lists hold strings. */
+const OBJECT_LISTS = [
+  'operator.tolerations',
+  'gateway.parentRefs',
+  'networkPolicy.metricsFrom',
+  'networkPolicy.clientsFrom',
+]
+/** Matches the names of string maps. Other free-form objects accept any values. */
+const TEXT_MAPS = /(labels|annotations|Labels|Annotations|nodeSelector)$/
+/** Keys under `cluster:` that belong to the chart, not to the TrackerCluster spec. */
+const CHART_ONLY_KEYS = ['create', 'name', 'labels', 'annotations', 'deleteFirst']
+
+/** Returns every value with its description, in file order. Throws if a value has no description. */
+export function readValues(text: string): Value[] {
+  const root = parse(text) as Record<string, unknown>
+  const values: Value[] = []
+  const above: string[] = []
+  let words: string | null = null
+  for (const [number, line] of text.split('\n').entries()) {
+    const comment = /^\s*# -- (.*)$/.exec(line)
+    if (comment !== null) words = comment[1]!
+    const key = /^( *)([A-Za-z_]\w*):/.exec(line)
+    if (key === null || comment !== null) continue
+    above.length = key[1]!.length / 2
+    above.push(key[2]!)
+    const given = above.reduce<unknown>((at, name) => (at as Record<string, unknown>)?.[name], root)
+    if (words !== null) values.push({ path: [...above], words, given })
+    else if (!isInside(values, above) && !isBranch(given))
+      throw new Error(`values.yaml:${number + 1}: ${above.join('.')} has no description`)
+    words = null
+  }
+  return values
+}
+
+const isBranch = (given: unknown): boolean => isObject(given) && Object.keys(given).length > 0
+const isObject = (x: unknown): x is Record<string, unknown> =>
+  typeof x === 'object' && x !== null && !Array.isArray(x)
+/** True if `path` is nested in a value that is documented as a whole, such as `resources`. */
+const isInside = (values: readonly Value[], path: readonly string[]): boolean =>
+  values.some((v) => v.path.length < path.length && v.path.every((name, i) => name === path[i]))
+
+export function valuesSchema(text: string, crd: Record<string, unknown>): Schema {
+  const root: Schema = {
+    $schema: 'http://json-schema.org/draft-07/schema#',
+    title: 'Values of the skep chart',
+    ...closed({ global: { type: 'object' } }),
+  }
+  for (const value of readValues(text)) {
+    const [first, second] = value.path
+    if (first === 'cluster' && !CHART_ONLY_KEYS.includes(second!)) continue
+    put(root, value.path, { description: value.words, ...shapeOf(value) })
+    for (const [old, now] of Object.entries(VALUE_ALIASES))
+      if (now === value.path.join('.'))
+        put(root, old.split('.'), { description: `Deprecated: use ${now}.`, ...shapeOf(value) })
+  }
+  const cluster = (root.properties as Record<string, Schema>).cluster!
+  Object.assign(cluster.properties as Schema, specProperties(crd))
+  return root
+}
+
+const closed = (properties: Schema): Schema => ({ type: 'object', additionalProperties: false, properties })
+
+function put(root: Schema, path: readonly string[], schema: Schema): void {
+  let at = root
+  for (const name of path.slice(0, -1)) {
+    const properties = at.properties as Record<string, Schema>
+    at = properties[name] ??= closed({})
+  }
+  ;(at.properties as Record<string, Schema>)[path.at(-1)!] = schema
+}
+
+function shapeOf({ path, given }: Value): Schema {
+  const name = path.join('.')
+  const narrower = CONSTRAINTS[name] ?? {}
+  if (Array.isArray(given))
+    return { type: 'array', items: { type: OBJECT_LISTS.includes(name) ? 'object' : 'string' } }
+  if (isObject(given))
+    return { type: 'object', ...(TEXT_MAPS.test(name) ? { additionalProperties: { type: 'string' } } : {}) }
+  if (typeof given === 'number') return { type: 'integer', ...narrower }
+  return { type: typeof given, ...narrower }
+}
+
+/** Returns the TrackerCluster spec's properties as JSON Schema. Null is accepted and means unset. */
+function specProperties(crd: Record<string, unknown>): Schema {
+  const versions = (crd.spec as { versions: { schema: { openAPIV3Schema: Schema } }[] }).versions
+  const root = versions[0]!.schema.openAPIV3Schema.properties as Record<string, Schema>
+  const spec = toJsonSchema(root.spec!).properties as Record<string, Schema>
+  // YAML parses an unquoted on or off as a boolean. The template converts it back to a string.
+  spec.allowPrivate = { ...spec.allowPrivate, type: ['string', 'boolean', 'null'], enum: undefined }
+  spec.allowPrivate = { ...spec.allowPrivate, enum: ['auto', 'on', 'off', true, false, null] }
+  for (const field of ['passkeys', 'tickets']) spec[field] = orFalse(spec[field]!)
+  for (const field of ['tls', 'replicaTls']) {
+    const tls = spec[field]!.properties as Record<string, Schema>
+    tls.mode = orFalse(tls.mode!)
+  }
+  return spec
+}
+
+const orFalse = (schema: Schema): Schema => ({
+  ...schema,
+  type: ['string', 'boolean', 'null'],
+  enum: [...(schema.enum as unknown[]), false],
+})
+
+function toJsonSchema(schema: Schema): Schema {
+  const { type, description, minimum, maximum, minLength, maxLength, pattern, maxItems } = schema
+  const values = schema.enum as readonly unknown[] | undefined
+  const properties = schema.properties as Record<string, Schema> | undefined
+  const all: Schema = {
+    description,
+    type: 'x-kubernetes-int-or-string' in schema ? ['string', 'number'] : type && [type, 'null'],
+    enum: values === undefined ? undefined : [...values, null],
+    minimum,
+    maximum,
+    minLength,
+    maxLength,
+    pattern,
+    maxItems,
+    items: schema.items === undefined ? undefined : toJsonSchema(schema.items as Schema),
+  }
+  if (properties !== undefined) {
+    all.properties = Object.fromEntries(Object.entries(properties).map(([k, v]) => [k, toJsonSchema(v)]))
+    all.additionalProperties = false
+  } else if (schema.additionalProperties !== undefined)
+    all.additionalProperties = toJsonSchema(schema.additionalProperties as Schema)
+  return Object.fromEntries(Object.entries(all).filter(([, v]) => v !== undefined))
+}
+
+/** Returns `text` with the `<!-- values -->` marker replaced by a table of all values. */
+export function readme(values: string, text: string): string {
+  const rows = readValues(values).map(({ path, words, given }) => {
+    const shown = given === null ? '' : `\`${JSON.stringify(given)}\``
+    return `| \`${path.join('.')}\` | ${shown} | ${words.replaceAll('|', '\\|')} |`
+  })
+  return text.replace(
+    '<!-- values -->',
+    ['| Value | Default | Description |', '| --- | --- | --- |', ...rows].join('\n'),
+  )
+}
