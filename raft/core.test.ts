@@ -118,7 +118,7 @@ test('groups in one instance are isolated from each other', async () => {
   const fresh = core.create(group(1, [1]))
   assert.ok(
     clusters.flat().every((h) => h !== fresh),
-    'a handle was used again',
+    'a handle was reused',
   )
 })
 
@@ -227,7 +227,7 @@ test('after a panic, every call on any group throws the same error', async () =>
     } catch (e) {
       if (e instanceof RaftPanic) return e
     }
-    throw new Error('no RaftPanic')
+    throw new Error('expected a RaftPanic')
   }
   const first = panic(() => core.step(h, heartbeat))
   assert.match(first.message, /^tocommit\(9\) is out of range \[lastIndex\(0\)\]/)
@@ -287,7 +287,7 @@ test('memory stays bounded while the log keeps growing', async () => {
   }
   const memory = core.memory()
   const maxBytes = 64 << 20
-  assert.ok(memory.allocatedInTotal > 4 * maxBytes, 'too little was allocated to tell')
+  assert.ok(memory.allocatedInTotal > 4 * maxBytes, 'the test allocated too little to trigger garbage collection')
   assert.ok(memory.heap < 40 << 20, `${memory.heap} bytes of heap`)
   assert.ok(memory.linear < maxBytes, `${memory.linear} bytes`)
 })

@@ -113,7 +113,7 @@ const connect = (instance: Instance): Binding => {
     failure,
     give,
     known: (handle) => {
-      if (!alive.has(handle)) throw new RaftError('bad-config', `no group has handle ${handle}`)
+      if (!alive.has(handle)) throw new RaftError('bad-config', `no Raft group has the handle ${handle}`)
       return handle
     },
     result: (code) => (code === 0 ? OK : { ok: false, code: ERROR_CODES[code]!, message: failure() }),
@@ -154,7 +154,7 @@ const groupCalls = ({ call, known, result, giveWritten, alive, readers, failure 
 }
 
 const tooLarge = (code: RaftErrorCode, data: Uint8Array): Result => {
-  return { ok: false, code, message: `${data.length} bytes are more than ${MAX_INPUT_BYTES}` }
+  return { ok: false, code, message: `the input of ${data.length} bytes exceeds the maximum of ${MAX_INPUT_BYTES} bytes` }
 }
 
 const logCalls = ({ call, known, result, give, giveWritten, output, linear }: Binding) =>
@@ -172,7 +172,7 @@ const logCalls = ({ call, known, result, give, giveWritten, output, linear }: Bi
     },
     applyConfChange: (handle, entry) => {
       if (entry.type === 0)
-        throw new RaftError('bad-message', `entry ${entry.index} changes no configuration`)
+        throw new RaftError('bad-message', `entry ${entry.index} is not a configuration change`)
       known(handle)
       // Copy first: the data may be a view of the memory that it is written to.
       give('input', entry.data.slice())

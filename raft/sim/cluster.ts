@@ -76,7 +76,7 @@ const outcome = (r: Result): string => (r.ok ? 'ok' : `${r.code}: ${r.message}`)
 
 const node = (w: World, id: number): Node => {
   const n = w.nodes.get(id)
-  if (n === undefined) throw new Error(`no node ${id}`)
+  if (n === undefined) throw new Error(`unknown node ${id}`)
   return n
 }
 
@@ -213,7 +213,7 @@ const deliver = (w: World, lines: string[], only: (m: Sent) => boolean = () => t
 const settle = (w: World, only: number[]): string[] => {
   const lines: string[] = []
   for (let round = 0; ; round++) {
-    if (round === SETTLE_LIMIT_ROUNDS) throw new Error(`still busy after ${round} rounds`)
+    if (round === SETTLE_LIMIT_ROUNDS) throw new Error(`the cluster did not become idle within ${round} rounds`)
     let busy = false
     for (const n of w.nodes.values()) {
       if (only.length === 0 || only.includes(n.id)) while (processReady(w, n, lines)) busy = true
@@ -401,7 +401,7 @@ const runCommand = (w: World, c: Case): string => {
     const clusterCommand = worldCommands[c.command]
     if (clusterCommand !== undefined) return clusterCommand(w, c)
     const command = nodeCommands[c.command]
-    if (command === undefined) throw new Error(`${c.place}: no command ${c.command}`)
+    if (command === undefined) throw new Error(`${c.place}: unknown command ${c.command}`)
     return command(w, node(w, Number(c.words[0])), c)
   } catch (e) {
     if (e instanceof RaftPanic) return `panic: ${e.message}`

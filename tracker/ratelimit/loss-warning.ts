@@ -39,7 +39,7 @@ export class Losses {
     return descriptions.length === 0
       ? []
       : [
-          `more datagrams come than are read, and some are lost; of a sample most came from ${descriptions.join(', ')}`,
+          `UDP datagrams arrive faster than they are read, so some are dropped; the top sources in a sample were ${descriptions.join(', ')}`,
         ]
   }
 }

@@ -72,7 +72,7 @@ for (const seed of SEEDS) {
     const { flood: flooded, ...others } = play(30, { honest, nat, flood })
     for (const name in others) assert.equal(others[name]!.refused, 0, name)
     const through = (flooded!.asked - flooded!.refused) / 30
-    assert.ok(through < PER_SECOND / 2, `${through} a second get through`)
+    assert.ok(through < PER_SECOND / 2, `${through} requests per second were admitted`)
   })
 
   test(`rate-limits a /24 in which every address sends a moderate excess (seed ${seed})`, () => {
@@ -144,7 +144,7 @@ test('limits a flood from its onset, before its addresses have high counts', () 
   play(10, { honest })
   const outcomes = play(1, { honest, flood })
   const each = (outcomes.flood!.asked - outcomes.flood!.refused) / flood.length
-  assert.ok(each < 6, `${each} of each address get through`)
+  assert.ok(each < 6, `${each} requests per address were admitted`)
   assert.equal(outcomes.honest!.refused, 0)
 })
 
@@ -153,7 +153,7 @@ test('rejects almost all of a flood that only slightly exceeds capacity', () => 
   const slight = flood.map((asker) => ({ ...asker, rate: 12 }))
   play(10, { honest, slight })
   const { asked, refused } = play(10, { honest, slight }).slight!
-  assert.ok(refused / asked > 0.9, `${refused} of ${asked} are held`)
+  assert.ok(refused / asked > 0.9, `${refused} of ${asked} requests were rate-limited`)
 })
 
 test('stops limiting a reconnect storm of clients with ten torrents each after 1.2 s', () => {
@@ -163,7 +163,7 @@ test('stops limiting a reconnect storm of clients with ten torrents each after 1
     for (const end = client + 2; client < end; client++)
       for (let i = 0; i < 10; i++) {
         const granted = budget.grants(address(70, client >> 8, client & 255, 1), 0, false, client * 10 + i, 1)
-        assert.ok(granted || ms < 1200, `refused after ${ms} ms`)
+        assert.ok(granted || ms < 1200, `rate-limited after ${ms} ms`)
       }
   }
 })

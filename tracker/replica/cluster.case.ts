@@ -263,7 +263,7 @@ export class Cluster {
 
   private recordOutcome(value: number, outcome: string): void {
     const asked = this.asked.get(value)!
-    assert.equal(asked.outcome, null, `${value} was told twice`)
+    assert.equal(asked.outcome, null, `the outcome of change ${value} was reported twice`)
     asked.outcome = outcome
     asked.answeredMs = this.nowMs
   }
@@ -272,7 +272,7 @@ export class Cluster {
     const leaders = this.living.filter(
       (l) => l.member.replica.status.role === 'leader' && l.member.mayAnswer(l.now) && !l.paused,
     )
-    assert.ok(leaders.length <= 1, `two leases: ${leaders.map((l) => l.id).join(', ')} at ${this.nowMs}`)
+    assert.ok(leaders.length <= 1, `several leaders hold a lease at ${this.nowMs} ms: ${leaders.map((l) => l.id).join(', ')}`)
     for (const node of this.living) {
       if (!node.member.mayAnswer(node.now)) {
         // Errors may be reported without a lease.
@@ -348,12 +348,12 @@ export class Cluster {
   agree(): void {
     const lives = this.living.filter((l) => !l.member.removed)
     const [first, ...rest] = lives
-    for (const l of rest) assert.deepEqual(l.ledger.values, first!.ledger.values, `${l.id} and ${first!.id}`)
+    for (const l of rest) assert.deepEqual(l.ledger.values, first!.ledger.values, `members ${l.id} and ${first!.id} have different states`)
     const values = new Set(first!.ledger.values)
-    assert.equal(values.size, first!.ledger.values.length, 'applied twice')
+    assert.equal(values.size, first!.ledger.values.length, 'a change was applied twice')
     for (const [value, { outcome }] of this.asked) {
-      if (outcome === 'applied') assert.ok(values.has(value), `${value} was answered and is lost`)
-      if (outcome === 'refused') assert.ok(!values.has(value), `${value} was refused and is there`)
+      if (outcome === 'applied') assert.ok(values.has(value), `change ${value} was acknowledged but is not in the state`)
+      if (outcome === 'refused') assert.ok(!values.has(value), `change ${value} was rejected but is in the state`)
     }
   }
 

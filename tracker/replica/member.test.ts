@@ -9,12 +9,12 @@ const THREE = [11, 12, 13]
 const FIVE = [11, 12, 13, 14, 15]
 
 const waitForLeader = async (c: Cluster): Promise<void> => {
-  assert.ok(await c.until(() => c.leader !== null, 5000), 'nobody leads')
+  assert.ok(await c.until(() => c.leader !== null, 5000), 'no leader was elected')
 }
 /** Runs until every live member holds a lease. */
 const waitForLeases = async (c: Cluster): Promise<void> => {
   const all = (): boolean => c.living.every((l) => l.member.mayAnswer(l.now))
-  assert.ok(await c.until(all, 10_000), 'not everyone may answer')
+  assert.ok(await c.until(all, 10_000), 'not every member holds a lease')
 }
 const traffic = async (c: Cluster, rounds: number, everyMs = 3): Promise<void> => {
   for (let i = 0; i < rounds; i++) {
@@ -134,7 +134,7 @@ test('a partitioned leader stops serving before another leader is elected', asyn
       return others.some((id) => c.lives.get(id)!.member.replica.leads)
     }, 10_000)
     assert.ok(taken)
-    assert.ok(endedMs > 0 && endedMs < c.nowMs, 'its lease ended before')
+    assert.ok(endedMs > 0 && endedMs < c.nowMs, 'the lease of the old leader ended first')
     assert.ok(endedMs - cutMs < 1900)
     // The old leader's clients wait, while the other members' clients are served.
     const there = c.ask(old.id)
@@ -144,7 +144,7 @@ test('a partitioned leader stops serving before another leader is elected', asyn
     assert.equal(c.asked.get(here)!.outcome, 'applied')
     c.part([old.id], others, false)
     await c.run(1000)
-    assert.equal(c.asked.get(there)!.outcome, 'applied', 'it went to the new leader')
+    assert.equal(c.asked.get(there)!.outcome, 'applied', 'the change was forwarded to the new leader')
     c.agree()
   }
 })
@@ -246,8 +246,8 @@ test('a failed leadership transfer reports the reason, and the leader continues'
   assert.equal(c.asked.get(waits)!.outcome, null)
   await c.run(1500)
   assert.match(await behind, /behind and did not catch up|does not answer/)
-  assert.equal(c.asked.get(waits)!.outcome, 'applied', 'it goes on')
-  assert.equal(await c.lives.get(12)!.member.transfer(0, 0), 'this member does not lead')
+  assert.equal(c.asked.get(waits)!.outcome, 'applied', 'the cluster still commits changes')
+  assert.equal(await c.lives.get(12)!.member.transfer(0, 0), 'this member is not the leader')
 })
 
 test('a requested transfer overrides the leadership preference until the membership changes', async () => {
@@ -260,7 +260,7 @@ test('a requested transfer overrides the leadership preference until the members
     },
   })
   await waitForLeases(c)
-  assert.ok(await c.until(() => c.leader?.id === 13), 'the highest leads by itself')
+  assert.ok(await c.until(() => c.leader?.id === 13), 'the member with the highest preference becomes the leader automatically')
   const leader = c.leader!
   Object.assign(asked, { term: leader.member.term, to: 11 })
   const moved = leader.member.transfer(11, leader.now)
@@ -326,7 +326,7 @@ test("a leader with a failing disk transfers leadership at once and reports its 
   const refused = c.ask(old.id)
   const here = c.ask(c.leader!.id)
   await c.run(300)
-  assert.ok(['unknown', 'refused'].includes(c.asked.get(there)!.outcome!), 'the one under way')
+  assert.ok(['unknown', 'refused'].includes(c.asked.get(there)!.outcome!), 'the change that was in flight')
   assert.equal(c.asked.get(refused)!.outcome, 'refused')
   assert.equal(c.asked.get(here)!.outcome, 'applied')
   assert.ok(old.member.events.after(0).some((e) => e.kind === 'disk failed'))
@@ -351,10 +351,10 @@ test('if a majority cannot write, all members reject changes and keep serving re
     asked.map((v) => c.asked.get(v)!.outcome),
     ['refused', 'refused', 'refused'],
   )
-  assert.ok(c.leader !== null, 'the leader holds on')
+  assert.ok(c.leader !== null, 'the leader keeps its leadership')
   assert.ok(c.leader.member.refusing)
   await c.run(10_000)
-  assert.ok(c.leader !== null, 'and goes on holding on')
+  assert.ok(c.leader !== null, 'the leader still keeps its leadership')
   for (const id of [11, 12]) c.lives.get(id)!.disk.fault = 'none'
   await c.run(3000)
   const again = THREE.map((id) => c.ask(id))
@@ -418,7 +418,7 @@ test('a new member gets a snapshot, serves as a learner, and replaces a voter', 
   await c.until(() => learner.member.mayAnswer(learner.now), 5000)
   const value = c.ask(20)
   await c.run(100)
-  assert.equal(c.asked.get(value)!.outcome, 'applied', 'a learner forwards and answers')
+  assert.equal(c.asked.get(value)!.outcome, 'applied', 'a learner forwards changes and serves reads')
   assert.ok(learner.member.events.after(0).some((e) => e.kind === 'snapshot installed'))
   const swapped = change([
     { type: 'add-voter', id: 20 },

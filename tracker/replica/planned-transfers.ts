@@ -75,12 +75,12 @@ export class LeadershipTransfers {
    */
   transfer(to: number, nowMs: number): Promise<string> {
     const { replica, votes, id } = this.o
-    if (!replica.leads) return Promise.resolve('this member does not lead')
-    if (this.current !== null) return Promise.resolve('leadership is moving already')
+    if (!replica.leads) return Promise.resolve('this member is not the leader')
+    if (this.current !== null) return Promise.resolve('a leadership transfer is already in progress')
     const target = to === 0 ? this.successor(nowMs) : to
-    if (target === 0) return Promise.resolve('no other voter answers and has caught up')
+    if (target === 0) return Promise.resolve('no other voter is reachable and up to date')
     if (target === id) return Promise.resolve('')
-    if (!votes.isReady(target, nowMs)) return Promise.resolve(`the disk of member ${target} takes nothing`)
+    if (!votes.isReady(target, nowMs)) return Promise.resolve(`member ${target} cannot write to its disk`)
     return this.begin(target, nowMs)
   }
 

@@ -134,7 +134,7 @@ const REJECTION_RATE = 0.001
 /** turns-members-away: randomly tells a member that it was removed. */
 export const canaryRejection = (canary: Canary | null, random: Random): Rejection | null =>
   canary === 'turns-members-away' && random.chance(REJECTION_RATE)
-    ? { code: 'removed member', sentence: 'a known bug' }
+    ? { code: 'removed member', sentence: 'injected by a canary' }
     : null
 
 export const canaryAnnouncer = (canary: Canary | null, store: Store, seed: number): Announcer =>

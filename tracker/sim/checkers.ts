@@ -112,7 +112,7 @@ export class Checkers {
   identified(number: number, id: number): void {
     const memberState = this.memberState(number)
     if (memberState.id !== 0 && memberState.id !== id)
-      this.fail(`m${number} was member ${memberState.id} and is member ${id} now`)
+      this.fail(`m${number} changed its member ID from ${memberState.id} to ${id}`)
     this.memberStates.forEach((other, i) => {
       if (other.id === id && i !== number - 1) this.fail(`m${number} and m${i + 1} are both member ${id}`)
     })
@@ -145,7 +145,7 @@ export class Checkers {
       role: (role, term, leader) => this.role(number, role, term, leader),
       dismissed: () => {
         if (!this.wasRemoved(memberState.id))
-          this.fail(`m${number} is told that it was removed, and it was not`)
+          this.fail(`m${number} was notified of its removal but is still a member`)
       },
     }
   }
@@ -159,7 +159,7 @@ export class Checkers {
     return {
       ...{ restored: nothing, incarnation: nothing, applied: nothing, forgot: nothing, dismissed: nothing },
       role: (role) => {
-        if (role === 'leader') this.fail(`m${number} runs from a copy and leads`)
+        if (role === 'leader') this.fail(`m${number} runs from a copied disk and became the leader`)
       },
     }
   }
@@ -192,7 +192,7 @@ export class Checkers {
     const key = `${this.memberState(number).id} ${incarnation}`
     const other = this.incarnations.get(key)
     if (other !== undefined && other.life !== life)
-      this.fail(`m${number}: lives ${other.life} and ${life} share incarnation ${incarnation}`)
+      this.fail(`m${number}: starts ${other.life} and ${life} share incarnation ${incarnation}`)
     this.incarnations.set(key, { number, life })
   }
 
@@ -220,13 +220,13 @@ export class Checkers {
       this.order.push(index)
       this.whole.apply(entry, (section, change) => this.heard(entry!, section, change))
     } else if (entry === undefined || next !== index) {
-      this.fail(`m${number} applied entry ${index} where entry ${next ?? 'after the last'} comes next`)
+      this.fail(`m${number} applied entry ${index}, expected ${next === undefined ? 'a new entry' : `entry ${next}`}`)
       return
     } else {
       const mine = decode(index, term, data)
       if (mine.term !== entry.term || mine.crc !== entry.crc)
         this.fail(
-          `entry ${index} is of term ${mine.term} on m${number}, of term ${entry.term} on others: they differ`,
+          `entry ${index} differs between m${number} (term ${mine.term}) and other members (term ${entry.term})`,
         )
     }
     memberState.applied++
@@ -241,7 +241,7 @@ export class Checkers {
     const { sequence } = change
     const life = this.incarnations.get(`${section.member} ${section.incarnation}`)
     if (life === undefined) {
-      this.fail(`entry ${entry.index}: nobody has that incarnation`)
+      this.fail(`entry ${entry.index} contains a batch of an unknown incarnation`)
       return
     }
     const name = `${life.number} ${life.life}`
@@ -249,12 +249,12 @@ export class Checkers {
     if (sequence <= last)
       this.fail(
         `entry ${entry.index}: change ${sequence} of m${life.number} comes after its change ${last}: ` +
-          'a stale proposal undoes a later one',
+          'a stale proposal overwrites a newer change',
       )
     this.lastSequence.set(name, sequence)
     const operation =
       this.memberState(life.number).life === life.life ? this.operationOf(life, sequence) : null
-    if (operation === undefined) this.fail(`entry ${entry.index}: nobody asked for change ${sequence}`)
+    if (operation === undefined) this.fail(`entry ${entry.index} contains change ${sequence}, which no client requested`)
     operation?.records.push(entry.index)
   }
 
@@ -269,7 +269,7 @@ export class Checkers {
     this.digests.set(index, mine)
     this.o.trace.note(number, 'digest', index, mine)
     if (other !== undefined && other !== mine)
-      this.fail(`tables differ at entry ${index}: m${number} has other bytes than those before it`)
+      this.fail(`tables differ at entry ${index}: m${number} has a different digest than the other members`)
     this.recount(number, memberState)
   }
 
@@ -305,8 +305,8 @@ export class Checkers {
     const wanted = twin.model.swarms.get(String(swarm))?.peers ?? new Map<string, { v6: boolean }>()
     if (there !== null) {
       const set = new Set(there)
-      if (set.size !== there.length) return 'a peer is there twice'
-      for (const peer of there) if (!wanted.has(peer)) return `${peer} is there and should not be`
+      if (set.size !== there.length) return 'a peer is listed twice'
+      for (const peer of there) if (!wanted.has(peer)) return `${peer} is listed but is not in the reference model`
       for (const [peer, { v6 }] of wanted) {
         if (set.has(peer) || peer === requester?.peer || (requester !== null && requester.v6 !== v6)) continue
         const last = twin.last.get(`${swarm} ${peer}`)!
@@ -317,8 +317,8 @@ export class Checkers {
     const real = twin.model.counts(String(swarm))
     if (counts.seeders === real.seeders && counts.leechers === real.leechers) return null
     return (
-      `${counts.seeders} seeders and ${counts.leechers} leechers counted, ` +
-      `there are ${real.seeders} and ${real.leechers}`
+      `counted ${counts.seeders} seeders and ${counts.leechers} leechers, ` +
+      `expected ${real.seeders} and ${real.leechers}`
     )
   }
 
@@ -344,14 +344,14 @@ export class Checkers {
     for (let sequence = from; sequence < end; sequence++) {
       const operation = this.operations.get(transactions(sequence & ring.mask))
       if (operation === undefined) {
-        this.fail(`m${number} parked a request that nobody sent`)
+        this.fail(`m${number} submitted a change that no client requested`)
         continue
       }
       const at = ring.at(sequence)
       const leave = (ring.words[at]! & LEAVE) === LEAVE
       const seeder = (ring.words[at]! & SEEDER) !== 0
       if (leave !== operation.leave || (!leave && seeder !== operation.seeder))
-        this.fail(`m${number} made another change of #${operation.transaction} than was asked for`)
+        this.fail(`m${number} submitted a change that differs from request #${operation.transaction}`)
       memberState.parked.set(sequence, operation)
     }
   }
@@ -378,22 +378,22 @@ export class Checkers {
     if (action !== 1 && action !== 2) return
     const operation = this.operations.get(b.readUInt32BE(4))
     if (operation === undefined) {
-      this.fail(`m${number} answers what nobody asked`)
+      this.fail(`m${number} responded to a request that no client sent`)
       return
     }
     const { twin } = this.memberState(number)
-    const name = `m${number} answered #${operation.transaction} as of entry ${twin.index}`
+    const name = `m${number} responded to #${operation.transaction} as of entry ${twin.index}`
     this.answers++
     if (term > 0) {
       if (term < this.answeredTerm)
-        this.fail(`${name} in term ${term}, after an answer in term ${this.answeredTerm}`)
+        this.fail(`${name} in term ${term}, after a response in term ${this.answeredTerm}`)
       this.answeredTerm = Math.max(this.answeredTerm, term)
     }
     // A leader must reflect everything acknowledged before the request. A follower may lag by one lease.
     const since = term > 0 ? operation.askedMs : Math.min(operation.askedMs, this.o.now() - this.o.staleMs)
     if (twin.index < this.shownBy(since))
       this.fail(
-        `${name} ${term > 0 ? 'as leader' : 'as follower'}: stale, entry ${this.shownBy(since)} was answered before`,
+        `${name} ${term > 0 ? 'as leader' : 'as follower'}: stale, an earlier response reflected entry ${this.shownBy(since)}`,
       )
     if (action === 1) this.announced(name, twin, operation, b)
     else this.scraped(name, twin, operation, b)
@@ -414,7 +414,7 @@ export class Checkers {
       if (!holds && !heard) this.held++
       return
     }
-    if (!holds && !heard) this.fail(`${name}: its change is not in the history up to there`)
+    if (!holds && !heard) this.fail(`${name}: its change is not in the history up to that entry`)
     if (!heard) this.checkNotOverridden(name, twin, operation)
     if (operation.answeredMs === Number.POSITIVE_INFINITY) this.recordAcknowledged(operation)
     if (last !== undefined) this.shows(last.index)
@@ -425,7 +425,7 @@ export class Checkers {
       : names4(halves, 0, (b.length - 20) / 6)
     const mismatch = this.differs(twin, swarm, operation.leave ? null : peers, counts, operation)
     if (mismatch !== null) this.fail(`${name}: ${mismatch}`)
-    if (peers.includes(operation.peer)) this.fail(`${name}: the asker is told of itself`)
+    if (peers.includes(operation.peer)) this.fail(`${name}: the peer list contains the requesting client`)
   }
 
   private recordAcknowledged(operation: Operation): void {
@@ -448,8 +448,8 @@ export class Checkers {
     const entry = Math.min(...before.records)
     if (!same && entry > twin.index)
       this.fail(
-        `${name}: it changes nothing there, but entry ${entry} does, #${before.transaction}, ` +
-          'which was answered before: this one is lost',
+        `${name}: it was treated as a refresh, but the earlier request #${before.transaction} ` +
+          `overwrites it in entry ${entry}: lost update`,
       )
   }
 
@@ -461,7 +461,7 @@ export class Checkers {
       if (mismatch !== null) this.fail(`${name}: ${mismatch}`)
       const completed = twin.model.counts(String(swarm)).completed
       if (!this.o.expires && b.readUInt32BE(at + 4) !== completed)
-        this.fail(`${name}: ${b.readUInt32BE(at + 4)} completed, there are ${completed}`)
+        this.fail(`${name}: counted ${b.readUInt32BE(at + 4)} completed downloads, expected ${completed}`)
     })
   }
 
@@ -473,7 +473,7 @@ export class Checkers {
     const { down, up } = this.whole.account.sums
     if (!this.o.expires && (down < acknowledged.down || up < acknowledged.up))
       this.fail(
-        `the passkey has ${down} and ${up} bytes, clients were told ${acknowledged.down} and ${acknowledged.up}`,
+        `the passkey has ${down} bytes downloaded and ${up} uploaded, but ${acknowledged.down} and ${acknowledged.up} were acknowledged`,
       )
     for (const number of numbers) {
       const memberState = this.memberState(number)

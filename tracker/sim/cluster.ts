@@ -228,7 +228,7 @@ export class Cluster {
     // A copy may respond to connects, but never to announces (action 1) or scrapes (action 2).
     const view = new DataView(bytes.buffer, bytes.byteOffset)
     const [action, transaction] = [view.getUint32(0), view.getUint32(4)]
-    if (seat.copied && [1, 2].includes(action)) this.checkers.fail(`m${number} runs from a copy and answers`)
+    if (seat.copied && [1, 2].includes(action)) this.checkers.fail(`m${number} runs from a copied disk and served a request`)
     const client = clientOfTransaction(transaction)
     this.trace.note(number, 'answer', client, action, transaction, member.applied)
     this.checkers.answer(number, member.leads ? member.term : 0, bytes)
@@ -256,7 +256,7 @@ export class Cluster {
     const all = leader === 0 ? this.living() : this.seat(leader).member!.others
     const astray = all.find((n) => this.seat(n).copyOf !== 0)
     if (astray !== undefined)
-      this.checkers.fail(`the cluster has m${this.seat(astray).copyOf} at the address of a copy of it`)
+      this.checkers.fail(`the cluster recorded m${this.seat(astray).copyOf} at the address of a copy`)
     return all.filter((n) => !this.seat(n).lost)
   }
 
@@ -364,7 +364,7 @@ export class Cluster {
     }
     if (bug) {
       const text = error instanceof Error ? (error.stack ?? error.message) : String(error)
-      this.checkers.fail(`m${seat.number} ended: ${text}`)
+      this.checkers.fail(`m${seat.number} exited: ${text}`)
       return
     }
     this.trace.note(seat.number, 'exit')

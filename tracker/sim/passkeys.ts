@@ -137,6 +137,6 @@ export class Account {
     const actual = [passkey?.downloadedBytes ?? 0, passkey?.uploadedBytes ?? 0, passkey?.peers ?? 0]
     const expected = [down, up, this.peers.size]
     if (actual.every((n, i) => n === expected[i])) return null
-    return `the passkey has ${actual.join(', ')} bytes down, up and peers; the history says ${expected.join(', ')}`
+    return `the passkey's bytes downloaded, bytes uploaded and peers are ${actual.join(', ')}, expected ${expected.join(', ')}`
   }
 }

@@ -82,7 +82,7 @@ async function race(ordered: boolean): Promise<void> {
   }
   Atomics.store(new Int32Array(stop), 0, 1)
   for (const r of await Promise.all(results)) {
-    assert.ok(r.answers! > 0, 'the reader came to look')
+    assert.ok(r.answers! > 0, 'the reader thread ran during the writes')
     assert.deepEqual(
       { torn: r.torn, doubles: r.doubles, wrongCounts: r.wrongCounts },
       { torn: 0, doubles: 0, wrongCounts: 0 },

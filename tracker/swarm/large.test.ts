@@ -21,7 +21,7 @@ function refreshAt(unit: number, units: number): number {
   const announce = (): number => announcer.announce(record, 0, 0, 1, new Uint16Array(0), 0)
   assert.equal(announce(), REFRESH)
   apply.table.touch(announcer.touch ^ (1 << 31))
-  assert.equal(announce(), REFRESH, 'the word of another peer does not count')
+  assert.equal(announce(), REFRESH, 'the refresh word of another peer is ignored')
   apply.table.touch(announcer.touch)
   assert.equal(announce(), NONE, `unit ${unit} of ${units}`)
   return announcer.touch

@@ -14,7 +14,7 @@ const SLEEPING = 32
 export const RECORD_WORDS = 24
 
 export const ringBuffer = (words: number): SharedArrayBuffer => {
-  if ((words & (words - 1)) !== 0) throw new RangeError(`ring of ${words} words: not a power of two`)
+  if ((words & (words - 1)) !== 0) throw new RangeError(`the ring size must be a power of two, got ${words} words`)
   return new SharedArrayBuffer(CONTROL_BYTES + words * 4)
 }
 
@@ -113,7 +113,7 @@ export class ChangeRing {
     this.control = new Int32Array(buffer, 0, CONTROL_BYTES / 4)
     this.words = new Int32Array(buffer, CONTROL_BYTES)
     this.slots = Math.floor(this.words.length / RECORD_WORDS)
-    if ((this.slots & (this.slots - 1)) !== 0) throw new RangeError(`${this.slots} slots: not a power of two`)
+    if ((this.slots & (this.slots - 1)) !== 0) throw new RangeError(`the number of ring slots must be a power of two, got ${this.slots}`)
     this.mask = this.slots - 1
     this.head = Atomics.load(this.control, HEAD)
     this.tail = Atomics.load(this.control, TAIL)

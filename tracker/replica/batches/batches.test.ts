@@ -28,7 +28,7 @@ test('rejecting a batch also rejects later ones, and its number is reused', () =
     ['c', 'd'],
   )
   assert.equal(b.add('e', 1), 3)
-  assert.deepEqual(b.refused(0, 3), [], 'a repeated refusal is of a flow that has ended')
+  assert.deepEqual(b.refused(0, 3), [], 'a repeated rejection belongs to an ended flow and is ignored')
   assert.deepEqual(b.refused(1, 9), [])
 })
 
@@ -153,7 +153,7 @@ test('batches are applied once and in order, and rejected ones never, under any 
     fc.record({ commit: fc.nat(3) }),
     fc.constant('elect' as const),
     fc.constant('resend' as const),
-    fc.constant('ready or not' as const),
+    fc.constant('the verdict does not depend on whether the leader is ready' as const),
   )
   // Also start just before the 32-bit number changes sign, and just before it wraps to 0.
   const first = fc.constantFrom(1, 2 ** 31 - 3, -3)
@@ -164,7 +164,7 @@ test('batches are applied once and in order, and rejected ones never, under any 
         if (s === 'add') model.add()
         else if (s === 'elect') model.elect()
         else if (s === 'resend') model.resend()
-        else if (s === 'ready or not') model.ready = !model.ready
+        else if (s === 'the verdict does not depend on whether the leader is ready') model.ready = !model.ready
         else if ('deliver' in s) model.deliver(s.deliver)
         else model.commit(s.commit)
       }
@@ -173,7 +173,7 @@ test('batches are applied once and in order, and rejected ones never, under any 
         applied,
         [...new Set(applied)].sort((a, b) => a - b),
       )
-      for (const c of applied) assert.ok(!refused.has(c), `${c} was refused and applied`)
+      for (const c of applied) assert.ok(!refused.has(c), `${c} was both rejected and applied`)
       // Liveness: once the network heals, all in-flight batches resolve.
       model.ready = true
       model.sent = []

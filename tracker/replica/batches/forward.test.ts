@@ -22,5 +22,5 @@ test('reports a copied data directory when the log has a batch of this or a late
   assert.equal(forward.batches.next, 1)
   forward.batches.add({ section: new Uint8Array(0), content: [] as never }, 0)
   forward.applied(1, 5, 1)
-  assert.deepEqual(seen, ['5.1', '6.1'], 'this one it has made')
+  assert.deepEqual(seen, ['5.1', '6.1'], 'this incarnation created the batch')
 })

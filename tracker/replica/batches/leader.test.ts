@@ -12,7 +12,7 @@ test('batches of a removed member are not appended after its removal', () => {
   const ledger = new Ledger()
   const feed = new Clients(1, 1, ledger)
   const linger = { ms: 2 }
-  const strange = (): void => assert.fail('it makes no batch here')
+  const strange = (): void => assert.fail('this test must not create a batch')
   const forward = new Forward({
     ...{ id: 1, incarnation: 1, feed, linger, send: () => true, againMs: 1000, strange },
   })

@@ -130,8 +130,8 @@ export const memberRoleOf = (directory: Directory, confState: ConfState, id: num
 
 /** The message that a removed replica shows to its administrator. */
 export const REMOVED_MESSAGE =
-  'this replica was removed from its cluster, so it neither votes nor serves. To let it in again, stop it, delete its ' +
-  'data directory and start it with --join: it comes back as a new member.'
+  'this replica was removed from its cluster, so it no longer votes or serves requests. To rejoin as a new member, ' +
+  'stop it, delete its data directory and start it with --join.'
 
 /**
  * Admission check for `Receiver.admit`. Returns the rejection, or null to accept the connection. A new member
@@ -153,14 +153,14 @@ export const admission = (
     return {
       code: 'removed member',
       sentence:
-        `${who} was removed from this cluster by entry ${removed.index}, and an ID is never used again. To let it in as ` +
-        'a new member, stop it, delete its data directory and start it with --join.',
+        `${who} was removed from this cluster by log entry ${removed.index}, and member IDs are never reused. ` +
+        'To rejoin as a new member, stop it, delete its data directory and start it with --join.',
     }
   // It may have joined while this member was down and be the leader now. Rejecting it would keep this member
   // from catching up.
   if (addressOf(hello.address ?? '') !== null) return null
   return {
     code: 'unknown member',
-    sentence: `${who} is not in the configuration as of entry ${applied}: it has not been added yet, or this member lags`,
+    sentence: `${who} is not in the cluster configuration as of log entry ${applied}: it has not been added yet, or this member is behind`,
   }
 }

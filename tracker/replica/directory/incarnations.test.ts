@@ -33,38 +33,38 @@ const registryWithMember = (): IncarnationRegistry => {
 }
 
 const CASES: readonly (readonly [string, IncarnationInfo | null, Partial<IncarnationContext>, string])[] = [
-  ['the same life dials again', life('a', 4, 40), {}, 'in'],
-  ['the same life, which has acknowledged more than it began with', life('a', 4, 40), { match: 90 }, 'in'],
-  ['the next start, with all that was synced', life('b', 5, 50), {}, 'in'],
-  ['a later start: those between met others', life('b', 9, 77), {}, 'in'],
-  ['an older version, which says nothing', null, { match: 90 }, 'in'],
-  ['a copy of the same life, a batch short', life('b', 5, 49), {}, 'older life, final'],
-  ['a copy from starts ago that went on by itself', life('b', 3, 60), {}, 'older life, final'],
-  ['another start 4: two folders', life('b', 4, 60), {}, 'older life, final'],
+  ['the same incarnation reconnects', life('a', 4, 40), {}, 'in'],
+  ['the same incarnation, which has acknowledged more entries than it started with', life('a', 4, 40), { match: 90 }, 'in'],
+  ['the next incarnation, with all synced batches', life('b', 5, 50), {}, 'in'],
+  ['a later incarnation, where the intermediate ones connected to other members', life('b', 9, 77), {}, 'in'],
+  ['an older release, which sends no incarnation details', null, { match: 90 }, 'in'],
+  ['a copy that lacks one synced batch', life('b', 5, 49), {}, 'older life, final'],
+  ['an old copy that kept running on its own', life('b', 3, 60), {}, 'older life, final'],
+  ['a second incarnation 4, from a copied directory', life('b', 4, 60), {}, 'older life, final'],
   [
-    'a log that ends before what it has acknowledged',
+    'a log that ends before the acknowledged index',
     life('b', 5, 50, 10),
     { match: 11 },
     'older life, final',
   ],
-  ['and one that does not', life('b', 5, 50, 11), { match: 11 }, 'in'],
-  ['a copy, as a follower sees it', life('b', 5, 49), { leads: false }, 'older life'],
+  ['a log that reaches the acknowledged index', life('b', 5, 50, 11), { match: 11 }, 'in'],
+  ['a copy that connects to a follower', life('b', 5, 49), { leads: false }, 'older life'],
   [
-    'a copy of the leader, which is here',
+    'a copy of the connected leader',
     life('b', 5, 49),
     { leads: false, leader: true, other: { alive: false } },
     'older life, final',
   ],
-  ['beside one that may have gone', life('b', 5, 50), { other: { alive: false } }, 'held'],
-  ['beside one that answers', life('b', 5, 50), { other: { alive: true } }, 'doubled, final'],
+  ['a duplicate whose original may have exited', life('b', 5, 50), { other: { alive: false } }, 'held'],
+  ['a duplicate whose original responds', life('b', 5, 50), { other: { alive: true } }, 'doubled, final'],
   [
-    'beside one that answers a follower',
+    'a duplicate whose original responds to a follower',
     life('b', 5, 50),
     { leads: false, other: { alive: true } },
     'doubled',
   ],
   [
-    'beside the leader itself',
+    'a duplicate of the leader',
     life('b', 5, 50),
     { leads: false, leader: true, other: { alive: true } },
     'doubled, final',
@@ -110,7 +110,7 @@ test('a new leader does not adopt a provisionally admitted copy that has disconn
   lives.judge(2, life('copy', 5, 50), facts({ leads: false }))
   lives.leads(true, (id, nonce) => id === 2 && nonce !== 'copy')
   assert.equal(lives.of(2)!.nonce, 'a')
-  assert.equal(lives.judge(2, life('a', 4, 40), facts()), null, 'the original goes on')
+  assert.equal(lives.judge(2, life('a', 4, 40), facts()), null, 'the original is still admitted')
 })
 
 test('a report from a copy of the leader is ignored within the same term', () => {

@@ -56,15 +56,15 @@ export class IncarnationRejected extends Error {
 }
 
 const REMEDY =
-  'It neither votes nor answers. If it is a copy beside the original, stop it, and the original goes on. If its data ' +
-  'folder was set back, stop it, delete the folder and start it with --join: it takes its place as a new member ' +
-  '(skep ctl remove NAME, at any other replica, gives the place up instead).'
+  'It will not vote or serve requests. If it is a copy that runs alongside the original, stop the copy. If its data ' +
+  'directory was rolled back, stop it, delete the directory and start it with --join to replace the member ' +
+  '(or run `skep ctl remove NAME` on another replica to remove the member).'
 
 const staleCopyMessage = (who: string, why: string): string =>
-  `${who} runs from an older copy of its data folder: ${why}. What it has acknowledged since then is missing in it. ${REMEDY}`
+  `${who} is running from an outdated copy of its data directory: ${why}. The copy lacks data that the member acknowledged later. ${REMEDY}`
 
 const duplicateMessage = (who: string): string =>
-  `${who} runs twice: another start of the same data folder is connected and answers. ${REMEDY}`
+  `${who} is running twice: another process with a copy of the same data directory is connected. ${REMEDY}`
 
 /**
  * Returns an error message if a heartbeat shows that this replica runs from a stale copy, otherwise ''. A
@@ -79,7 +79,7 @@ export const checkHeartbeatCommit = (
   if (term < at.term || commit <= at.lastIndex) return ''
   return staleCopyMessage(
     'this replica',
-    `its log ends at entry ${at.lastIndex}, and it has acknowledged entry ${commit}`,
+    `its log ends at entry ${at.lastIndex}, but it has already acknowledged entry ${commit}`,
   )
 }
 
@@ -90,7 +90,7 @@ export const checkHeartbeatCommit = (
 export const foreignBatchMessage = (incarnation: number, number: number): string =>
   staleCopyMessage(
     'this replica',
-    `batch ${number} of its start ${incarnation} is in the log, and this start did not make it`,
+    `the log contains batch ${number} of its incarnation ${incarnation}, which this process did not create`,
   )
 
 export class IncarnationRegistry {
@@ -166,17 +166,17 @@ export class IncarnationRegistry {
     })
     if (known !== undefined && life.began < known.batch)
       return older(
-        `its log had written ${life.began} batches when it was opened, and batch ${known.batch} was on its disk`,
+        `its log had ${life.began} write batches at startup, but it had already synced batch ${known.batch}`,
       )
     if (facts.match > life.lastIndex)
-      return older(`its log ended at entry ${life.lastIndex}, and it has acknowledged entry ${facts.match}`)
+      return older(`its log ended at entry ${life.lastIndex} at startup, but it had already acknowledged entry ${facts.match}`)
     if (known !== undefined && life.incarnation <= known.incarnation)
-      return older(`this is its start ${life.incarnation}, and another start ${known.incarnation} was here`)
+      return older(`it started as incarnation ${life.incarnation}, but incarnation ${known.incarnation} has already connected`)
     if (facts.other === null) return null
     if (!facts.other.alive)
       return {
         code: 'held',
-        sentence: `another start of ${who} was here a moment ago: it is asked whether it still is`,
+        sentence: `another incarnation of ${who} was connected a moment ago; checking whether it is still running`,
       }
     return { code: 'doubled', sentence: duplicateMessage(who), final: facts.leads || facts.leader }
   }

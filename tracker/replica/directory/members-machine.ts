@@ -103,9 +103,9 @@ export const decodeDirectory = (chunk: Uint8Array): Directory | null => {
   if (bytes.length < HEADER_BYTES || bytes.readUInt32LE(0) !== MAGIC) return null
   const text = bytes.subarray(HEADER_BYTES)
   if (crc32(text) !== bytes.readUInt32LE(4))
-    throw new Error('the member directory of the snapshot has a wrong checksum')
+    throw new Error('the member directory in the snapshot has an invalid checksum')
   const value = JSON.parse(text.toString()) as Directory & { version: number }
   if (value.version !== 1)
-    throw new Error(`the member directory was written by a newer version (${value.version})`)
+    throw new Error(`the member directory has format version ${value.version}, which only a newer version of Skep can read`)
   return { members: value.members, removed: value.removed }
 }

@@ -42,7 +42,7 @@ test('election timing (testdata/election.txt)', async () => {
           .join('\n')
       }
       default:
-        throw new Error(`${c.place}: no command ${c.command}`)
+        throw new Error(`${c.place}: unknown command ${c.command}`)
     }
   })
 })
@@ -59,7 +59,7 @@ test('disk failure reports expire and count in both halves of a joint configurat
   assert.equal(votes.majorityFails(conf([1, 2, 3]), 20), true)
   assert.equal(votes.majorityFails(conf([1, 2, 3, 4, 5]), 20), false)
   assert.equal(votes.majorityFails(conf([3, 4, 5], [1, 2, 3]), 20), true)
-  assert.equal(votes.majorityFails(conf([1, 2, 3]), 2015), false, 'the first one has not said so again')
+  assert.equal(votes.majorityFails(conf([1, 2, 3]), 2015), false, 'the failure report of the first member has expired')
   assert.equal(votes.heard(2, false, 2016), true)
   assert.ok(votes.isReady(2, 2016))
 })

@@ -83,7 +83,7 @@ test('with drifting clocks no lease outlives the earliest possible election', ()
         const free = others.map(([r, ago]) => -ago + election / r).sort((a, b) => a - b)
         const needed = Math.floor(voters.length / 2) + 1
         const elected = free[needed - 1]
-        if (elected !== undefined) assert.ok(untilTrue < elected, `${untilTrue} against ${elected}`)
+        if (elected !== undefined) assert.ok(untilTrue < elected, `the lease ends at ${untilTrue}, but a new leader can be elected at ${elected}`)
       },
     ),
   )
@@ -104,7 +104,7 @@ test("cluster time follows the leader's clock, never goes back, and advances at 
 test('a leadership period starts shortly after the election and ends with the term or the role', () => {
   const leader = { role: 'leader', term: 7 } as const
   const period = currentTenure(NO_TENURE, leader, 5000)
-  assert.ok(period.sinceMs > 5000, 'what is sent to all arrives nearly, not quite, at once')
+  assert.ok(period.sinceMs > 5000, 'echoes of one broadcast may arrive at slightly different times')
   assert.equal(currentTenure(period, leader, 9000), period)
   const over = currentTenure(period, { role: 'follower', term: 7 }, 9000)
   assert.equal(over.sinceMs, Number.POSITIVE_INFINITY)

@@ -38,7 +38,7 @@ export class LeadershipTransfer {
     if (!f.leads || f.term !== this.term) return { kind: 'done' }
     if (this.requested) {
       if (f.transferee !== 0) return { kind: 'wait' }
-      return { kind: 'failed', why: `member ${this.to} did not take over in time` }
+      return { kind: 'failed', why: `the leadership transfer to member ${this.to} timed out` }
     }
     const target = f.progress.find((p) => p.id === this.to)
     if (target === undefined || target.isLearner)
@@ -53,7 +53,7 @@ export class LeadershipTransfer {
       kind: 'failed',
       why: target.recentActive
         ? `member ${this.to} is ${behind} ${behind === 1 ? 'entry' : 'entries'} behind and did not catch up in time`
-        : `member ${this.to} does not answer`,
+        : `member ${this.to} is not responding`,
     }
   }
 }

@@ -56,30 +56,30 @@ export const checkLog = async (
   const markBytes = disk.readMark()
   const mark = markBytes === null ? null : decodeMark(markBytes)
   if (markBytes !== null && mark === null && markBytes.some((b) => b !== 0))
-    throw damaged('both slots of the mark are unreadable', 'file mark')
+    throw damaged('both slots of the mark file are unreadable', 'mark file')
   const metaBytes = get(store, metaKey(group), damaged)
   if (metaBytes === undefined) {
     const left = await checkEntries(store, group, EMPTY_META, damaged, true)
-    if (mark !== null || left.length > 0) throw damaged('the store has lost its records')
+    if (mark !== null || left.length > 0) throw damaged('the metadata record is missing from the key-value store')
     return { meta: EMPTY_META, mark: null, snapshot: null, identity: null, lives: null, sizes: [] }
   }
   const meta = decodeMeta(metaBytes)
-  if (meta === null) throw damaged('the meta record is altered', 'meta record')
-  if (fresh) throw damaged('records lie in a directory without a format file')
-  if (mark === null && !isInitialMeta(meta)) throw damaged('the mark is missing', 'file mark')
+  if (meta === null) throw damaged('the metadata record is corrupt', 'metadata record')
+  if (fresh) throw damaged('the directory contains records but no FORMAT file')
+  if (mark === null && !isInitialMeta(meta)) throw damaged('the mark file is missing', 'mark file')
   if (mark !== null) checkAgainstMark(meta, mark, damaged)
   if (meta.last.index < meta.hardState.commit)
     throw damaged(
-      `the log ends at ${meta.last.index}, but ${meta.hardState.commit} was committed`,
-      'meta record',
+      `the log ends at entry ${meta.last.index}, but the commit index is ${meta.hardState.commit}`,
+      'metadata record',
     )
   const sizes = await checkEntries(store, group, meta, damaged, false)
   const snapshot = await checkSnapshot(disk, store, group, meta, damaged)
   if (meta.before.index > (snapshot?.index ?? 0))
-    throw damaged(`entries up to ${meta.before.index} are gone without a snapshot of them`)
+    throw damaged(`entries up to ${meta.before.index} were compacted, but no snapshot covers them`)
   const sealed = get(store, identityKey(group), damaged)
   if ((sealed === undefined ? 0 : crc32(sealed)) !== meta.identityCrc)
-    throw damaged('the record of who this replica is is missing or altered', 'identity record')
+    throw damaged('the identity record of this replica is missing or corrupt', 'identity record')
   const identity = sealed === undefined ? null : Uint8Array.from(sealed)
   const storedIncarnations = get(store, livesKey(group), damaged)
   const lives = storedIncarnations === undefined ? null : Uint8Array.from(storedIncarnations)
@@ -100,23 +100,23 @@ const get = (store: KeyValue, key: Uint8Array, damaged: Damaged): Uint8Array | u
   try {
     return store.get(key)
   } catch (error) {
-    throw damaged(`the store cannot be read: ${error instanceof Error ? error.message : error}`)
+    throw damaged(`cannot read the key-value store: ${error instanceof Error ? error.message : error}`)
   }
 }
 
 const checkAgainstMark = (meta: Meta, mark: Mark, damaged: Damaged): void => {
   if (meta.batch < mark.batch)
     throw damaged(
-      `the store ends with batch ${meta.batch}, but batch ${mark.batch} was on disk`,
+      `the store ends at write batch ${meta.batch}, but batch ${mark.batch} had already been synced`,
       'newest batches',
     )
   const same = meta.last.index === mark.lastIndex && meta.last.crc === mark.lastCrc
   const { term, vote, commit } = meta.hardState
   if (meta.batch === mark.batch && !(same && term === mark.term && vote === mark.vote))
-    throw damaged(`batch ${meta.batch} is not the one that was synced`, 'newest batch')
+    throw damaged(`write batch ${meta.batch} differs from the batch that was synced`, 'newest batch')
   if (term < mark.term || commit < mark.commit)
     throw damaged(
-      `term ${term} and commit ${commit} are behind ${mark.term} and ${mark.commit}`,
+      `term ${term} and commit index ${commit} are older than the synced term ${mark.term} and commit index ${mark.commit}`,
       'hard state',
     )
 }
@@ -135,7 +135,7 @@ const checkEntries = async (
   const pairs = store.range(from, to)[Symbol.asyncIterator]()
   for (;;) {
     const step = await pairs.next().catch((error: unknown) => {
-      throw damaged(`the store cannot be read: ${error instanceof Error ? error.message : error}`)
+      throw damaged(`cannot read the key-value store: ${error instanceof Error ? error.message : error}`)
     })
     if (step.done === true) break
     const { key, value } = step.value
@@ -145,19 +145,19 @@ const checkEntries = async (
     // Left over from a compaction whose batch was not synced. The snapshot already covers it.
     if (index <= meta.before.index) continue
     if (index !== at.index + 1)
-      throw damaged(`entry ${at.index + 1} is missing, the next one is ${index}`, `entry ${at.index + 1}`)
+      throw damaged(`entry ${at.index + 1} is missing; the next stored entry is ${index}`, `entry ${at.index + 1}`)
     if (index > meta.last.index)
-      throw damaged(`entry ${index} lies behind the end ${meta.last.index}`, `entry ${index}`)
+      throw damaged(`entry ${index} is beyond the last index ${meta.last.index}`, `entry ${index}`)
     const read = getEntry(value, index)
     if (typeof read === 'string') throw damaged(read, `entry ${index}`)
-    if (read.previousCrc !== at.crc) throw damaged(`entry ${index} follows another entry`, `entry ${index}`)
+    if (read.previousCrc !== at.crc) throw damaged(`entry ${index} does not match the checksum of the previous entry`, `entry ${index}`)
     sizes.push(value.byteLength)
     at = { index, term: read.entry.term, crc: read.crc }
   }
   if (at.index !== meta.last.index)
-    throw damaged(`the entries end at ${at.index}, not at ${meta.last.index}`, `entry ${at.index + 1}`)
+    throw damaged(`the entries end at index ${at.index}, but the last index is ${meta.last.index}`, `entry ${at.index + 1}`)
   if (at.index > meta.before.index && (at.crc !== meta.last.crc || at.term !== meta.last.term))
-    throw damaged(`the last entry is not the one that was written`, `entry ${at.index}`)
+    throw damaged('the last entry differs from the entry that was written', `entry ${at.index}`)
   return sizes
 }
 
@@ -170,14 +170,14 @@ const checkSnapshot = async (
 ): Promise<SnapshotRecord | null> => {
   const sealed = get(store, snapshotKey(group), damaged)
   if (sealed === undefined) {
-    if (meta.snapshotIndex !== 0) throw damaged('the record of the snapshot is missing', 'snapshot record')
+    if (meta.snapshotIndex !== 0) throw damaged('the snapshot record is missing', 'snapshot record')
     return null
   }
   const record = unsealSnapshot(sealed)
   if (record === null || record.index !== meta.snapshotIndex)
-    throw damaged('the record of the snapshot is altered', 'snapshot record')
+    throw damaged('the snapshot record is corrupt', 'snapshot record')
   if (!(await disk.listBlobs()).includes(snapshotBlobName(record)))
-    throw damaged(`the snapshot of entry ${record.index} is missing`, `file ${snapshotBlobName(record)}`)
+    throw damaged(`the snapshot file for index ${record.index} is missing`, `file ${snapshotBlobName(record)}`)
   return record
 }
 

@@ -57,7 +57,7 @@ class FileDisk implements LogDisk {
       const rest = (await readdir(this.place)).filter((name) => name !== 'lost+found' && name !== 'owner')
       if (rest.length > 0) {
         const what = rest.slice(0, 3).join(', ')
-        throw new LogDamaged(`${this.place}, file FORMAT`, `the format file is missing beside ${what}`)
+        throw new LogDamaged(`${this.place}, file FORMAT`, `the FORMAT file is missing, but the directory contains ${what}`)
       }
       await writeSynced(join(this.place, 'FORMAT'), FORMAT_LINE)
     } else await syncFile(join(this.place, 'FORMAT'))

@@ -127,7 +127,7 @@ test('a bit flip in any file is either harmless or detected', () =>
         await rm(at, { recursive: true })
       }
     }
-    assert.ok(detected > 40, `${detected} refused, ${same} without consequence`)
+    assert.ok(detected > 40, `${detected} corruptions were detected, ${same} had no effect`)
   }))
 
 test('a missing file is either harmless or detected', () =>

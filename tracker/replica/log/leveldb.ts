@@ -32,10 +32,10 @@ const openLevel: OpenKeyValue = async (dir, locked) => {
     const cause = (error as Error).cause as { code?: string; message?: string } | undefined
     if (cause?.code === 'LEVEL_LOCKED') throw locked(error)
     if (cause?.code === 'LEVEL_CORRUPTION' || /Corruption|missing files/.test(String(cause?.message)))
-      throw new LogDamaged(dir, `LevelDB cannot open it: ${cause?.message}`, { cause: error })
+      throw new LogDamaged(dir, `LevelDB cannot open the store: ${cause?.message}`, { cause: error })
     // LevelDB reports a missing manifest or table as an I/O error.
     if (/No such file|Invalid argument/.test(String(cause?.message)) && !isDiskFullError(error))
-      throw new LogDamaged(dir, `LevelDB cannot open it: ${cause?.message}`, { cause: error })
+      throw new LogDamaged(dir, `LevelDB cannot open the store: ${cause?.message}`, { cause: error })
     throw error
   }
   return new LevelStore(db)

@@ -85,14 +85,14 @@ export const logCases = (name: string, place: () => Promise<LogLocation>): void 
   const put = (log: LogStore, list: readonly Entry[], hardState: LogStore['hardState'] = null) =>
     log.append({ hardState, entries: list, sync: true })
 
-  withLocation('an empty log says so', async (at) => {
+  withLocation('a new log is empty', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     assert.deepEqual([log.hardState, log.firstIndex, log.lastIndex, log.identity], [null, 1, 0, null])
     assert.equal(log.readEntries(1, 2, 100), null)
     await log.close()
   })
 
-  withLocation('what was appended is there after a reopen', async (at) => {
+  withLocation('appended entries survive a reopen', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 5, 1), { term: 1, vote: 7, commit: 0 })
     await put(log, entries(6, 6, 2, 0), { term: 2, vote: 2 ** 52 + 1, commit: 4 })
@@ -105,7 +105,7 @@ export const logCases = (name: string, place: () => Promise<LogLocation>): void 
     await again.close()
   })
 
-  withLocation('reading keeps to the bytes asked for, but gives at least one', async (at) => {
+  withLocation('reads respect the byte limit but return at least one entry', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 10, 1, 100))
     assert.deepEqual(
@@ -117,7 +117,7 @@ export const logCases = (name: string, place: () => Promise<LogLocation>): void 
     await log.close()
   })
 
-  withLocation('a conflict replaces the suffix, also after a reopen', async (at) => {
+  withLocation('conflicting entries replace the end of the log, also after a reopen', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 8, 1))
     await put(log, entries(4, 5, 2))
@@ -131,7 +131,7 @@ export const logCases = (name: string, place: () => Promise<LogLocation>): void 
     await again.close()
   })
 
-  withLocation('a huge entry and many small ones', async (at) => {
+  withLocation('stores one huge entry and many small entries', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, [entry(1, 1, 5_000_000)])
     await put(log, entries(2, 3000, 1, 20))
@@ -142,7 +142,7 @@ export const logCases = (name: string, place: () => Promise<LogLocation>): void 
     await again.close()
   })
 
-  withLocation('hard state alone, incarnation and identity', async (at) => {
+  withLocation('persists the hard state, incarnation and identity without any entries', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, [], { term: 9, vote: 3, commit: 0 })
     await log.setIdentity(Buffer.from('who'))
@@ -155,7 +155,7 @@ export const logCases = (name: string, place: () => Promise<LogLocation>): void 
     await again.close()
   })
 
-  withLocation('a second open is refused while the first has it', async (at) => {
+  withLocation('rejects a second open while the log is in use', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await assert.rejects(openLog(at.disk(), OPTIONS), LogLocked)
     await put(log, entries(1, 1, 1))
@@ -163,7 +163,7 @@ export const logCases = (name: string, place: () => Promise<LogLocation>): void 
     await (await openLog(at.disk(), OPTIONS)).close()
   })
 
-  withLocation('groups do not see each other', async (at) => {
+  withLocation('Raft groups are isolated from each other', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 3, 1))
     const first = describeLog(log)
@@ -177,7 +177,7 @@ export const logCases = (name: string, place: () => Promise<LogLocation>): void 
   failureCases(withLocation, put)
 
   withLocation(
-    'any sequence of appends, conflicts, compactions and reopens equals a plain array',
+    'matches an array model for any sequence of appends, conflicts, compactions and reopens',
     async (at) => {
       const step = fc.oneof(
         fc.record({
@@ -260,7 +260,7 @@ const snapshotCases = (withLocation: Cases, put: Put): void => {
     await again.close()
   })
 
-  withLocation('without a snapshot nothing is compacted', async (at) => {
+  withLocation('does not compact without a snapshot', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 20, 1))
     await log.compactTo(10)
@@ -268,7 +268,7 @@ const snapshotCases = (withLocation: Cases, put: Put): void => {
     await log.close()
   })
 
-  withLocation('a snapshot that was not finished leaves the one before', async (at) => {
+  withLocation('an unfinished snapshot leaves the previous snapshot in place', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 9, 1))
     const first = await log.createSnapshot({ index: 3, term: 1, confState: CONF }, true)
@@ -289,7 +289,7 @@ const snapshotCases = (withLocation: Cases, put: Put): void => {
     await second.abort()
   })
 
-  withLocation('an own snapshot that is finished after a newer one was received is forgotten', async (at) => {
+  withLocation('discards a local snapshot that finishes after a newer snapshot was received', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 5, 1), { term: 1, vote: 1, commit: 5 })
     const own = await log.createSnapshot({ index: 5, term: 1, confState: CONF }, true)
@@ -309,7 +309,7 @@ const snapshotCases = (withLocation: Cases, put: Put): void => {
     await again.close()
   })
 
-  withLocation('a received snapshot restarts the log behind it', async (at) => {
+  withLocation('the log restarts after the index of a received snapshot', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 9, 1), { term: 1, vote: 1, commit: 5 })
     const w = await log.createSnapshot({ index: 100, term: 4, confState: CONF }, false)
@@ -330,7 +330,7 @@ const snapshotCases = (withLocation: Cases, put: Put): void => {
 
 const failureCases = (withLocation: Cases, put: Put): void => {
   for (const now of ['before', 'after', 'open'] as const)
-    withLocation(`a write that fails (${now}) is pending until healed`, async (at) => {
+    withLocation(`a failed write (${now}) stays pending until the log recovers`, async (at) => {
       const fault: Parameters<typeof faulty>[1] = { now: 'none' }
       const log = await openLog(faulty(at.disk(), fault), OPTIONS)
       await put(log, entries(1, 5, 1), { term: 1, vote: 1, commit: 3 })
@@ -357,7 +357,7 @@ const failureCases = (withLocation: Cases, put: Put): void => {
       await again.close()
     })
 
-  withLocation('a log closed while a write is pending keeps what was promised', async (at) => {
+  withLocation('closing the log during a pending write keeps all acknowledged entries', async (at) => {
     const fault: Parameters<typeof faulty>[1] = { now: 'none' }
     const log = await openLog(faulty(at.disk(), fault), OPTIONS)
     await put(log, entries(1, 5, 1), { term: 1, vote: 1, commit: 3 })
@@ -370,14 +370,14 @@ const failureCases = (withLocation: Cases, put: Put): void => {
     await again.close()
   })
 
-  withLocation('entries that do not follow are a bug, not a write', async (at) => {
+  withLocation('rejects entries that are not consecutive', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 2, 1))
     assert.throws(() => put(log, entries(4, 5, 1)), RangeError)
     await log.close()
   })
 
-  withLocation('purge leaves nothing', async (at) => {
+  withLocation('purge deletes all data', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 2, 1))
     await log.purge()
@@ -386,7 +386,7 @@ const failureCases = (withLocation: Cases, put: Put): void => {
     await again.close()
   })
 
-  withLocation('what is remembered of others is there again, and batches are counted on', async (at) => {
+  withLocation('the incarnations of other members and the batch counter survive a reopen', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     assert.deepEqual([log.began, log.lives], [0, null])
     await put(log, entries(1, 3, 1))
@@ -406,7 +406,7 @@ const failureCases = (withLocation: Cases, put: Put): void => {
     await again.close()
   })
 
-  withLocation('a lost mark is damage', async (at) => {
+  withLocation('reports a missing mark file as corruption', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await put(log, entries(1, 2, 1))
     await log.close()

@@ -123,10 +123,10 @@ export class LogDamaged extends Error {
   readonly place: string
   constructor(place: string, what: string, options?: ErrorOptions) {
     super(
-      `the log is damaged: ${what} (${place}). This replica will not serve from it: something that was synced is ` +
-        'missing or altered, so answers it gave could be forgotten. If other replicas of the cluster are alive, delete ' +
-        'this data directory and start again: it rejoins as a new member. Otherwise restore an exported snapshot, or ' +
-        'delete the directory to begin with an empty tracker (clients announce again within an interval).',
+      `the Raft log is damaged: ${what} (${place}). This replica will not start, because it may have lost ` +
+        'changes that it had acknowledged. If other replicas of the cluster are running, delete this data directory ' +
+        'and restart the replica, which then rejoins as a new member. Otherwise restore a backup, or delete the ' +
+        'directory to start with an empty tracker (clients announce again within one interval).',
       options,
     )
     this.place = place
@@ -159,8 +159,8 @@ export class LogWriteFailed extends Error {
     const detail = cause instanceof Error ? cause.message : String(cause)
     super(
       full
-        ? `the disk is full: ${detail}. Changes are refused until there is space.`
-        : `a write failed: ${detail}`,
+        ? `the disk is full: ${detail}. Changes are rejected until space is freed.`
+        : `cannot write to the Raft log: ${detail}`,
       { cause },
     )
     this.full = full

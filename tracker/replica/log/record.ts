@@ -70,15 +70,15 @@ export type EntryRecord = { readonly entry: Entry; readonly previousCrc: number;
 
 /** Decodes and verifies an entry. Returns an error message if it is corrupt. */
 export const getEntry = (bytes: Uint8Array, index: number): EntryRecord | string => {
-  if (bytes.byteLength < ENTRY_HEADER_BYTES) return `entry ${index} is cut short`
+  if (bytes.byteLength < ENTRY_HEADER_BYTES) return `entry ${index} is truncated`
   const b = asBuffer(bytes)
   const length = b.readUInt32LE(20)
   const previousCrc = b.readUInt32LE(24)
   const crc = b.readUInt32LE(28)
   if (b.length !== ENTRY_HEADER_BYTES + length) return `entry ${index} has the wrong length`
   if (crc32(b.subarray(ENTRY_HEADER_BYTES), crc32(b.subarray(0, 28), previousCrc)) !== crc)
-    return `entry ${index} has a wrong checksum`
-  if (get64(b, 0) !== index) return `entry ${index} calls itself ${get64(b, 0)}`
+    return `entry ${index} has an invalid checksum`
+  if (get64(b, 0) !== index) return `the record of entry ${index} contains index ${get64(b, 0)}`
   const data = b.subarray(ENTRY_HEADER_BYTES)
   return { entry: { index, term: get64(b, 8), type: b.readUInt32LE(16), data }, previousCrc, crc }
 }

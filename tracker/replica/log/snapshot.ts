@@ -42,7 +42,7 @@ export const writeSnapshotBlob = async (
       // Skip empty chunks, because a length of 0 marks the end.
       const some = all.filter((chunk) => chunk.byteLength > 0)
       for (const { byteLength } of some) {
-        if (byteLength > CHUNK_LIMIT_BYTES) throw new RangeError(`a chunk of ${byteLength} bytes`)
+        if (byteLength > CHUNK_LIMIT_BYTES) throw new RangeError(`invalid snapshot chunk size: ${byteLength} bytes`)
         bytes += byteLength
         chunks++
       }
@@ -67,7 +67,7 @@ export async function* readSnapshotBlob(disk: LogDisk, record: SnapshotRecord): 
   const name = snapshotBlobName(record)
   const damaged = (what: string): LogDamaged => new LogDamaged(`${disk.place}, file ${name}`, what)
   const pieces = await disk.readBlob(name)
-  if (pieces === null) throw damaged('the snapshot is missing')
+  if (pieces === null) throw damaged('the snapshot file is missing')
   const assembler = new FrameAssembler()
   let crc = 0
   let chunks = 0
@@ -75,17 +75,17 @@ export async function* readSnapshotBlob(disk: LogDisk, record: SnapshotRecord): 
   for await (const piece of pieces) {
     const bytes = Buffer.from(piece.buffer, piece.byteOffset, piece.byteLength)
     for (let at = 0; at < bytes.length; ) {
-      if (ended) throw damaged('the snapshot is not the one that was written')
+      if (ended) throw damaged('the snapshot file does not match its record')
       const frame = assembler.held > 0 ? null : completeFrameAt(bytes, at)
       if (frame === null) at += assembler.add(bytes, at)
       else at += frame.length
       const whole = frame ?? assembler.whole()
       if (assembler.length > CHUNK_LIMIT_BYTES + HEADER_BYTES)
-        throw damaged(`chunk ${chunks} claims ${assembler.length - HEADER_BYTES} bytes`)
+        throw damaged(`snapshot chunk ${chunks} has an invalid length of ${assembler.length - HEADER_BYTES} bytes`)
       if (whole === null) continue
       const chunk = whole.subarray(HEADER_BYTES)
       crc = crc32(chunk, crc)
-      if (crc !== whole.readUInt32LE(4)) throw damaged(`chunk ${chunks} has a wrong checksum`)
+      if (crc !== whole.readUInt32LE(4)) throw damaged(`snapshot chunk ${chunks} has an invalid checksum`)
       if (chunk.length > 0) {
         chunks++
         yield chunk
@@ -94,7 +94,7 @@ export async function* readSnapshotBlob(disk: LogDisk, record: SnapshotRecord): 
   }
   if (!ended) throw damaged(`the snapshot ends after ${chunks} of ${record.chunks} chunks`)
   if (chunks !== record.chunks || crc !== record.crc)
-    throw damaged('the snapshot is not the one that was written')
+    throw damaged('the snapshot file does not match its record')
 }
 
 /** Returns the frame at `at`, or null if it extends beyond `bytes`. */

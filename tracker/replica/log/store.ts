@@ -166,7 +166,7 @@ class Log implements LogStore {
     if (entries.length > 0 && entries[0]!.index <= tail.index) {
       const from = entries[0]!.index
       if (from <= before.index)
-        throw new RangeError(`entry ${from} is before the log's start ${before.index}`)
+        throw new RangeError(`cannot write entry ${from}: the log is compacted up to entry ${before.index}`)
       deletes = deletes.concat(this.keysBetween(from + entries.length, tail.index))
       tail = this.point(from - 1)
     }
@@ -302,7 +302,7 @@ class Log implements LogStore {
       if (found.meta.batch < this.meta.batch || found.meta.batch > this.meta.batch + 1)
         throw new LogDamaged(
           this.disk.place,
-          `batch ${found.meta.batch} where ${this.meta.batch} was written`,
+          `found write batch ${found.meta.batch} after reopening the store, expected ${this.meta.batch}`,
         )
       for (let job = this.jobs[0]; job !== undefined; job = this.jobs[0]) {
         await this.write(job)
@@ -372,7 +372,7 @@ class Log implements LogStore {
     let last = after
     let at = 0
     for (const e of entries) {
-      if (e.index !== last.index + 1) throw new RangeError(`entry ${e.index} after entry ${last.index}`)
+      if (e.index !== last.index + 1) throw new RangeError(`entries must be consecutive: got entry ${e.index} after entry ${last.index}`)
       const crc = putEntry(this.buffer, at, e, last.crc)
       const end = at + ENTRY_HEADER_BYTES + e.data.byteLength
       puts.push({ key: entryKey(this.options.group, e.index), value: this.buffer.subarray(at, end) })

@@ -20,9 +20,9 @@ const raise = (level: number, own: typeof OWN, ...others: Partial<Readiness>[]):
 
 test('the version is raised only if every member was heard recently, supports it and agrees', () => {
   assert.equal(raise(1, OWN, {}, {}), 'to 2')
-  assert.equal(raise(1, OWN), 'to 2', 'a replica alone')
-  assert.equal(raise(1, OWN, { heardMsAgo: null }, {}), 'nothing is heard of r1')
-  assert.equal(raise(1, OWN, { heardMsAgo: 2001 }, { heardMsAgo: null }), 'nothing is heard of r1, r2')
+  assert.equal(raise(1, OWN), 'to 2', 'a single replica')
+  assert.equal(raise(1, OWN, { heardMsAgo: null }, {}), 'no contact with r1')
+  assert.equal(raise(1, OWN, { heardMsAgo: 2001 }, { heardMsAgo: null }), 'no contact with r1, r2')
   assert.equal(raise(1, OWN, { supports: 1, agrees: 0 }, {}), 'r1 runs an older version')
   assert.equal(raise(1, OWN, { supports: 1 }, { supports: 0 }), 'r1, r2 run an older version')
   assert.match(raise(1, OWN, {}, { agrees: 0 }), /run for its --raise-cluster-version-after: r2$/)

@@ -40,7 +40,7 @@ export const nextVersionUpgrade = (
       .sort()
       .join(', ')
   const silent = others.filter((m) => m.heardMsAgo === null || m.heardMsAgo > deadAfterMs)
-  if (silent.length > 0) return { to: 0, waits: `nothing is heard of ${names(silent)}` }
+  if (silent.length > 0) return { to: 0, waits: `no contact with ${names(silent)}` }
   const old = others.filter((m) => m.supports <= level)
   if (old.length > 0)
     return { to: 0, waits: `${names(old)} ${old.length === 1 ? 'runs' : 'run'} an older version` }
@@ -49,7 +49,7 @@ export const nextVersionUpgrade = (
   if (own.agrees < to || notAgreed.length > 0)
     return {
       to: 0,
-      waits: `every replica has to have run for its --raise-cluster-version-after${notAgreed.length > 0 ? `: ${names(notAgreed)}` : ''}`,
+      waits: `every replica must first run for the duration of --raise-cluster-version-after${notAgreed.length > 0 ? `: ${names(notAgreed)}` : ''}`,
     }
   return { to, waits: '' }
 }
@@ -72,5 +72,5 @@ const versionRejection = (level: number, hello: Pick<Hello, 'from' | 'name' | 'l
   hello.level >= level ? null : { code: 'too old', sentence: tooOldMessage(level, hello.name, hello.level) }
 
 export const tooOldMessage = (level: number, name: string, supported: number): string =>
-  `this cluster works at level ${level} and the version of "${name}" knows levels up to ${supported}: ` +
-  'install a version at least as new as that of the other replicas'
+  `the cluster version is ${level}, but "${name}" supports cluster versions up to ${supported}: ` +
+  'install a release at least as new as that of the other replicas'

@@ -57,7 +57,7 @@ export class MembershipController {
   async request(request: MembershipRequest): Promise<MembershipReply> {
     const view = this.o.view()
     if (!view.leads) return reply(false, notLeading(view), true)
-    if (this.busy) return reply(false, 'members are being changed already: ask again in a moment', true)
+    if (this.busy) return reply(false, 'a membership change is already in progress: retry in a moment', true)
     return await this.execute(decide(view, request), request.kind === 'transfer')
   }
 
@@ -89,11 +89,11 @@ export class MembershipController {
       if (step.kind === 'transfer') return await this.transferLeadership(step, transferRequested)
       const outcome = await this.o.propose(step.change)
       if (outcome === 'refused')
-        return reply(false, 'another change of members was under way: ask again', true)
+        return reply(false, 'another membership change was in progress: retry the request', true)
       if (outcome === 'unknown')
         return reply(
           false,
-          'no majority has confirmed the change in time: it may still come into force (skep ctl members shows it)',
+          'the membership change timed out and may still be committed: check `skep ctl members`',
           true,
         )
       this.o.changed(step.sentence)
@@ -112,8 +112,8 @@ export class MembershipController {
     if (error !== '') return reply(false, error, true)
     const to = nameOf(this.o.view().directory, step.to)
     return requested
-      ? reply(true, `${to} leads now`)
-      : reply(false, `${step.sentence}: done, so ask ${to} again`, true)
+      ? reply(true, `${to} is now the leader`)
+      : reply(false, `${step.sentence}: done, so repeat the request on ${to}`, true)
   }
 
   /** Handles a request from a joining or leaving replica, for `Receiver.question`. */
@@ -121,7 +121,7 @@ export class MembershipController {
     const query = decodeMembershipQuery(bytes)
     return encodeMembershipResponse(
       query === null
-        ? { is: 'refused', sentence: 'a question of another version', final: true }
+        ? { is: 'refused', sentence: 'the membership request is malformed or from an unsupported version', final: true }
         : await this.reply(query),
     )
   }
@@ -143,7 +143,7 @@ export class MembershipController {
     const request: MembershipRequest =
       query.ask === 'join' ? { kind: 'add', ...query } : { kind: 'remove', who: String(query.id) }
     if (query.ask === 'leave' && !members.some((m) => m.id === query.id))
-      return { is: 'done', sentence: 'no member any more', members }
+      return { is: 'done', sentence: 'no longer a member', members }
     const done = await this.request(request)
     const view = this.o.view()
     const stillMember = view.directory.members.some((m) => m.id === query.id)

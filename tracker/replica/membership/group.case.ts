@@ -151,7 +151,7 @@ export class Node {
     this.replica.transferLeadership(to)
     for (let i = 0; i < 50 && this.replica.status.leader !== to; i++)
       await new Promise((resolve) => setImmediate(resolve))
-    return this.replica.status.leader === to ? '' : 'it did not move in time'
+    return this.replica.status.leader === to ? '' : 'the leadership transfer timed out'
   }
 
   async work(): Promise<boolean> {
@@ -226,7 +226,7 @@ export class Group {
       living[i % living.length]!.replica.campaign()
       await this.until(() => this.leader !== undefined, 15)
     }
-    if (this.leader === undefined) throw new Error('nobody came to lead')
+    if (this.leader === undefined) throw new Error('no leader was elected')
   }
 
   /** Ticks until the condition is true. Returns false if it is still false after `ticks`. */
@@ -255,7 +255,7 @@ export class Group {
     const node = this.nodes.get(to)
     const breaksAt = this.breaks.shift() ?? Number.POSITIVE_INFINITY
     let parts = 0
-    const gone = (): StreamFailed => new StreamFailed('no connection for bulk')
+    const gone = (): StreamFailed => new StreamFailed('the bulk connection is down')
     const isConnected = (): boolean =>
       node?.up === true && this.nodes.get(to) === node && this.nodes.get(from)?.up === true
     const sink = isConnected() ? node!.transfers.stream({ group: 0, from, head, totalBytes }) : null
@@ -269,7 +269,7 @@ export class Group {
       first,
       async write(part) {
         if (!isConnected() || ++parts > breaksAt) {
-          usable?.broken('the way broke')
+          usable?.broken('the connection broke')
           throw gone()
         }
         await usable!.write(Uint8Array.from(part))
@@ -278,7 +278,7 @@ export class Group {
         if (!isConnected()) throw gone()
         await usable!.end()
       },
-      abort: () => usable?.broken('given up'),
+      abort: () => usable?.broken('aborted'),
     }
   }
 }

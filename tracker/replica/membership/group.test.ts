@@ -70,8 +70,8 @@ test('growing from one to three members sends the state and promotes both learne
   assert.deepEqual(g.leader!.told, [
     'r1 joins as a learner',
     'r2 joins as a learner',
-    'r1, r2 vote now: 3 voters',
-    'the joint change of members is through',
+    'promoted r1, r2: the cluster now has 3 voters',
+    'the joint membership change is complete',
   ])
   assert.deepEqual(
     peersOf(g.nodes.get(2)!.machine.directory, 2).map((p) => `${p.name} ${p.address.host}`),

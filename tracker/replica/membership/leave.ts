@@ -27,7 +27,7 @@ export type LeaveOptions = {
 export const leaveGroup = async (o: LeaveOptions): Promise<string> => {
   const { clusterId, memberId: id } = o.identity
   const query = encodeMembershipQuery({ ask: 'leave', clusterId, id })
-  let reason = 'no leader answers'
+  let reason = 'no leader is responding'
   for (;;) {
     const view = o.view()
     const { members } = view.directory
@@ -45,7 +45,7 @@ export const leaveGroup = async (o: LeaveOptions): Promise<string> => {
       if (response?.is === 'refused') return response.sentence
       if (response !== null && 'sentence' in response) reason = response.sentence
     }
-    if (o.now() >= o.untilMs) return `it did not come to leave the cluster in time: ${reason}`
+    if (o.now() >= o.untilMs) return `timed out leaving the cluster: ${reason}`
     await o.pause(ROUND_MS)
   }
 }

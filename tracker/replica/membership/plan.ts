@@ -31,11 +31,11 @@ const leaveJoint = (v: View): Step | null => {
   if (!isVoter(v, v.self)) {
     const to = bestLeader(v, v.confState.voters)
     const name = nameOf(v.directory, v.self)
-    if (to === null) return wait(`${name} is on its way out, and nobody who stays can lead yet`)
-    return { kind: 'transfer', to, sentence: `leadership moves to ${nameOf(v.directory, to)}: ${name} goes` }
+    if (to === null) return wait(`${name} is leaving the voters, but no remaining voter can take over as leader yet`)
+    return { kind: 'transfer', to, sentence: `transferring leadership to ${nameOf(v.directory, to)} because ${name} is leaving the voters` }
   }
   const change = { steps: [], transition: 'auto', context: new Uint8Array() } as const
-  return { kind: 'change', change, sentence: 'the joint change of members is through' }
+  return { kind: 'change', change, sentence: 'the joint membership change is complete' }
 }
 
 /** Updates the directory for a member that advertises a new address. */
@@ -59,8 +59,8 @@ const replace = (v: View): Step | null => {
     if (old === undefined || !alive(v, id) || (alive(v, old.id) && isLearner(v, old.id))) continue
     if (alive(v, old.id)) {
       waiting ??= wait(
-        `${nameOf(v.directory, old.id)} answers again, so ${nameOf(v.directory, id)} does not take its place: ` +
-          `stop the one that is to go, or remove it (skep ctl remove ${id})`,
+        `${nameOf(v.directory, old.id)} is responding again, so ${nameOf(v.directory, id)} does not replace it: ` +
+          `stop one of the two, or remove the new member (skep ctl remove ${id})`,
       )
       continue
     }
@@ -78,7 +78,7 @@ const replace = (v: View): Step | null => {
     if (!isVoter(v, old.id)) continue
     if (!caughtUp(v, id)) {
       waiting ??= wait(
-        `${lagText(v, id)}: it replaces the lost voter (member ${old.id}) once it has caught up`,
+        `${lagText(v, id)}: it will replace the lost voter (member ${old.id}) once it has caught up`,
       )
       continue
     }
@@ -97,7 +97,7 @@ const replace = (v: View): Step | null => {
         learners.filter((o) => o !== id),
         learner === true ? [record] : [],
       ),
-      sentence: `${name} (member ${id}) votes in the place of the lost voter (member ${old.id})`,
+      sentence: `${name} (member ${id}) replaces the lost voter (member ${old.id})`,
     }
   }
   return waiting
@@ -119,7 +119,7 @@ const grow = (v: View): Step | null => {
       next,
       learners.filter((id) => !chosen.includes(id)),
     ),
-    sentence: `${names(v, chosen)} ${chosen.length === 1 ? 'votes' : 'vote'} now: ${next.length} voters`,
+    sentence: `promoted ${names(v, chosen)}: the cluster now has ${next.length} voters`,
   }
 }
 
@@ -141,6 +141,6 @@ const evenOut = (v: View): Step | null => {
   return {
     kind: 'change',
     change: changeTo(v, next, [...learners, demoted]),
-    sentence: `${nameOf(v.directory, demoted)} learns only: ${evenText(voters.length)}`,
+    sentence: `demoted ${nameOf(v.directory, demoted)} to learner: ${evenText(voters.length)}`,
   }
 }

@@ -141,7 +141,7 @@ test('recovery reads names from the snapshot and is idempotent', async () => {
   alone.kill(1)
   const log = await openLog(node.disk.crash(), OPTIONS)
   const again = await recover(log, await testCore(), true, 1)
-  assert.deepEqual([again.done, again.sentences], [false, ['r0 is the only member already: just start it']])
+  assert.deepEqual([again.done, again.sentences], [false, ['r0 is already the only member: start it normally']])
 })
 
 test('recovery is rejected with advice if the replica has no usable state', async () => {

@@ -49,8 +49,8 @@ export const recover = async (
   if (!known)
     return rejectedReport(
       identity,
-      `${identity.name} is no member of the cluster any more (member ${id}): its state ends where it was removed, so recover ` +
-        'from another one, or delete this data directory and join again',
+      `${identity.name} (member ${id}) was removed from the cluster, so its state is outdated: recover ` +
+        'from another replica, or delete this data directory and join again',
     )
   const others = idsOf(confState).filter((o) => o !== id)
   const entries = changes(log, confState, id)
@@ -70,11 +70,11 @@ export const recover = async (
 
 const checkRecoverable = (log: LogStore, identity: Identity | null): string | null => {
   if (identity === null)
-    return 'this data directory belongs to no cluster: there is nothing to recover. Name the survivor’s by --data-dir'
+    return 'this data directory does not belong to a cluster, so there is nothing to recover. Set --data-dir to the directory of a surviving replica'
   if (identity.phase !== undefined)
-    return `${identity.name} never became a member (it is ${identity.phase}): it holds no state to recover from`
+    return `${identity.name} never became a member (it is still ${identity.phase}), so it has no state to recover from`
   if (log.snapshot === null)
-    return `${identity.name} has joined but was never sent the state: recover from a member that has it`
+    return `${identity.name} joined the cluster but never received its state: recover from another member`
   return null
 }
 
@@ -195,25 +195,25 @@ const describe = (
     uncertain,
   }
   if (others.length === 0 && confState.voters.length === 1)
-    return { ...base, sentences: [`${name} is the only member already: just start it`] }
+    return { ...base, sentences: [`${name} is already the only member: start it normally`] }
   const gone = removed.map((m) => `${m.name} (member ${m.id}${m.voter ? '' : ', learner'})`).join(', ')
   return {
     ...base,
     sentences: [
-      `${name} goes on alone with everything up to entry ${log.lastIndex} of term ${term}.`,
-      `Kept though no majority is known to have had it: ${uncertain} ${uncertain === 1 ? 'entry' : 'entries'}. Whoever ` +
-        'asked for that may have been told nothing, or an error.',
-      'Lost: whatever the others answered after this replica last heard of them. How much that is cannot be known here. ' +
-        'Peers that still live announce again within an interval; settings and access lists changed since then do not.',
+      `${name} continues as the only member, with all log entries up to index ${log.lastIndex} (term ${term}).`,
+      `Kept: ${uncertain} ${uncertain === 1 ? 'entry' : 'entries'} not known to be committed. The clients that ` +
+        'sent these changes may have received an error or no response.',
+      'Lost: all changes that the other members acknowledged after this replica lost contact. Their number is unknown. ' +
+        'Active peers announce again within one interval. Changes to settings and access lists must be repeated.',
       ...(confState.voters.includes(identity.memberId)
         ? []
         : [
-            `${name} was a learner, so it may lack more than a voter would: recover from a voter if one survives.`,
+            `${name} was a learner, so it may be further behind than a voter: recover from a voter if one survives.`,
           ]),
-      `Taken out of the cluster: ${gone || 'nobody'}. Their IDs are never used again.`,
-      'Before you start this replica: make sure that none of them runs, or can be started again with its old data. Two of ' +
-        'three would lead a second cluster with the same ID. Delete their data directories; started empty with --join ' +
-        'they come back as new members.',
+      `Removed from the cluster: ${gone || 'none'}. Their member IDs are never reused.`,
+      'Before you start this replica, make sure that no removed member is running or can restart with its old data. ' +
+        'A majority of them would form a second cluster with the same ID. Delete their data directories, then start them ' +
+        'with --join to add them as new members.',
     ],
   }
 }

@@ -10,7 +10,7 @@ import { alive, isVoter, type Step, type View } from './view.ts'
 const NUMBER_EXPIRY_MS = 600_000
 
 export const takenText = (number: number, holder: string, name: string): string =>
-  `the ID ${number} is that of ${holder}: start ${name} with another --id, or with none`
+  `ID ${number} is already used by ${holder}: start ${name} with another --id, or without --id`
 
 /**
  * Returns true if the member keeps its number. One that this leader has never heard from keeps it, because
@@ -59,7 +59,7 @@ export const renumber = (v: View): Step | null => {
     change: { steps: [{ type, id: first.id }], transition: 'auto', context: encodeContext(updated) },
     sentence: [...updated]
       .sort(byNaturalName)
-      .map((m) => `${m.name} has the ID ${m.number} now`)
+      .map((m) => `${m.name} now has ID ${m.number}`)
       .join(', '),
   }
 }

@@ -278,7 +278,7 @@ test('every change keeps an odd number of voters and a live quorum, reuses no ID
         for (const id of idsOf(w.confState))
           if (!idsOf(before.confState).includes(id)) {
             assert.ok(!used.has(id), `${id} again`)
-            assert.ok(w.confState.learners.includes(id), 'a newcomer learns first')
+            assert.ok(w.confState.learners.includes(id), 'a new member starts as a learner')
             used.add(id)
           }
         // One change reduces the number of voters by at most two.
@@ -288,7 +288,7 @@ test('every change keeps an odd number of voters and a live quorum, reuses no ID
     }),
     { numRuns: 300 },
   )
-  assert.ok(changes > 500, `${changes} changes: the property hardly looked`)
+  assert.ok(changes > 500, `only ${changes} changes were generated, too few to test the property`)
 })
 
 test('automatic changes converge', () => {

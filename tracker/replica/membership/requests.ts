@@ -32,10 +32,10 @@ export const decide = (v: View, request: MembershipRequest): Step => {
   if (!v.leads) return refuse(notLeading(v))
   if (joint(v.confState))
     return wait(
-      'members are being changed already: a joint change is not through yet, so ask again in a moment',
+      'a joint membership change is already in progress: retry in a moment',
     )
   const stuck = checkQuorum(v, v.confState.voters)
-  if (stuck !== null) return refuse(`no change of members can be agreed on: ${stuck}`)
+  if (stuck !== null) return refuse(`cannot change membership without a quorum: ${stuck}`)
   if (request.kind === 'add') return add(v, request)
   if (request.kind === 'transfer') return transfer(v, request.to)
   const ids: number[] = []
@@ -60,9 +60,9 @@ export const notLeading = (v: View): string =>
  * Returns the message that redirects a client to the leader. `leader` is its name, or '' if there is none.
  */
 export const notLeaderMessage = (leader: string, control: string): string => {
-  if (leader === '') return 'nobody leads the cluster at the moment: ask again once a leader is elected'
+  if (leader === '') return 'the cluster has no leader: retry once a leader is elected'
   const where = control === '' ? 'through its own control API' : `through its control API at ${control}`
-  return `this replica does not lead: ask ${leader} ${where}`
+  return `this replica is not the leader: send the request to ${leader} ${where}`
 }
 
 const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/
@@ -70,17 +70,17 @@ const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/
 const add = (v: View, r: Extract<MembershipRequest, { kind: 'add' }>): Step => {
   if (!NAME.test(r.name))
     return rejectPermanently(
-      `"${r.name}" is no name: letters, digits, dots, dashes and underscores, at most 63`,
+      `invalid member name "${r.name}": use at most 63 letters, digits, dots, dashes and underscores`,
     )
   if (addressOf(r.address) === null)
     return rejectPermanently(
-      `"${r.address}" is no address: host:port of the replica port is needed, which the others can reach`,
+      `invalid member address "${r.address}": use the host:port at which other replicas can reach the replica port`,
     )
   const gone = v.directory.removed.find((m) => m.id === r.id)
   if (gone !== undefined)
     return rejectPermanently(
-      `member ${r.id} ("${gone.name}") was removed by entry ${gone.index}, and an ID is never used again: delete the data ` +
-        'directory of that replica and start it with --join, then it comes back as a new member',
+      `member ${r.id} ("${gone.name}") was removed by log entry ${gone.index}, and member IDs are never reused: ` +
+        'delete the data directory of that replica and start it with --join to add it as a new member',
     )
   const numberField = numberForNewMember(v, r.name, r.number ?? 0)
   if (typeof numberField === 'string') return rejectPermanently(numberField)
@@ -98,7 +98,7 @@ const add = (v: View, r: Extract<MembershipRequest, { kind: 'add' }>): Step => {
   )
   if (other !== undefined)
     return refuse(
-      `${r.address} is the address of ${other.name}, which is alive: give ${r.name} one of its own`,
+      `${r.address} is already used by the running member ${other.name}: give ${r.name} a different address`,
     )
   return addNewMember(v, member)
 }
@@ -107,9 +107,9 @@ const add = (v: View, r: Extract<MembershipRequest, { kind: 'add' }>): Step => {
 const rejoin = (v: View, known: Member, requested: Member): Step => {
   if (known.name !== requested.name)
     return rejectPermanently(
-      `member ${requested.id} is called "${known.name}", not "${requested.name}": start it with --name ${known.name}`,
+      `member ${requested.id} is named "${known.name}", not "${requested.name}": start it with --name ${known.name}`,
     )
-  if (known.address === requested.address) return done(`${known.name} is a member already`)
+  if (known.address === requested.address) return done(`${known.name} is already a member`)
   return addressChangeStep(v, known, requested.address)
 }
 
@@ -119,45 +119,45 @@ const addNewMember = (v: View, member: Member): Step => {
   const living = same.find((m) => alive(v, m.id))
   if (living !== undefined)
     return refuse(
-      `a member called ${member.name} is alive at ${living.address || 'an unknown address'} (member ${living.id}): choose ` +
-        `another --name, or, if this replica is to replace it, stop that one first`,
+      `a member named ${member.name} is already running at ${living.address || 'an unknown address'} (member ${living.id}): ` +
+        'choose another --name, or stop that member first if this replica should replace it',
     )
   // Learners with the same name are removed immediately. A voter stays until the new member can replace it.
   const stale = same.filter((m) => isLearner(v, m.id)).map((m) => m.id)
   const lost = same.find((m) => isVoter(v, m.id))
   if (v.directory.members.length - stale.length >= MAX_MEMBERS)
     return refuse(
-      `the cluster has ${MAX_MEMBERS} members, which is the most: remove one first (skep ctl remove)`,
+      `the cluster already has the maximum of ${MAX_MEMBERS} members: remove one first (skep ctl remove)`,
     )
   const kept = learners.filter((id) => !stale.includes(id))
   const sentence =
     lost === undefined
       ? `${member.name} joins as a learner`
-      : `${member.name} joins as a learner in the place of the lost voter of that name (member ${lost.id}, ` +
-        `${silenceText(v, lost.id)}); once it has caught up, one joint change swaps the two`
+      : `${member.name} joins as a learner to replace the lost voter with the same name (member ${lost.id}, ` +
+        `${silenceText(v, lost.id)}); a joint change will swap the two once the learner has caught up`
   return { kind: 'change', change: changeTo(v, voters, [...kept, member.id], [member]), sentence }
 }
 
 const promote = (v: View, ids: readonly number[]): Step => {
   const wanted = ids.filter((id) => !isVoter(v, id))
-  if (wanted.length === 0) return done(`${names(v, ids)}: voting already`)
+  if (wanted.length === 0) return done(`${names(v, ids)} ${verb(ids, 'is already a voter', 'are already voters')}`)
   for (const id of wanted)
     if (!caughtUp(v, id))
       return refuse(
-        `${lagText(v, id)}: a voter that has not caught up would hold the others up. Promote it later`,
+        `${lagText(v, id)}: a voter that has not caught up would delay commits. Promote it later`,
       )
   // A learner with the name of a lost voter replaces that voter.
   const replaced = wanted.flatMap((id) => lostVotersWithSameName(v, id))
   const voters = [...v.confState.voters.filter((id) => !replaced.includes(id)), ...wanted]
   if (voters.length > MAX_VOTERS)
-    return refuse(`${voters.length} voters: ${MAX_VOTERS} are the most, more only make every change slower`)
+    return refuse(`${voters.length} voters would exceed the maximum of ${MAX_VOTERS}; more voters only slow down commits`)
   if (voters.length % 2 === 0) return refuse(evenPromotion(v, voters, wanted))
   return change(
     v,
     voters,
     unflagged(v, wanted),
     replaced,
-    `${names(v, wanted)} ${verb(wanted, 'votes', 'vote')} now`,
+    `promoted ${names(v, wanted)} to ${verb(wanted, 'voter', 'voters')}`,
   )
 }
 
@@ -170,22 +170,22 @@ const evenPromotion = (v: View, voters: readonly number[], wanted: readonly numb
   const advice =
     first === undefined
       ? 'start another replica with --join and promote both at once'
-      : `promote a second one with it: skep ctl promote ${names(v, [...wanted, first]).replaceAll(',', '')}`
+      : `promote a second learner at the same time: skep ctl promote ${names(v, [...wanted, first]).replaceAll(',', '')}`
   return `${evenText(voters.length)}: ${advice}`
 }
 
 const demote = (v: View, ids: readonly number[]): Step => {
   const wanted = ids.filter((id) => isVoter(v, id))
-  if (wanted.length === 0) return done(`${names(v, ids)}: ${verb(ids, 'a learner', 'learners')} already`)
+  if (wanted.length === 0) return done(`${names(v, ids)} ${verb(ids, 'is already a learner', 'are already learners')}`)
   const voters = v.confState.voters.filter((id) => !wanted.includes(id))
-  if (voters.length === 0) return refuse('nobody would vote any more: one voter has to stay')
+  if (voters.length === 0) return refuse('cannot demote all voters: at least one voter must remain')
   if (voters.length % 2 === 0)
     return refuse(
-      `${evenText(voters.length)}: ` + `demote another one with it (of ${names(v, byName(v, voters))})`,
+      `${evenText(voters.length)}: ` + `demote a second voter at the same time (one of ${names(v, byName(v, voters))})`,
     )
   if (wanted.includes(v.self)) return transferAway(v, voters, 'demoted')
   const records = wanted.map((id) => ({ ...memberOf(v, id), learner: true }))
-  return change(v, voters, records, [], `${names(v, wanted)} ${verb(wanted, 'learns', 'learn')} only`)
+  return change(v, voters, records, [], `demoted ${names(v, wanted)} to ${verb(wanted, 'learner', 'learners')}`)
 }
 
 const remove = (v: View, id: number): Step => {
@@ -193,7 +193,7 @@ const remove = (v: View, id: number): Step => {
   const { voters } = v.confState
   if (v.directory.members.length === 1)
     return refuse(
-      `${name} is the only member: to end the cluster, stop it with --purge-on-stop (or skep ctl stop --purge)`,
+      `cannot remove ${name}, the only member: to delete the cluster, stop it with --purge-on-stop (or skep ctl stop --purge)`,
     )
   if (isLearner(v, id)) return change(v, voters, [], [id], `${name} is removed`)
   const left = voters.filter((o) => o !== id)
@@ -207,7 +207,7 @@ const remove = (v: View, id: number): Step => {
       [...left, successor],
       unflagged(v, [successor]),
       [id],
-      `${name} is removed, and ${nameOf(v.directory, successor)} votes in its place`,
+      `${name} is removed, and ${nameOf(v.directory, successor)} replaces it as a voter`,
     )
   // No learner can replace it, so demote another voter, preferably a dead one.
   const candidates = byName(
@@ -221,8 +221,8 @@ const remove = (v: View, id: number): Step => {
     rest,
     [],
     [id],
-    `${name} is removed, and ${nameOf(v.directory, spare)} learns only: ${evenText(left.length)}. ` +
-      'It votes again as soon as another member can vote with it',
+    `${name} is removed, and ${nameOf(v.directory, spare)} is demoted to learner: ${evenText(left.length)}. ` +
+      'It is promoted again as soon as a second learner is available',
   )
 }
 
@@ -232,15 +232,15 @@ const replaceLastVoter = (v: View, id: number): Step => {
   const name = nameOf(v.directory, id)
   if (successor === undefined)
     return refuse(
-      `${name} is the only voter and no learner has caught up: without it the cluster would be lost. ` +
-        'Wait until one has (skep ctl members), or promote one first',
+      `cannot remove ${name}: it is the only voter, and no learner has caught up to replace it. ` +
+        'Wait for a learner to catch up (skep ctl members), or promote one first',
     )
   return change(
     v,
     [successor],
     unflagged(v, [successor]),
     [id],
-    `${name} is removed, and ${nameOf(v.directory, successor)} votes in its place`,
+    `${name} is removed, and ${nameOf(v.directory, successor)} replaces it as a voter`,
   )
 }
 
@@ -248,13 +248,13 @@ const transfer = (v: View, to: string): Step => {
   if (to === '') return transferAway(v, v.confState.voters, '')
   const id = find(v, to)
   if (typeof id === 'string') return refuse(id)
-  if (id === v.self) return done(`${nameOf(v.directory, id)} leads already`)
+  if (id === v.self) return done(`${nameOf(v.directory, id)} is already the leader`)
   if (!isVoter(v, id))
     return refuse(
-      `${nameOf(v.directory, id)} is a learner and cannot lead: promote it first (skep ctl promote)`,
+      `${nameOf(v.directory, id)} is a learner and cannot become the leader: promote it first (skep ctl promote)`,
     )
-  if (!caughtUp(v, id)) return refuse(`${lagText(v, id)}: it cannot take over now`)
-  return { kind: 'transfer', to: id, sentence: `leadership moves to ${nameOf(v.directory, id)}` }
+  if (!caughtUp(v, id)) return refuse(`${lagText(v, id)}: it cannot become the leader now`)
+  return { kind: 'transfer', to: id, sentence: `transferring leadership to ${nameOf(v.directory, id)}` }
 }
 
 /**
@@ -264,10 +264,10 @@ const transfer = (v: View, to: string): Step => {
 const transferAway = (v: View, among: readonly number[], nextAction: string): Step => {
   const to = bestLeader(v, among)
   if (v.confState.voters.length === 1)
-    return refuse(`${nameOf(v.directory, v.self)} is the only voter: nobody else can lead`)
+    return refuse(`${nameOf(v.directory, v.self)} is the only voter, so no other member can become the leader`)
   if (to === null)
     return refuse(
-      `${nameOf(v.directory, v.self)} leads, and no other voter is alive and up to date to take over: ` +
+      `${nameOf(v.directory, v.self)} is the leader, and no other voter is reachable and up to date: ` +
         byName(
           v,
           among.filter((id) => id !== v.self),
@@ -276,7 +276,7 @@ const transferAway = (v: View, among: readonly number[], nextAction: string): St
           .join(', '),
     )
   const then = nextAction === '' ? '' : ` before ${nameOf(v.directory, v.self)} is ${nextAction}`
-  return { kind: 'transfer', to, sentence: `leadership moves to ${nameOf(v.directory, to)}${then}` }
+  return { kind: 'transfer', to, sentence: `transferring leadership to ${nameOf(v.directory, to)}${then}` }
 }
 
 /**

@@ -89,7 +89,7 @@ export const addressChangeStep = (v: View, known: Member, address: string): Step
   return {
     kind: 'change',
     change: { steps: [{ type, id: known.id }], transition: 'auto', context },
-    sentence: `${known.name} is at ${address} now (was ${known.address || 'nowhere'})`,
+    sentence: `${known.name} moved to ${address} (was ${known.address || 'unknown'})`,
   }
 }
 
@@ -114,14 +114,14 @@ export const caughtUp = (v: View, id: number): boolean =>
 
 /** Describes a member's replication state for a message. */
 export const lagText = (v: View, id: number): string => {
-  if (!alive(v, id)) return `${nameOf(v.directory, id)} does not answer (${silenceText(v, id)})`
+  if (!alive(v, id)) return `${nameOf(v.directory, id)} is not responding (${silenceText(v, id)})`
   const lag = lagOf(v, id)
-  return `${nameOf(v.directory, id)} ${lag === null ? 'is still being sent the state' : `lacks ${lag} ${lag === 1 ? 'entry' : 'entries'}`}`
+  return `${nameOf(v.directory, id)} ${lag === null ? 'is still receiving the initial state' : `is ${lag} ${lag === 1 ? 'entry' : 'entries'} behind`}`
 }
 
 export const silenceText = (v: View, id: number): string => {
   const ms = v.heardMsAgo.get(id)
-  return ms === undefined ? 'never heard of since this leader took over' : `silent for ${seconds(ms)}`
+  return ms === undefined ? 'no contact since this leader was elected' : `silent for ${seconds(ms)}`
 }
 
 export const seconds = (ms: number): string =>
@@ -147,13 +147,13 @@ export const find = (v: View, text: string): number | string => {
   const named = v.directory.members.filter((m) => m.name === text)
   if (named.length === 1) return named[0]!.id
   if (named.length > 1)
-    return `${named.length} members are called ${text} (${named.map((m) => m.id).join(', ')}): name one by its whole ID`
+    return `${named.length} members are named ${text} (${named.map((m) => m.id).join(', ')}): specify one by its full member ID`
   const numbered = v.directory.members.find((m) => String(m.id) === text)
   if (numbered !== undefined) return numbered.id
   const byNumber = [...numbersOf(v.directory.members)].filter(([, number]) => String(number) === text)
   if (byNumber.length === 1) return byNumber[0]![0]
   const gone = v.directory.removed.find((m) => m.name === text || String(m.id) === text)
-  if (gone !== undefined) return `${text} was removed already`
+  if (gone !== undefined) return `${text} was already removed`
   return `there is no member ${text}; members are ${names(
     v,
     byName(
@@ -167,7 +167,7 @@ export const majority = (voters: number): number => Math.floor(voters / 2) + 1
 
 /** Returns the explanation of why an even number of voters is not allowed. */
 export const evenText = (voters: number): string =>
-  `${voters} voters bear no more losses than ${voters - 1}, and a tie among them decides nothing`
+  `${voters} voters tolerate no more failures than ${voters - 1}, so the number of voters must be odd`
 
 /** Returns an error message if these voters have no live quorum, otherwise null. */
 export const checkQuorum = (v: View, voters: readonly number[]): string | null => {
@@ -176,8 +176,8 @@ export const checkQuorum = (v: View, voters: readonly number[]): string | null =
   const need = majority(voters.length)
   if (live >= need) return null
   return (
-    `${live} of ${voters.length} voters would be alive, and it takes ${need} to go on: ` +
-    `start ${names(v, byName(v, dead))} again first, or start a new replica under the same name`
+    `only ${live} of ${voters.length} voters would be reachable, but a quorum needs ${need}: ` +
+    `restart ${names(v, byName(v, dead))} first, or start a new replica with the same name`
   )
 }
 

@@ -187,7 +187,7 @@ export class Replica {
    * RaftPanic.
    */
   turn(nowMs: number): typeof IDLE | typeof DONE | typeof WRITING {
-    if (this.writeInProgress) throw new Error('a write is under way: `finish` comes first')
+    if (this.writeInProgress) throw new Error('a log write is in progress: call `finish` first')
     this.tick(nowMs)
     if (this.leads && this.o.source.due(nowMs) <= nowMs) this.proposeFromSource(nowMs)
     const ready = this.o.core.ready(this.handle)
@@ -248,7 +248,7 @@ export class Replica {
   private receivedAt(index: number): SnapshotRecord {
     const record = this.received
     this.received = null
-    if (record?.index !== index) throw new Error(`a snapshot of entry ${index} that nobody sent`)
+    if (record?.index !== index) throw new Error(`Raft requested the snapshot at index ${index}, which was never received`)
     this.installing = record
     return record
   }

@@ -137,7 +137,7 @@ test('a restored backup starts a new cluster with the same peers, a new ID and n
   assert.equal(fresh.store.peerCount, store.peerCount)
   assert.equal(fresh.store.torrentCount, store.torrentCount)
   for (let k = 0; k < store.torrentCount * RECORD; k += RECORD)
-    assert.ok(fresh.store.torrent(store.torrents, k) >= 0, 'each torrent is found under the new secret')
+    assert.ok(fresh.store.torrent(store.torrents, k) >= 0, 'each torrent is found under the new hash key')
 })
 
 test('a backup contains no keys, member names or member addresses', async () => {

@@ -35,7 +35,7 @@ export type ExportHeader = {
 export class ExportDamaged extends Error {
   override readonly name = 'ExportDamaged'
   constructor(what: string) {
-    super(`this is no usable snapshot file: ${what}. Nothing was changed; take another copy of the file.`)
+    super(`invalid backup file: ${what}. Nothing was changed; use another copy of the file.`)
   }
 }
 
@@ -122,7 +122,7 @@ export const saveExport = async (path: string, pieces: AsyncIterable<Uint8Array>
 export const checkExport = async (pieces: AsyncIterable<Uint8Array>): Promise<ExportHeader> => {
   let header: ExportHeader | null = null
   for await (const item of itemsOf(pieces)) if (!(item instanceof Uint8Array)) header = item
-  if (header === null) throw new ExportDamaged('it is empty')
+  if (header === null) throw new ExportDamaged('the file is empty')
   return header
 }
 
@@ -134,7 +134,7 @@ async function* itemsOf(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Expor
   const take = async (bytes: number, what: string): Promise<Buffer> => {
     while (held.length < bytes) {
       const next = await source.next()
-      if (next.done === true) throw new ExportDamaged(`it ends in the middle of ${what}`)
+      if (next.done === true) throw new ExportDamaged(`the file is truncated in ${what}`)
       held = held.length === 0 ? Buffer.from(next.value) : Buffer.concat([held, next.value])
     }
     const taken = held.subarray(0, bytes)
@@ -146,24 +146,24 @@ async function* itemsOf(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Expor
     sha.update(taken)
     return taken
   }
-  const head = await takeHashed(MAGIC.length + 8, 'its beginning')
-  if (!head.subarray(0, MAGIC.length).equals(MAGIC)) throw new ExportDamaged('it does not begin like one')
+  const head = await takeHashed(MAGIC.length + 8, 'its signature')
+  if (!head.subarray(0, MAGIC.length).equals(MAGIC)) throw new ExportDamaged('the file does not start with the backup signature')
   const version = head.readUInt32LE(MAGIC.length)
-  if (version !== VERSION) throw new ExportDamaged(`it has version ${version}, this program reads ${VERSION}`)
+  if (version !== VERSION) throw new ExportDamaged(`the file has format version ${version}, but this release reads version ${VERSION}`)
   const length = head.readUInt32LE(MAGIC.length + 4)
-  if (length > MAX_HEADER_BYTES) throw new ExportDamaged(`a header of ${length} bytes`)
+  if (length > MAX_HEADER_BYTES) throw new ExportDamaged(`the header length of ${length} bytes exceeds the maximum of ${MAX_HEADER_BYTES} bytes`)
   const header = parseHeader(await takeHashed(length, 'its header'))
   yield header
   for (let chunk = 0; ; chunk++) {
     const bytes = (await takeHashed(4, `chunk ${chunk}`)).readUInt32LE()
     if (bytes === 0) break
-    if (bytes > CHUNK_LIMIT_BYTES) throw new ExportDamaged(`chunk ${chunk} claims ${bytes} bytes`)
+    if (bytes > CHUNK_LIMIT_BYTES) throw new ExportDamaged(`chunk ${chunk} has an invalid length of ${bytes} bytes`)
     yield await takeHashed(bytes, `chunk ${chunk}`)
   }
   const expected = await take(SHA_BYTES, 'its checksum')
-  if (!sha.digest().equals(expected)) throw new ExportDamaged('its checksum is wrong')
+  if (!sha.digest().equals(expected)) throw new ExportDamaged('the checksum does not match')
   if (held.length > 0 || (await source.next()).done !== true)
-    throw new ExportDamaged('it goes on behind its end')
+    throw new ExportDamaged('the file has extra data after its checksum')
 }
 
 const parseHeader = (bytes: Buffer): ExportHeader => {
@@ -175,7 +175,7 @@ const parseHeader = (bytes: Buffer): ExportHeader => {
   } catch {
     // Reported by the throw below.
   }
-  throw new ExportDamaged('its header is malformed')
+  throw new ExportDamaged('the header is malformed')
 }
 
 export type RestoreOptions = {
@@ -207,8 +207,8 @@ export const restoreExport = async (o: RestoreOptions): Promise<Identity> => {
   const interrupted = log.identity !== null && isRestoring(log.identity)
   if (!interrupted && (log.identity !== null || log.lastIndex > 0))
     throw new Error(
-      'this data directory belongs to a cluster already: a snapshot is restored into an empty one (--data-dir), ' +
-        'and the other replicas join it with empty ones',
+      'this data directory already belongs to a cluster: restore the backup into an empty directory (--data-dir), ' +
+        'then let the other replicas join with empty directories',
     )
   const header = await checkExport(o.pieces())
   const identity: Identity = {
@@ -262,7 +262,7 @@ export async function* rewritten(
 ): AsyncGenerator<Uint8Array> {
   const items = itemsOf(pieces)
   const first = await items.next()
-  if (first.done === true || first.value instanceof Uint8Array) throw new ExportDamaged('it is empty')
+  if (first.done === true || first.value instanceof Uint8Array) throw new ExportDamaged('the file is empty')
   yield* sealedExport({ ...first.value, birth: birth(first.value.birth) }, renew(chunksOf(items)))
 }
 

@@ -95,12 +95,12 @@ export class TransferReceiver {
     if (typeof head === 'string') return { code: 'malformed', sentence: head }
     const { record, message, term } = head
     if (term < this.o.term())
-      return { code: 'superseded', sentence: `term ${term} of this snapshot's leader is over` }
+      return { code: 'superseded', sentence: `the snapshot comes from the leader of the outdated term ${term}` }
     if (record.index <= this.o.commit()) return this.emptySink(message)
     const old = this.partial
     if (old !== null && !sameSnapshot(old.record, record)) {
       if (old.term > term)
-        return { code: 'superseded', sentence: `a leader of term ${old.term} sends another` }
+        return { code: 'superseded', sentence: `the leader of the newer term ${old.term} is sending another snapshot` }
       this.drop(old)
     }
     const nowMs = this.o.now()
@@ -133,7 +133,7 @@ export class TransferReceiver {
     const owner = {}
     p.owner = owner
     const assertOwner = (): void => {
-      if (this.partial !== p || p.owner !== owner) throw new Error('a newer stream has taken over')
+      if (this.partial !== p || p.owner !== owner) throw new Error('the snapshot stream was superseded by a newer stream')
     }
     return {
       first: p.next,
@@ -151,7 +151,7 @@ export class TransferReceiver {
   private emptySink(message: Uint8Array): StreamSink {
     return {
       first: NO_PARTS_NEEDED,
-      write: () => Promise.reject(new Error('nothing was asked for')),
+      write: () => Promise.reject(new Error('received snapshot data although none was requested')),
       end: async () => this.o.install(message, null),
       broken: () => {},
     }
@@ -253,10 +253,10 @@ export class TransferReceiver {
     await p.disk
     this.throwIfFailed(p)
     if (p.chunks < record.chunks)
-      throw new Error(`the stream ends after ${p.chunks} of ${record.chunks} chunks`)
+      throw new Error(`the snapshot stream ended after ${p.chunks} of ${record.chunks} chunks`)
     if (p.writer === null || p.chunks !== record.chunks || p.bytes !== record.bytes) {
       this.drop(p)
-      throw new Error('what came is not the snapshot that was named')
+      throw new Error('the received snapshot does not match its record')
     }
     if (record.index <= this.o.commit()) {
       this.drop(p)
@@ -270,7 +270,7 @@ export class TransferReceiver {
       throw error
     })
     // No record refers to the file. The next attempt overwrites it, or the next start deletes it.
-    if (!sameSnapshot(written, record)) throw new Error('what came is not the snapshot that was named')
+    if (!sameSnapshot(written, record)) throw new Error('the received snapshot does not match its record')
     this.received++
     this.lastError = ''
     this.o.install(message, written)
@@ -280,7 +280,7 @@ export class TransferReceiver {
     if (this.partial === p) this.partial = null
     // Wait for pending writes, because one of them may still create the file.
     const abort = async (): Promise<void> => {
-      p.failed ??= new Error('given up')
+      p.failed ??= new Error('the snapshot transfer was aborted')
       await p.disk
       await p.writer?.abort()
       p.writer = null

@@ -127,11 +127,11 @@ export const startReceiver = (w: World): void => {
 }
 
 const openFaultyStream = (w: World, head: Uint8Array, totalBytes: number): StreamOut => {
-  const broken = (): StreamFailed => new StreamFailed('the way broke')
+  const broken = (): StreamFailed => new StreamFailed('the connection broke')
   const refused = (error: unknown): StreamFailed => new StreamFailed((error as Error).message, true)
   let open = true
   let held: Uint8Array | null = null
-  const breaks = (reason = 'the way broke'): StreamFailed => {
+  const breaks = (reason = 'the connection broke'): StreamFailed => {
     open = false
     if (!('sentence' in sink)) sink.broken(reason)
     return broken()
@@ -183,7 +183,7 @@ const openFaultyStream = (w: World, head: Uint8Array, totalBytes: number): Strea
       if (what !== 'ok') throw breaks()
     },
     abort() {
-      if (open) breaks('given up by the sender')
+      if (open) breaks('aborted by the sender')
     },
   }
 }

@@ -46,14 +46,14 @@ export const decodeHead = (bytes: Uint8Array): StreamHead | string => {
   try {
     value = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(bytes)) ?? {}
   } catch {
-    return 'the head of a snapshot stream is malformed'
+    return 'the header of the snapshot stream is malformed'
   }
-  if (value.version !== 1) return `a snapshot stream of version ${value.version}: upgrade this replica first`
+  if (value.version !== 1) return `unsupported snapshot stream version ${value.version}: upgrade this replica first`
   const message = typeof value.message === 'string' ? Buffer.from(value.message, 'base64') : Buffer.alloc(0)
   const named = snapshotOf(message)
   const { record } = value
   if (named === null || record === undefined || !sameSnapshot(named.record, record))
-    return 'a snapshot stream that does not fit its message'
+    return 'the snapshot stream does not match its MsgSnap message'
   return { record: named.record, message, term: named.term }
 }
 
@@ -115,16 +115,16 @@ export const openPart = (
   next: number,
 ): readonly Uint8Array[] | 'again' | { fault: string } => {
   const bytes = Buffer.from(part.buffer, part.byteOffset, part.byteLength)
-  if (bytes.length < PART_HEADER_BYTES) return { fault: `a part of ${bytes.length} bytes` }
+  if (bytes.length < PART_HEADER_BYTES) return { fault: `a snapshot part of ${bytes.length} bytes is too short` }
   const number = bytes.readUInt32LE(0)
   if (crc32(bytes.subarray(PART_HEADER_BYTES)) !== bytes.readUInt32LE(4))
-    return { fault: `part ${number} was altered on the way` }
+    return { fault: `snapshot part ${number} has an invalid checksum` }
   if (number < next) return 'again'
-  if (number > next) return { fault: `part ${number} came instead of ${next}` }
+  if (number > next) return { fault: `received snapshot part ${number}, expected part ${next}` }
   const chunks: Uint8Array[] = []
   for (let at = PART_HEADER_BYTES; at < bytes.length; ) {
     const length = at + 4 <= bytes.length ? bytes.readUInt32LE(at) : Number.POSITIVE_INFINITY
-    if (length === 0 || at + 4 + length > bytes.length) return { fault: `part ${number} is malformed` }
+    if (length === 0 || at + 4 + length > bytes.length) return { fault: `snapshot part ${number} is malformed` }
     chunks.push(bytes.subarray(at + 4, at + 4 + length))
     at += 4 + length
   }

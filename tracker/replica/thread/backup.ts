@@ -33,12 +33,12 @@ export class BackupStreams {
   async begin(): Promise<StartedBackup> {
     this.sweep()
     if (this.backups.size >= MAX_CONCURRENT_BACKUPS)
-      throw new Error(`${MAX_CONCURRENT_BACKUPS} snapshots are being saved already: try again later`)
+      throw new Error(`the maximum of ${MAX_CONCURRENT_BACKUPS} backups is already in progress: try again later`)
     const { log, identity, member } = this.parts
     const { replica } = member
     await replica.snapshots.take(replica.applied, replica.confState)
     const record = log.snapshot
-    if (record === null || record.chunks === 0) throw new Error('there is nothing to save yet')
+    if (record === null || record.chunks === 0) throw new Error('there is no data to back up yet')
     const { idKey: _idKey, hashKey: _hashKey, ...open } = identity.birth as BootstrapRecord
     const unpin = replica.snapshots.pin(record.index)
     const pieces = joined(exportOf(log, record, identity.clusterId, open, withoutKeys))
@@ -50,7 +50,7 @@ export class BackupStreams {
   /** Returns the next chunk, or null at the end. */
   async next(id: string): Promise<Uint8Array | null> {
     const backup = this.backups.get(id)
-    if (backup === undefined) throw new Error('this snapshot was given up: nobody has read it for too long')
+    if (backup === undefined) throw new Error('the backup was canceled because the client stopped reading it')
     backup.atMs = monotonicMs()
     const { done, value } = await backup.pieces.next()
     backup.atMs = monotonicMs()

@@ -100,7 +100,7 @@ test('a drained leader transfers leadership and keeps serving; status reports, b
     assert.notEqual(next, first)
     await applied(first, 8, 0, 20)
     // Draining is idempotent, and the other members learn about it.
-    assert.match(await first.handle.drain(true), new RegExp(`^${next.name} leads$`))
+    assert.match(await first.handle.drain(true), new RegExp(`^${next.name} is the leader$`))
     const seen = async () => (await next.handle.status()).members
     for (let m = await seen(); ; m = await seen())
       if (m.every((one) => one.version !== '' && one.draining === (one.name === first.name))) {

@@ -19,18 +19,18 @@ export async function drain(parts: Parts, on: boolean): Promise<string> {
   const { bulletin, member, members } = parts
   bulletin.draining = on
   bulletin.tell(monotonicMs(), true)
-  if (!on) return 'it takes part like the others again'
-  if (member.others.length === 0) return 'this replica is alone: nobody can take over'
+  if (!on) return 'the drain was canceled, and the replica can become the leader again'
+  if (member.others.length === 0) return 'this replica is the only member, so leadership cannot be transferred'
   const untilMs = monotonicMs() + TRANSFER_TIMEOUT_MS
   let reason = ''
   for (;;) {
     const { leads, status } = member.replica
-    if (!leads && status.leader !== 0) return `${nameOf(members.directory, status.leader)} leads`
-    if (!bulletin.draining) return 'it is not being drained any more'
+    if (!leads && status.leader !== 0) return `${nameOf(members.directory, status.leader)} is the leader`
+    if (!bulletin.draining) return 'the drain was canceled'
     if (monotonicMs() >= untilMs)
       return leads
-        ? `it still leads: ${reason === '' ? 'nobody has taken over' : reason}`
-        : 'nobody leads at the moment'
+        ? `this replica is still the leader: ${reason === '' ? 'no other member has taken over' : reason}`
+        : 'the cluster has no leader'
     if (leads) reason = await transferLeadershipForDrain(parts)
     await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS))
   }
@@ -43,7 +43,7 @@ export async function drain(parts: Parts, on: boolean): Promise<string> {
 export async function transferLeadershipForDrain(parts: Parts): Promise<string> {
   const { bulletin, member, loop } = parts
   const to = pickTransferee(parts)
-  if (to === 0) return 'no other voter is alive, up to date and not being drained itself'
+  if (to === 0) return 'all other voters are unreachable, behind or draining'
   bulletin.moves(member.term, to, monotonicMs())
   return await loop.wake(() => member.transfer(to, monotonicMs()))
 }

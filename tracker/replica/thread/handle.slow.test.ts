@@ -99,7 +99,7 @@ const startupError = async (dir: string, change: Partial<ReplicaOptions>): Promi
     assert.ok(error instanceof ReplicaFailed, String(error))
     return error
   }
-  return assert.fail('it started')
+  return assert.fail('expected the startup to fail')
 }
 
 test('startup fails with a reason on a locked directory, a different name, or too little memory', () =>

@@ -183,7 +183,7 @@ export const openReplica = ({
   })
   const stopEarly = (): void => worker.postMessage({ kind: 'stop', number: 0, purge: false })
   const fail = (error: ReplicaFailed): void => {
-    failure ??= signal?.aborted === true ? new ReplicaFailed('stopped', 'stopped before it answered') : error
+    failure ??= signal?.aborted === true ? new ReplicaFailed('stopped', 'the replica was stopped during startup') : error
     for (const { reject } of pending.values()) reject(failure)
     pending.clear()
     opened.reject(failure)
@@ -208,7 +208,7 @@ export const openReplica = ({
   worker.on('error', (error: Error) => fail(new ReplicaFailed('bug', error.message, error.stack)))
   worker.on('exit', (code) => {
     if (code !== OK || !stopping)
-      fail(new ReplicaFailed('bug', `the replica thread ended by itself (exit code ${code})`))
+      fail(new ReplicaFailed('bug', `the replica thread exited unexpectedly (exit code ${code})`))
     ended.resolve()
   })
   return opened.promise.then((replica) => inHugePages(replica, ended.promise))

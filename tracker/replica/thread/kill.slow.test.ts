@@ -34,7 +34,7 @@ test('no acknowledged peer is lost after repeated kill -9 under load', () =>
     let acknowledged = 0
     for (const lines of [1, 30, 7, 90, 2]) {
       const { found, answered } = await runUntilKilled(dir, lines)
-      assert.ok(found >= acknowledged, `${found} peers after ${acknowledged} were answered`)
+      assert.ok(found >= acknowledged, `found ${found} peers after ${acknowledged} were acknowledged`)
       acknowledged = Math.max(found, answered)
     }
     assert.ok(acknowledged > 500)

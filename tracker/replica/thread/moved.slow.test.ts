@@ -113,7 +113,7 @@ for (const [what, select] of [
       await waitUntilHealthy(all)
       for (const name of names) {
         const { address, notes } = all.get(name)!
-        const pattern = new RegExp(`${name} (is )?at ${address} now`)
+        const pattern = new RegExp(`${name} moved to ${address}|new address ${address} for ${name}`)
         assert.ok(
           notes.some((n) => pattern.test(n)),
           notes.join(),

@@ -40,7 +40,7 @@ export class ReplicaShutdown {
     const stop = { number, purge, byMs: monotonicMs() + STOP_WAIT_MS, moved: false, kept: '' }
     if (leaves) {
       stop.byMs = monotonicMs() + LEAVE_WAIT_MS
-      stop.kept = 'it did not come to leave the cluster in time'
+      stop.kept = 'timed out leaving the cluster'
       void this.leave(stop)
     }
     this.stop = stop
@@ -98,7 +98,7 @@ export class ReplicaShutdown {
     await member.replica.snapshots.running
     await (stop.purge && stop.kept === '' ? log.purge() : log.close())
     if (stop.purge && stop.kept !== '')
-      say({ kind: 'error', number: stop.number, message: `stopped, but its data was kept: ${stop.kept}` })
+      say({ kind: 'error', number: stop.number, message: `the replica stopped, but its data was not deleted: ${stop.kept}` })
     else say({ kind: 'answer', number: stop.number, value: undefined })
   }
 }

@@ -93,9 +93,9 @@ const numberConflictOf = ({ options, identity, members, roster, store }: Parts):
   const number = roster.numberOf(identity.memberId)
   const desired = options.id ?? 0
   if (desired === 0 || desired === number) return ''
-  const fallback = `this replica goes on with the ID ${number}`
+  const fallback = `this replica keeps ID ${number}`
   if (store.level < NUMBERS_FROM)
-    return `--id ${desired} counts once no replica runs an older version any more; until then ${fallback}`
+    return `--id ${desired} takes effect once all replicas are upgraded; until then ${fallback}`
   const holder = members.directory.members.find((m) => roster.numberOf(m.id) === desired)
   return holder === undefined
     ? ''

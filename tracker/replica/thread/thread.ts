@@ -73,7 +73,7 @@ const handleEarlyCommand = (command: ReplicaCommand): void => {
   if (command.kind === 'introducers') introducers = command.introducers
 }
 const throwIfStopped = (): void => {
-  if (stopped.signal.aborted) throw new BootstrapStopped('stopped before it answered')
+  if (stopped.signal.aborted) throw new BootstrapStopped('the replica was stopped during startup')
 }
 
 /**
@@ -146,8 +146,8 @@ const capacityError = (born: Limits): string | null => {
   for (const name of ['torrents', 'pages4', 'pages6'] as const)
     if (available[name] < born[name])
       return (
-        `this cluster was born with room for ${born.torrents} torrents and ${born.pages4 * 64} IPv4 peers; ` +
-        `--memory ${Math.floor(options.memoryBytes / 2 ** 20)}MiB is less: start with at least what it was born with`
+        `this cluster was bootstrapped with capacity for ${born.torrents} torrents and ${born.pages4 * 64} IPv4 peers; ` +
+        `--memory ${Math.floor(options.memoryBytes / 2 ** 20)}MiB is too small: use at least the value from bootstrap`
       )
   return null
 }

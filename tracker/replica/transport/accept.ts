@@ -136,17 +136,17 @@ export class Acceptor {
         ? Number.POSITIVE_INFINITY
         : Math.min(a.forsakenMs, nowMs)
       const forMs = nowMs - a.forsakenMs
-      if (forMs >= 0 && a.how.names === null) a.wire.close('its network key was taken away')
-      else if (forMs >= CA_REMOVAL_GRACE_MS) a.wire.close('the authority of its certificate was taken away')
+      if (forMs >= 0 && a.how.names === null) a.wire.close('the network key of the connection was removed')
+      else if (forMs >= CA_REMOVAL_GRACE_MS) a.wire.close('the CA of the peer certificate is no longer trusted')
       else if (!a.wire.holdsReading && nowMs - a.wire.heardMs > IDLE_TIMEOUT_MS)
-        a.wire.close('silent for too long')
+        a.wire.close('idle timeout')
     }
   }
 
   async close(): Promise<void> {
     this.closing = true
     const closed = this.servers.map((s) => new Promise((resolve) => s.close(resolve)))
-    for (const a of [...this.all]) a.wire.close('this replica stops')
+    for (const a of [...this.all]) a.wire.close('this replica is shutting down')
     await Promise.all(closed)
   }
 
@@ -171,7 +171,7 @@ export class Acceptor {
       ...{ hello: null, streams: null, askedFor: '', aliveFor: '' },
     }
     const timer = setTimeout(() => {
-      if (accepted.hello === null) wire.close('it did not greet')
+      if (accepted.hello === null) wire.close('timed out waiting for the HELLO frame')
     }, HANDSHAKE_TIMEOUT_MS)
     this.all.add(accepted)
   }
@@ -184,7 +184,7 @@ export class Acceptor {
     }
     const { self } = this.o.pen
     if (frame.from !== a.hello.from || frame.to !== self.id) {
-      a.wire.close('a frame in another name')
+      a.wire.close('received a frame with the wrong sender or recipient')
       return
     }
     switch (frame.kind) {
@@ -228,7 +228,7 @@ export class Acceptor {
     }
     const hello = frame.kind === HELLO ? decodeHello(frame.body) : null
     const rejection: Rejection | null =
-      hello === null ? { code: 'malformed', sentence: 'that is no greeting' } : this.checkHello(hello, a.how)
+      hello === null ? { code: 'malformed', sentence: 'the first frame is not a valid HELLO' } : this.checkHello(hello, a.how)
     if (hello === null || rejection !== null) {
       const certificate = rejection!.code === 'certificate'
       const sentence = certificate ? rejection!.sentence : `${nameOf(hello)}: ${rejection!.sentence}`
@@ -241,7 +241,7 @@ export class Acceptor {
     const key = `${hello.from} ${hello.channel}`
     const last = this.newest.get(key)
     last?.accepted.wire.close('superseded by a newer connection')
-    for (const rival of this.rivals(hello)) rival.wire.close('another life of this member took over')
+    for (const rival of this.rivals(hello)) rival.wire.close('superseded by another incarnation of this member')
     const isNewIncarnation = !CHANNELS.some((c) => {
       const known = this.newest.get(`${hello.from} ${c}`)?.hello
       return known?.incarnation === hello.incarnation && sameIncarnation(known, hello)
@@ -259,9 +259,9 @@ export class Acceptor {
    * Handles a client that rejects this replica's certificate: records its reason and closes the connection.
    */
   private handleCertificateRejected(a: Accepted, frame: Frame, from: string): void {
-    const { sentence = 'it does not say why' } = decodeRejection(frame.body) ?? {}
+    const { sentence = 'no reason given' } = decodeRejection(frame.body) ?? {}
     this.recordRejection({ from, name: a.how.names?.[0]?.split('.')[0], sentence, certificate: true })
-    a.wire.close('it does not believe this replica')
+    a.wire.close('the peer rejected the certificate of this replica')
   }
 
   private checkHello(hello: Hello, { names }: Opened): Rejection | null {
@@ -270,7 +270,7 @@ export class Acceptor {
     if (names !== null && !namesMatchMember(names, who))
       return { code: 'certificate', sentence: nameMismatchMessage(names, who) }
     if (self.clusterId === '')
-      return { code: 'no cluster yet', sentence: `"${self.name}" belongs to no cluster yet` }
+      return { code: 'no cluster yet', sentence: `"${self.name}" does not belong to a cluster yet` }
     if (hello.clusterId !== self.clusterId)
       return {
         code: 'wrong cluster',
@@ -279,7 +279,7 @@ export class Acceptor {
     if (hello.to !== self.id)
       return {
         code: 'wrong member',
-        sentence: `member ${hello.to} is not here: this is "${self.name}", member ${self.id}`,
+        sentence: `expected member ${hello.to} at this address, but found "${self.name}" (member ${self.id})`,
       }
     const last = this.newest.get(`${hello.from} ${hello.channel}`)?.hello
     const older =
@@ -287,7 +287,7 @@ export class Acceptor {
       sameIncarnation(last, hello) &&
       (hello.incarnation < last.incarnation ||
         (hello.incarnation === last.incarnation && hello.dial <= last.dial))
-    if (older) return { code: 'superseded', sentence: 'a newer connection is there' }
+    if (older) return { code: 'superseded', sentence: 'a newer connection already exists' }
     const nowMs = this.o.now()
     const rivals = this.rivals(hello).filter((r) => nowMs - r.wire.heardMs <= this.o.deadMs)
     const nonce = hello.life?.nonce ?? ''

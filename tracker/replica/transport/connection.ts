@@ -69,7 +69,7 @@ export class Wire {
     socket.setNoDelay(true)
     socket.on('data', (piece: Buffer) => this.take(piece))
     socket.on('error', (error) => this.close(error.message.trim()))
-    socket.on('end', () => this.close('the other side closed the connection'))
+    socket.on('end', () => this.close('the peer closed the connection'))
     socket.on('close', () => this.close('the connection was closed'))
   }
 
@@ -167,7 +167,7 @@ export class Wire {
       }
       if (!this.open || this.finishing) return
     }
-    if (decoder.fault !== null) this.close(`what arrived is malformed: ${decoder.fault}`)
+    if (decoder.fault !== null) this.close(`received a malformed frame: ${decoder.fault}`)
     else this.events.read?.()
   }
 

@@ -50,7 +50,7 @@ test('600 idle connections do not lock out a restarted member', { timeout: 60_00
       a!.transport.setPeers([b!.peer])
       const others = flood(a!.address.port, '127.0.0.2', 600)
       try {
-        await a!.until(() => a!.events.some((e) => e.startsWith('turned away')))
+        await a!.until(() => a!.events.some((e) => e.startsWith('rejected incoming')))
         b!.transport.setPeers([a!.peer])
         await b!.connected(1)
       } finally {
@@ -77,7 +77,7 @@ test('a saved TLS session is never resumed, before or after its key is removed',
       const { port } = a!.address
       const first = dialTls(port, clientTls(pskOf(KEY)))
       const [session] = (await once(first, 'session')) as [Buffer]
-      assert.ok(first.isSessionReused(), 'by the key')
+      assert.ok(first.isSessionReused(), 'with the network key')
       const kept = [session, first.getSession()!]
       first.destroy()
       const without = { minVersion: 'TLSv1.3', ciphers: 'TLS_AES_128_GCM_SHA256' }

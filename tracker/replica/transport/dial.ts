@@ -48,7 +48,7 @@ export const dial = (
     const { identity } = way.by
     if (usedPsk(socket as TLSSocket)) return once(() => opened(socket, identity))
     socket.destroy()
-    fail({ wrongKey: true, sentence: 'the other side did not prove the network key' })
+    fail({ wrongKey: true, sentence: 'the peer did not authenticate with the network key' })
   })
   const verifyPeer = (tlsSocket: TLSSocket): void => {
     const sentence = verifyPeerCertificate(tlsSocket, o.who ?? null)
@@ -62,7 +62,7 @@ export const dial = (
     tlsSocket.end(refusedFrame({ code: 'certificate', sentence }), () => fail(failure))
   }
   socket.on('error', (error) => fail(failureOf(error, way)))
-  socket.on('close', () => fail({ wrongKey: false, sentence: 'closed before it was greeted' }))
+  socket.on('close', () => fail({ wrongKey: false, sentence: 'the connection closed during the handshake' }))
   return socket
 }
 
@@ -81,14 +81,14 @@ const failureOf = (error: Error, { address, by }: DialRoute): DialFailure => {
   if (by === 'certificate' && isWrongKey(error))
     return {
       ...{ wrongKey: false, certificate: true, otherPort: true },
-      sentence: `${at} takes the network key, and no certificates`,
+      sentence: `${at} accepts only the network key, not certificates`,
     }
   if (isWrongKey(error)) return { wrongKey: true, sentence: 'wrong network key' }
   if (UNTRUSTED_CODES.test(codeOf(error)))
     return {
       wrongKey: false,
       certificate: true,
-      sentence: `${at} takes certificates, and no network key: --replica-tls-cert, --replica-tls-key and --replica-tls-ca give this replica one`,
+      sentence: `${at} accepts only certificates, not the network key: set --replica-tls-cert, --replica-tls-key and --replica-tls-ca`,
     }
   return { wrongKey: false, sentence: describeDialError(codeOf(error), address) }
 }
@@ -100,10 +100,10 @@ const failureOf = (error: Error, { address, by }: DialRoute): DialFailure => {
 const UNTRUSTED_CODES = /^(SELF_SIGNED|DEPTH_ZERO|UNABLE_TO|CERT_|INVALID_|HOSTNAME_)/
 
 const describeDialError = (code: string, { host, port }: Address): string => {
-  if (code === 'ENOTFOUND') return `no address for the name ${host}`
-  if (code === 'ECONNREFUSED') return `nobody listens at ${addressText({ host, port })}`
+  if (code === 'ENOTFOUND') return `cannot resolve the host name ${host}`
+  if (code === 'ECONNREFUSED') return `connection refused by ${addressText({ host, port })}`
   if (code === 'ERR_SSL_WRONG_VERSION_NUMBER' || code === 'ERR_SSL_PACKET_LENGTH_TOO_LONG')
-    return `${addressText({ host, port })} does not speak TLS: is it a replica's port?`
+    return `${addressText({ host, port })} does not use TLS: check that it is a replica port`
   return `${addressText({ host, port })}: ${code}`
 }
 

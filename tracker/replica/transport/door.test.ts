@@ -36,7 +36,7 @@ test('a wrong network key is rejected and reported on both sides', () =>
         'refused: wrong network key; give both replicas the same --network-key-file',
       )
       await b!.until(() => b!.events.length > 0)
-      assert.equal(b!.events[0], 'turned away: wrong network key')
+      assert.equal(b!.events[0], 'rejected incoming: wrong network key')
       assert.equal(b!.transport.refusedDials[0]!.sentence, 'wrong network key')
       assert.equal(b!.transport.refusedDials[0]!.from, '127.0.0.1')
     },
@@ -65,7 +65,7 @@ test('a changed key takes effect at the next dial', async () => {
     [{ security: { keys: () => keys }, random: () => 0.999 }, {}],
     async (a, b) => {
       dials(a!, b!)
-      await b!.until(() => b!.events.includes('turned away: wrong network key'))
+      await b!.until(() => b!.events.includes('rejected incoming: wrong network key'))
       keys = pskRing(KEY)
       await a!.connected(2)
     },
@@ -119,7 +119,7 @@ test('a wrong cluster, a wrong member and a removed member are each rejected wit
       const reason = `"r2" belongs to cluster ${CLUSTER}, not to ${other}`
       assert.equal(a!.stateOf(2)!.detail, `refused: ${reason}`)
       assert.deepEqual(a!.events[0], `refused by 2: wrong cluster: ${reason}`)
-      assert.equal(b!.events[0], `turned away: "r1" (member 1): ${reason}`)
+      assert.equal(b!.events[0], `rejected incoming: "r1" (member 1): ${reason}`)
     },
     true,
   )
@@ -128,7 +128,7 @@ test('a wrong cluster, a wrong member and a removed member are each rejected wit
     async (a, b) => {
       dials(a!, b!, { id: 7 })
       await a!.until(() => a!.stateOf(7)!.state === 'refused')
-      assert.equal(a!.stateOf(7)!.detail, 'refused: member 7 is not here: this is "r2", member 2')
+      assert.equal(a!.stateOf(7)!.detail, 'refused: expected member 7 at this address, but found "r2" (member 2)')
       b!.admitted = (hello) => ({ code: 'removed member', sentence: `member ${hello.from} was removed` })
       dials(a!, b!)
       await a!.until(() => a!.events.at(-1) === 'refused by 2: removed member: member 1 was removed')
@@ -286,7 +286,7 @@ test('a second incarnation is held while the first is pinged, rejected if that r
 
 test('a server that presents a certificate instead of the key is not trusted', async () => {
   const pem = readFileSync(new URL('testdata/impostor.pem', import.meta.url))
-  const impostor = createTlsServer({ key: pem, cert: pem }, () => assert.fail('it was believed'))
+  const impostor = createTlsServer({ key: pem, cert: pem }, () => assert.fail('the impostor was trusted'))
   await new Promise<void>((resolve) => impostor.listen(0, '127.0.0.1', resolve))
   const { port } = impostor.address() as AddressInfo
   try {

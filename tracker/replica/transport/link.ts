@@ -172,7 +172,7 @@ export class Link {
     const revocationReason = this.revocationReason(nowMs)
     if (revocationReason !== '') wire.close(revocationReason)
     else if (nowMs - lastActivityMs > timeoutMs)
-      wire.close(`no sign of life for ${Math.round(nowMs - lastActivityMs)} ms`)
+      wire.close(`no data received for ${Math.round(nowMs - lastActivityMs)} ms`)
     else {
       pen.plain(wire, PING, peer.id)
       this.upgradeToCertificate(wire, nowMs)
@@ -188,11 +188,11 @@ export class Link {
       this.untrustedSinceMs = Number.POSITIVE_INFINITY
       return ''
     }
-    if (this.way?.by !== 'certificate') return 'its network key was taken away'
+    if (this.way?.by !== 'certificate') return 'the network key of the connection was removed'
     this.untrustedSinceMs = Math.min(this.untrustedSinceMs, nowMs)
     return nowMs - this.untrustedSinceMs < CA_REMOVAL_GRACE_MS
       ? ''
-      : 'the authority of its certificate was taken away'
+      : 'the CA of the peer certificate is no longer trusted'
   }
 
   /**
@@ -212,7 +212,7 @@ export class Link {
         clearTimeout(timeout)
         this.renewed()
         if (this.wire !== wire) return void opened.destroy()
-        this.end('it goes on by certificate')
+        this.end('replaced by a connection that uses certificates')
         this.state = 'dialing'
         this.routes = [way]
         this.tried = 0
@@ -242,7 +242,7 @@ export class Link {
     const { peer, security, lookup, pen } = this.o
     const way = this.routes[number]
     if (way === undefined) {
-      this.fail({ wrongKey: true, sentence: 'there is no network key' })
+      this.fail({ wrongKey: true, sentence: 'no network key is configured' })
       return
     }
     this.tried = number
@@ -265,7 +265,7 @@ export class Link {
     clearTimeout(this.timer)
     this.timer = setTimeout(() => {
       if (this.attempt === attempt && this.state !== 'stopped')
-        this.onRouteFailed({ wrongKey: false, sentence: `no welcome within ${CONNECT_MS} ms` })
+        this.onRouteFailed({ wrongKey: false, sentence: `the handshake timed out after ${CONNECT_MS} ms` })
     }, CONNECT_MS)
   }
 
@@ -342,11 +342,11 @@ export class Link {
       this.o.up()
     } else if (frame.kind === REFUSED) {
       const refusal = decodeRejection(frame.body)
-      if (refusal === null) wire.close('it refused without a reason')
+      if (refusal === null) wire.close('the peer rejected the connection without a reason')
       else if (refusal.code === 'certificate')
         this.onRouteFailed({ wrongKey: false, certificate: true, sentence: refusal.sentence })
       else this.onRejected(refusal)
-    } else wire.close('it did not greet')
+    } else wire.close('the peer sent an unexpected frame during the handshake')
   }
 
   private onRejected(refusal: Rejection): void {

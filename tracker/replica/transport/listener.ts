@@ -69,7 +69,7 @@ const tlsServer = (o: ListenerOptions, takes: Exclude<PortAuth, { kind: 'plain' 
     (name, reason) => {
       const socket = waiting.get(name)
       if (socket === undefined) return
-      const sentence = reason === 'late' ? 'no TLS handshake in time' : 'gave way to newer connections'
+      const sentence = reason === 'late' ? 'the TLS handshake timed out' : 'evicted because too many handshakes are pending'
       reportRejection(o, socket.remoteAddress, sentence)
       socket.destroy()
     },
@@ -119,7 +119,7 @@ const authenticateByKey = (
   socket: TLSSocket,
 ): Opened | null => {
   if (presentedValidKey(socket, keys())) return { proof: presentedIdentity(socket), names: null }
-  reportRejection(o, socket.remoteAddress, 'its network key was taken away')
+  reportRejection(o, socket.remoteAddress, 'the network key of the connection was removed')
   socket.destroy()
   return null
 }
@@ -143,9 +143,9 @@ const authenticateByCertificate = (o: ListenerOptions, socket: TLSSocket): Opene
 
 const reportHandshakeError = (o: ListenerOptions, error: Error, socket: TLSSocket): void => {
   const wrongKey = o.takes.kind === 'keys' && isWrongKey(error)
-  const what = o.takes.kind === 'keys' ? 'with a network key' : 'by certificate'
+  const what = o.takes.kind === 'keys' ? 'with a network key' : 'with a certificate'
   if (!wrongKey) {
-    reportRejection(o, socket.remoteAddress, `no TLS handshake ${what} (${codeOf(error)})`)
+    reportRejection(o, socket.remoteAddress, `the TLS handshake ${what} failed (${codeOf(error)})`)
     return
   }
   // `servername` is false or null if the client sent no SNI.

@@ -194,7 +194,7 @@ export class PeerConnections {
     }
     for (const link of this.links) link.delayMs = fault?.delayMs ?? 0
     const cut = fault?.cut
-    if (cut === 'out' || cut === 'both') this.disconnect('cut by a fault on request')
+    if (cut === 'out' || cut === 'both') this.disconnect('blocked by an injected fault')
     else this.start()
     this.o.changed()
   }
@@ -297,7 +297,7 @@ export class PeerConnections {
 
 const detailOf = (state: PeerState, link: Link | undefined, certified: boolean): string => {
   if (state === 'connected') return certified ? 'connected by certificate' : 'connected'
-  if (state === 'cut') return 'cut by a fault on request; heals by itself'
+  if (state === 'cut') return 'blocked by an injected fault, which expires automatically'
   const reason = link?.lastError === '' || link === undefined ? '' : `: ${link.lastError}`
   if (state !== 'refused')
     return link === undefined ? state : `dialing ${CHANNEL_NAMES[link.o.channel]}${reason}`

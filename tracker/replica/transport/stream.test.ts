@@ -23,7 +23,7 @@ const collectingSink = (m: TestMember, first = 0): { sink: StreamSink; chunks: U
   return { sink, chunks }
 }
 
-each('a stream arrives whole, and its end is said by the receiver', () =>
+each('a stream arrives complete, and the receiver confirms its end', () =>
   withMembers([{}, {}], async (a, b) => {
     const { sink, chunks } = collectingSink(b!)
     let begun = ''
@@ -44,7 +44,7 @@ each('a stream arrives whole, and its end is said by the receiver', () =>
   }),
 )
 
-each('a receiver that is slow holds the sender back, and heartbeats pass by', () =>
+each('a slow receiver applies backpressure without delaying heartbeats', () =>
   withMembers([{}, {}], async (a, b) => {
     let letGo = (): void => {}
     const { sink, chunks } = collectingSink(b!)
@@ -78,14 +78,14 @@ each('a receiver that is slow holds the sender back, and heartbeats pass by', ()
     }
     stuck = written < 40
     assert.equal(chunks.length, 1)
-    assert.ok(stuck, `${written} chunks of a megabyte are under way`)
+    assert.ok(stuck, `${written} chunks of 1 MiB are in flight`)
     letGo()
     await all
     assert.equal(chunks.length, 40)
   }),
 )
 
-each('a stream that breaks goes on with the chunk that the receiver asks for', () =>
+each('a broken stream resumes at the chunk that the receiver requests', () =>
   withMembers([{}, {}], async (a, b) => {
     const first = collectingSink(b!)
     b!.sink = () => first.sink
@@ -108,7 +108,7 @@ each('a stream that breaks goes on with the chunk that the receiver asks for', (
   }),
 )
 
-each('a receiver may refuse at the beginning, at a chunk and at the end, and says why', () =>
+each('a receiver can reject a stream at its start, at a chunk or at its end, with a reason', () =>
   withMembers([{}, {}], async (a, b) => {
     const refusedWith = (sentence: string) => (e: unknown) =>
       e instanceof StreamFailed && e.refused && e.message === sentence
@@ -133,7 +133,7 @@ each('a receiver may refuse at the beginning, at a chunk and at the end, and say
   }),
 )
 
-each('a sender may give up; a member that is unknown or away gets no stream', () =>
+each('a sender can abort a stream, and streams to unknown or disconnected members fail', () =>
   withMembers([{}, {}], async (a, b) => {
     const { sink } = collectingSink(b!)
     b!.sink = () => sink
@@ -141,7 +141,7 @@ each('a sender may give up; a member that is unknown or away gets no stream', ()
     await out.write(new Uint8Array(10))
     out.abort()
     await assert.rejects(out.end(), StreamFailed)
-    await b!.until(() => b!.events.some((e) => e.endsWith('given up')))
+    await b!.until(() => b!.events.some((e) => e.endsWith('aborted')))
     assert.throws(() => a!.transport.openStream(0, 9, new Uint8Array(0), 1), StreamFailed)
     await b!.transport.close()
     await a!.until(() => a!.events.includes('down 2 bulk'))
@@ -149,7 +149,7 @@ each('a sender may give up; a member that is unknown or away gets no stream', ()
   }),
 )
 
-each('one member sends four streams at once and no fifth', () =>
+each('a member can send at most four concurrent streams', () =>
   withMembers([{}, {}], async (a, b) => {
     b!.sink = () => collectingSink(b!).sink
     const streams = Array.from({ length: 5 }, () => a!.transport.openStream(0, 2, new Uint8Array(0), 1))

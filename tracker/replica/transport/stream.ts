@@ -68,26 +68,26 @@ export class OutgoingStreams {
   }
 
   open(group: number, head: Uint8Array, totalBytes: number): StreamOut {
-    if (head.length > MAX_STREAM_HEAD_BYTES) throw new RangeError(`a stream head of ${head.length} bytes`)
+    if (head.length > MAX_STREAM_HEAD_BYTES) throw new RangeError(`a stream header of ${head.length} bytes exceeds the maximum of ${MAX_STREAM_HEAD_BYTES} bytes`)
     const stream = ++this.numbers
     const s: Sending = { first: deferred(), done: deferred(), failed: null }
     const wire = this.wire()
     this.sending.set(stream, s)
     const begin = encodeStreamBegin(stream, totalBytes)
     if (wire === null || !this.writer.plain(wire, STREAM_BEGIN, this.member, head, begin, group))
-      this.fail(stream, new StreamFailed('no connection for bulk'))
+      this.fail(stream, new StreamFailed('the bulk connection is down'))
     let number = -1
     const part = async (kind: number, body?: Uint8Array): Promise<void> => {
       if (number < 0) number = await s.first.promise
       if (s.failed !== null) throw s.failed
       const prefix = encodeStreamPart(stream, kind === STREAM_CHUNK ? number++ : number)
       if (wire === null || !this.writer.plain(wire, kind, this.member, body, prefix))
-        throw this.fail(stream, new StreamFailed('the bulk connection takes nothing'))
+        throw this.fail(stream, new StreamFailed('the bulk connection is closed or its send queue is full'))
     }
     return {
       first: s.first.promise,
       write: async (chunk) => {
-        if (chunk.length > MAX_CHUNK_BYTES) throw new RangeError(`a chunk of ${chunk.length} bytes`)
+        if (chunk.length > MAX_CHUNK_BYTES) throw new RangeError(`a stream chunk of ${chunk.length} bytes exceeds the maximum of ${MAX_CHUNK_BYTES} bytes`)
         await part(STREAM_CHUNK, chunk)
         // This threshold is far below the queue limit, so the next chunk fits.
         await wire!.below(HIGH_WATER_BYTES).catch(() => {})
@@ -101,7 +101,7 @@ export class OutgoingStreams {
         // An end frame with a wrong chunk count signals the abort to the receiver.
         if (wire !== null && this.sending.has(stream))
           this.writer.plain(wire, STREAM_END, this.member, undefined, encodeStreamPart(stream, 2 ** 32 - 1))
-        this.fail(stream, new StreamFailed('given up by the sender'))
+        this.fail(stream, new StreamFailed('aborted by the sender'))
       },
     }
   }
@@ -167,13 +167,13 @@ export class IncomingStreams {
       return
     }
     const part = decodeStreamPart(frame.body)
-    if (part === null) throw new Error('a part of a stream is malformed')
+    if (part === null) throw new Error('received a malformed stream frame')
     const r = this.receiving.get(part.stream)
     // The stream was rejected, and the sender does not know yet.
     if (r === undefined) return
     if (frame.kind === STREAM_END) return this.end(part.stream, r, part.number)
     if (part.number !== r.next) {
-      this.refuse(part.stream, r, `chunk ${part.number} instead of ${r.next}`)
+      this.refuse(part.stream, r, `received stream chunk ${part.number}, expected chunk ${r.next}`)
       return
     }
     r.next++
@@ -187,12 +187,12 @@ export class IncomingStreams {
 
   private begin(frame: Frame): void {
     const begin = decodeStreamBegin(frame.body)
-    if (begin === null) throw new Error('the beginning of a stream is malformed')
+    if (begin === null) throw new Error('received a malformed STREAM_BEGIN frame')
     const { stream, totalBytes } = begin
     const head = Uint8Array.from(begin.head)
     const sink: StreamSink | Rejection =
       this.receiving.size >= MAX_STREAMS
-        ? { code: 'too many connections', sentence: `${MAX_STREAMS} streams at once are the most` }
+        ? { code: 'too many connections', sentence: `the maximum of ${MAX_STREAMS} concurrent streams is reached` }
         : this.onBegin({ group: frame.group, from: frame.from, head, totalBytes })
     if ('sentence' in sink) {
       this.sendAck(stream, STREAM_REFUSED, 0, sink.sentence)
@@ -204,7 +204,7 @@ export class IncomingStreams {
 
   private async end(stream: number, r: Receiving, chunks: number): Promise<void> {
     if (chunks !== r.next)
-      return this.refuse(stream, r, `the stream ends after chunk ${r.next} of ${chunks}: given up`)
+      return this.refuse(stream, r, `the stream was aborted after ${r.next} of ${chunks} chunks`)
     try {
       await r.sink.end()
       this.receiving.delete(stream)

@@ -63,7 +63,7 @@ export class TcpTransport implements ClusterTransport {
 
   constructor(options: TcpOptions) {
     const { self, security, receiver, now, random } = options
-    if (security !== 'plain' && security.keys().length === 0) throw new Error('no network key')
+    if (security !== 'plain' && security.keys().length === 0) throw new Error('no network key is configured')
     this.o = options
     this.clock = new WireClock(now(), random())
     this.writer = new FrameWriter(self, this.clock, now, receiver)
@@ -116,7 +116,7 @@ export class TcpTransport implements ClusterTransport {
     if (this.closed) return
     this.closed = true
     clearInterval(this.pingTimer)
-    for (const way of this.connections.values()) way.stop('this replica stops')
+    for (const way of this.connections.values()) way.stop('this replica is shutting down')
     this.connections.clear()
     await this.acceptor.close()
   }
@@ -130,20 +130,20 @@ export class TcpTransport implements ClusterTransport {
   setPeers(peers: readonly Peer[]): void {
     if (this.closed) return
     if (peers.length > MAX_PEERS)
-      throw new RangeError(`${peers.length} other members; ${MAX_PEERS} are the most`)
+      throw new RangeError(`${peers.length} peers exceed the maximum of ${MAX_PEERS}`)
     this.acceptor.expect(peers.map((p) => p.address.host))
     const wanted = new Map(peers.filter((p) => p.id !== this.writer.self.id).map((p) => [p.id, p]))
     for (const [id, way] of [...this.connections]) {
       const peer = wanted.get(id)
       if (peer === undefined) {
-        way.stop('no member any more')
+        way.stop('the peer is no longer a member')
         this.connections.delete(id)
-        this.acceptor.drop(id, 'no member any more')
+        this.acceptor.drop(id, 'the peer is no longer a member')
       } else if (same(peer, way.peer)) {
         way.moved(peer.elsewhere ?? null)
         wanted.delete(id)
       } else {
-        way.stop('it has moved')
+        way.stop('the address of the peer has changed')
         this.connections.delete(id)
       }
     }
@@ -186,7 +186,7 @@ export class TcpTransport implements ClusterTransport {
 
   openStream(group: number, to: number, head: Uint8Array, totalBytes: number): StreamOut {
     const way = this.connections.get(to)
-    if (way === undefined) throw new StreamFailed(`${to} is no other member`)
+    if (way === undefined) throw new StreamFailed(`cannot open a stream to the unknown member ${to}`)
     return way.streams.open(group, head, totalBytes)
   }
 
@@ -207,7 +207,7 @@ export class TcpTransport implements ClusterTransport {
    * it redials.
    */
   turnOut(member: number): void {
-    this.acceptor.drop(member, 'another life of this member counts')
+    this.acceptor.drop(member, 'superseded by another incarnation of this member')
   }
 
   /** Returns true if this incarnation of the member is connected. */

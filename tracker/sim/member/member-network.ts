@@ -194,7 +194,7 @@ export class SimulatedNetwork {
       const timeout = clock.after(QUERY_TIMEOUT_MS, () => {
         this.pendingQueries.delete(number)
         stir()
-        reject(new Error('no answer'))
+        reject(new Error('no response'))
       })
       this.pendingQueries.set(number, (answer) => {
         clock.cancel(timeout)
@@ -313,7 +313,7 @@ export class SimulatedNetwork {
     const { decoder, clock, place, digest } = this
     decoder.push(bytes)
     const frame = decoder.next()
-    if (frame === null) throw new Error(`a frame that is none: ${decoder.fault}`)
+    if (frame === null) throw new Error(`received a malformed frame: ${decoder.fault}`)
     if (frame.to !== this.id || frame.clusterHigh !== digest.high || frame.clusterLow !== digest.low) return
     frame.echoMs =
       frame.echoUs < 0 ? Number.NEGATIVE_INFINITY : clock.fromWire(frame.echoUs, place.clock.now())
@@ -397,11 +397,11 @@ const NO_MEMBER_HANDLER: Omit<NetworkHandler, 'question'> = {
   frame: () => {},
   received: () => {},
   stamp: () => {},
-  admit: () => ({ code: 'no cluster yet', sentence: 'no member yet' }),
+  admit: () => ({ code: 'no cluster yet', sentence: 'not a member yet' }),
   connected: () => {},
   started: () => {},
   refused: () => {},
-  stream: () => ({ code: 'no cluster yet', sentence: 'no member yet' }),
+  stream: () => ({ code: 'no cluster yet', sentence: 'not a member yet' }),
 }
 
 const EMPTY = new Uint8Array(0)

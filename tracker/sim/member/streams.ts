@@ -92,7 +92,7 @@ export class Streams {
       if (incoming.over) return
       incoming.decoder.push(bytes)
       const frame = incoming.decoder.next()
-      if (frame === null) throw new Error('a frame of a stream that is none')
+      if (frame === null) throw new Error('received a malformed stream frame')
       return incoming.streams.take(frame)
     })
   }

@@ -100,7 +100,7 @@ export class Copies {
               if (stopped()) return
               cluster.start(number)
               const over = (): void => (returns ? this.putBack(number, own, done) : done())
-              this.expectRejected(number, 'came back with an older copy of its disk', over)
+              this.expectRejected(number, 'restarted from an older copy of its disk', over)
             },
           )
         })
@@ -150,7 +150,7 @@ export class Copies {
     cluster.trace.note(number, 'putBack')
     Object.assign(seat, { disk: own, copied: false, lost: false })
     cluster.start(number)
-    this.expectReadmitted(number, 'came back after a copy of it', done)
+    this.expectReadmitted(number, 'restarted from its original disk after its copy was rejected', done)
   }
 
   /** Checks that the member is readmitted and known to the leader. */
@@ -163,7 +163,7 @@ export class Copies {
       return leader === number || cluster.seat(leader).member!.remembered(member) >= 0
     }
     this.when(isIn, READMISSION_TIMEOUT_MS, (is) => {
-      if (!is) cluster.checkers.fail(`m${number} ${what} and was not let in`)
+      if (!is) cluster.checkers.fail(`m${number} ${what} and was not readmitted`)
       done()
     })
   }
@@ -220,7 +220,7 @@ export class Copies {
       () => cluster.seat(number).lost,
       REJECTION_TIMEOUT_MS,
       (refused) => {
-        if (!refused) cluster.checkers.fail(`m${number} ${what} and was not turned away`)
+        if (!refused) cluster.checkers.fail(`m${number} ${what} and was not rejected`)
         done()
       },
     )

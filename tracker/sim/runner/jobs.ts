@@ -47,7 +47,7 @@ const runInChild = (child: ChildProcess, run: RunOptions): Promise<Outcome> =>
     const ended = (code: number | null, signal: string | null): void => {
       child.off('message', onOutcome)
       if (child.connected) child.disconnect()
-      resolve(died(`its process ended: ${signal ?? `exit ${code}`}`))
+      resolve(died(`the worker process exited: ${signal ?? `code ${code}`}`))
     }
     child.once('message', onOutcome as (message: unknown) => void)
     child.once('exit', ended)
@@ -56,7 +56,7 @@ const runInChild = (child: ChildProcess, run: RunOptions): Promise<Outcome> =>
 
 const died = (violation: string): Outcome => ({
   violation,
-  plan: 'nothing is known of it',
+  plan: 'the fault plan is unknown',
   trace: [],
   hash: 0,
   events: 0,

@@ -10,23 +10,25 @@ import type { Outcome, RunOptions } from './run.ts'
 const folded = (names: readonly string[]): string =>
   [names.slice(0, 11), names.slice(11)].map((some) => `\n                   ${some.join(' ')}`).join('')
 
-export const USAGE = `npm run sim -- tracker [options]: whole clusters of the real code, each in one thread, over a world that obeys a seed
+export const USAGE = `Usage: npm run sim -- tracker [options]
 
-  --seeds N      how many (200)
-  --from N       the first of them (1)
-  --seed N       this one alone
-  --members M    3, 5 or mixed: every third seed 5, the others 3 (mixed)
-  --ticks N      how long things go wrong, in tenths of a second (100)
-  --jobs N       processes that run them (as many as there are cores)
-  --hours H      until then, from a seed that nobody has had; --seeds does not count
-  --canary NAME  with a known bug, which must be found:
+Runs tracker clusters in a deterministic simulation with injected faults. The seed determines each run.
+
+  --seeds N      Number of seeds to run (default: 200).
+  --from N       First seed (default: 1).
+  --seed N       Run only this seed.
+  --members M    Cluster size: 3, 5 or mixed, which uses 5 for every third seed (default: mixed).
+  --ticks N      Duration of the fault period, in ticks of 100 ms (default: 100).
+  --jobs N       Number of worker processes (default: one per core).
+  --hours H      Run for this many hours, starting from a seed based on the current time. Overrides --seeds.
+  --canary NAME  Inject a known bug, which the checks must detect:
 ${Object.entries(CANARIES)
   .map(([name, what]) => `                   ${name.padEnd(24)} ${what}`)
   .join('\n')}
-  --faults A,B   nothing else goes wrong than: ${folded(FAULT_KINDS)}
-  --trace        print every event (one job)
+  --faults A,B   Inject only the listed faults. Available faults:${folded(FAULT_KINDS)}
+  --trace        Print every event. Implies --jobs 1.
 
-Exit code 0: all passed; 1: some failed; 2: it was asked for what it does not know.
+Exit codes: 0 if all seeds passed, 1 if any seed failed, 2 for invalid options.
 `
 
 export type SimOptions = {
@@ -82,14 +84,14 @@ const cores = (): string => String(availableParallelism())
 
 const number = (name: string, text: string): number => {
   const n = Number(text)
-  if (text.trim() === '' || !(n >= 0)) throw new RangeError(`--${name} wants a number, not "${text}"`)
+  if (text.trim() === '' || !(n >= 0)) throw new RangeError(`--${name} must be a number, got "${text}"`)
   return n
 }
 
 const whole = (name: string, text: string, min: number): number => {
   const n = number(name, text)
   if (!Number.isSafeInteger(n) || n < min)
-    throw new RangeError(`--${name} wants a whole number from ${min}, not "${text}"`)
+    throw new RangeError(`--${name} must be an integer of at least ${min}, got "${text}"`)
   return n
 }
 
@@ -97,12 +99,12 @@ const membersOf = (text: string): 3 | 5 | 'mixed' => {
   if (text === '3') return 3
   if (text === '5') return 5
   if (text === 'mixed') return text
-  throw new RangeError(`--members wants 3, 5 or mixed, not "${text}"`)
+  throw new RangeError(`--members must be 3, 5 or mixed, got "${text}"`)
 }
 
 const canaryOf = (name: string | undefined): Canary | null => {
   if (name === undefined) return null
-  if (!(name in CANARIES)) throw new RangeError(`no canary is called ${name}: see --help`)
+  if (!(name in CANARIES)) throw new RangeError(`unknown canary ${name}: see --help`)
   return name as Canary
 }
 
@@ -114,7 +116,7 @@ export const faultsOf = (names: string | undefined): readonly Fault[] | null => 
   if (names === undefined) return null
   return names.split(',').map((name) => {
     const fault = FAULT_KINDS.find((f) => f === name.trim())
-    if (fault === undefined) throw new RangeError(`no fault is called ${name}: see --help`)
+    if (fault === undefined) throw new RangeError(`unknown fault ${name}: see --help`)
     return fault
   })
 }
@@ -148,10 +150,10 @@ export const describeFailure = (run: Run, outcome: Outcome): string =>
     '',
     `FAILED  seed ${run.seed}: ${outcome.violation}`,
     `  ${outcome.plan}`,
-    `  after ${(outcome.ms / 1000).toFixed(3)} s: ${outcome.faults} faults, ${outcome.answers} answers`,
+    `  after ${(outcome.ms / 1000).toFixed(3)} s: ${outcome.faults} faults, ${outcome.answers} responses`,
     '  the last events of each member:',
     ...outcome.trace.slice(-TRACE_LINES).map((line) => `  ${line}`),
-    `  see it again: ${replay(run)}`,
+    `  to reproduce: ${replay(run)}`,
     '',
   ].join('\n')
 
@@ -162,14 +164,14 @@ const COUNTED: readonly (readonly [EventKind, string])[] = [
   ['crash', 'crashes'],
   ['stopped', 'clean stops'],
   ['lostDisk', 'lost disks'],
-  ['setBack', 'disks set back'],
-  ['doubles', 'members doubled'],
-  ['refused', 'copies turned away'],
-  ['exit', 'ends by itself'],
+  ['setBack', 'disk rollbacks'],
+  ['doubles', 'duplicated members'],
+  ['refused', 'rejected copies'],
+  ['exit', 'exits after disk failures'],
   ['snapshot', 'snapshots'],
   ['installed', 'installed'],
-  ['members', 'changes of members seen'],
-  ['raise', 'levels raised'],
+  ['members', 'observed membership changes'],
+  ['raise', 'cluster version upgrades'],
   ['broken', 'broken connections'],
   ['lost', 'lost messages'],
 ]
@@ -203,7 +205,7 @@ export class RunTotals {
 
   /** Returns a one-line progress report. */
   progress(seconds: number): string {
-    return `${this.runs} seeds, ${this.failed.length} failed, ${(this.runs / seconds).toFixed(1)} a second`
+    return `${this.runs} seeds, ${this.failed.length} failed, ${(this.runs / seconds).toFixed(1)} per second`
   }
 
   lines(o: SimOptions, seconds: number): string[] {
@@ -214,10 +216,10 @@ export class RunTotals {
       ...failed
         .toSorted((a, b) => a.run.seed - b.run.seed)
         .map(({ run, sentence }) => `  ${run.seed}  ${sentence}\n    ${replay(run)}`),
-      `${runs} schedules of ${members} members in ${seconds.toFixed(1)} s, ${o.jobs} at once: ` +
+      `${runs} schedules of ${members} members in ${seconds.toFixed(1)} s, ${o.jobs} in parallel: ` +
         `${(runs / seconds).toFixed(1)} schedules/s; ${(this.simulatedMs / 3_600_000).toFixed(2)} hours simulated, ` +
-        `${this.faults} faults, ${this.changes} changes, ${this.answers} answers; ` +
-        `slowest to be well again: ${(slowest.healedMs / 1000).toFixed(1)} s (seed ${slowest.seed})`,
+        `${this.faults} faults, ${this.changes} changes, ${this.answers} responses; ` +
+        `slowest recovery: ${(slowest.healedMs / 1000).toFixed(1)} s (seed ${slowest.seed})`,
       COUNTED.map(([kind, name]) => `${counts.get(kind) ?? 0} ${name}`).join(', '),
       `sim: ${this.passed} passed, ${failed.length} failed`,
     ]

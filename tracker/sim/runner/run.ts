@@ -125,13 +125,13 @@ export const runSeed = async (options: RunOptions): Promise<Outcome> => {
 /** Runs the simulation until `done` returns true or a violation is found. */
 export const until = async (cluster: Cluster, done: () => boolean): Promise<void> => {
   for (let n = 0; cluster.checkers.violation === null && !done(); n++) {
-    if (n === MAX_EVENTS) return cluster.checkers.fail(`more than ${MAX_EVENTS} events: it turns in circles`)
+    if (n === MAX_EVENTS) return cluster.checkers.fail(`livelock: more than ${MAX_EVENTS} events`)
     try {
       if (!(await cluster.step())) return
     } catch (error) {
       // Thrown by a front end, a client or the simulator. Members report their own failures.
       const text = error instanceof Error ? (error.stack ?? error.message) : String(error)
-      return cluster.checkers.fail(`the world ended: ${text}`)
+      return cluster.checkers.fail(`the simulation threw an error: ${text}`)
     }
   }
 }
@@ -150,7 +150,7 @@ export const heal = async (cluster: Cluster): Promise<number> => {
   await until(cluster, () => timedOut() || clients.every((c, i) => c.answered > before[i]!))
   clients.forEach((c, i) => {
     if (c.answered === before[i]! && checkers.violation === null)
-      checkers.fail(`no progress: client ${c.number} got no answer within ${PROGRESS_MS} ms after healing`)
+      checkers.fail(`no progress: client ${c.number} got no response within ${PROGRESS_MS} ms after the faults were cleared`)
   })
   for (const client of clients) client.rest()
   // Compare applied indexes too, because membership changes are not in the history but do affect the table.
@@ -167,11 +167,11 @@ export const heal = async (cluster: Cluster): Promise<number> => {
     if (converged() || checkers.violation !== null) continue
     const applied = cluster.members().map((n) => `m${n} ${checkers.appliedBy(n)}`)
     checkers.fail(
-      `no progress: of ${checkers.length} entries ${applied.join(', ')} applied ${PROGRESS_MS} ms after healing`,
+      `no progress: ${PROGRESS_MS} ms after the faults were cleared, members have applied ${applied.join(', ')} of ${checkers.length} entries`,
     )
   }
   for (const { number, copied, lost } of cluster.seats)
-    if (copied && !lost) checkers.fail(`m${number} came back with an older copy of its disk and was let in`)
+    if (copied && !lost) checkers.fail(`m${number} restarted from an older copy of its disk and was admitted`)
   if (checkers.violation === null) checkers.final(cluster.members(), cluster.passkeys.told)
   cluster.trace.note(0, 'calm')
   return clock.now() - from

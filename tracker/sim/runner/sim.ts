@@ -54,7 +54,7 @@ const main = async (): Promise<number> => {
   try {
     options = readOptions(process.argv.slice(2), Date.now() / 1000)
   } catch (error) {
-    process.stderr.write(`${(error as Error).message}\nnpm run sim -- tracker --help says what there is\n`)
+    process.stderr.write(`${(error as Error).message}\nRun \`npm run sim -- tracker --help\` for usage.\n`)
     return 2
   }
   if (options !== null) return simulate(options)

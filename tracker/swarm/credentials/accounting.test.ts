@@ -243,7 +243,7 @@ test('revoking a passkey removes its IPv4 and IPv6 peers from all swarms and no 
   world.commit(settingsEntry({ passkeys: 'off' }))
   world.commit(revokeEntry({ kind: 'passkey', name: 'anna' }))
   world.wait(2)
-  assert.equal(world.store.peers4.inUse, 401, 'nobody is asked for a passkey')
+  assert.equal(world.store.peers4.inUse, 401, 'passkeys are not required')
 })
 
 test("when two replicas admit a passkey's last client concurrently, the first in the log wins", () => {

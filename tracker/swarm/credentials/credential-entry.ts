@@ -64,17 +64,17 @@ export function validateCredential(
   const bytes = new TextEncoder().encode(name).length
   if (bytes === 0) return `a ${kind} needs a name`
   if (bytes > MAX_CREDENTIAL_NAME_BYTES)
-    return `the name '${name}' has ${bytes} bytes: the longest has ${MAX_CREDENTIAL_NAME_BYTES}`
+    return `the name '${name}' has ${bytes} bytes, but the maximum is ${MAX_CREDENTIAL_NAME_BYTES}`
   if (/[\p{C}\p{Zl}\p{Zp}]|^\s|\s$/u.test(name))
-    return `the name ${JSON.stringify(name)} has control characters, or spaces at its ends`
+    return `the name ${JSON.stringify(name)} must not contain control characters or begin or end with a space`
   if (kind === 'token' && (credential.role === undefined || credential.tokenHash?.length !== 32))
     return 'a token needs a role'
   if (credential.infoHash != null && (kind !== 'passkey' || credential.infoHash.length !== 20))
-    return 'only a passkey is for one torrent, and by an info_hash of 20 bytes'
+    return 'only a passkey can be restricted to a torrent, and the info_hash must have 20 bytes'
   if (!isCount(credential.expirySeconds ?? 0))
-    return `a ${kind} ends before 2106-02-07, or never: say no time of expiry for that`
+    return `the expiry time of a ${kind} must be before 2106-02-07; omit it for a ${kind} that never expires`
   if (!isCount(credential.maxPeers ?? 0) || (credential.maxPeers ?? 0) > MAX_PEER_LIMIT)
-    return `${credential.maxPeers} peers at once: at most ${MAX_PEER_LIMIT}, or 0 for any number`
+    return `invalid peer limit ${credential.maxPeers}: use at most ${MAX_PEER_LIMIT}, or 0 for no limit`
   return null
 }
 

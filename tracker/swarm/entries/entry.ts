@@ -244,7 +244,7 @@ export function accessEntry(
   revision: number,
   hashes: Uint8Array,
 ): Uint8Array {
-  if (hashes.length % 20 !== 0) throw new RangeError(`${hashes.length} bytes: not a multiple of 20`)
+  if (hashes.length % 20 !== 0) throw new RangeError(`the info_hash list has ${hashes.length} bytes, which is not a multiple of 20`)
   const { bytes, view } = header(ACCESS, 0, ENTRY_WORDS + 1 + hashes.length / 4)
   view[3] = list | (OPERATIONS.indexOf(operation) << 8)
   view[4] = revision
@@ -258,7 +258,7 @@ export function networksEntry(
   revision: number,
   networks: Uint8Array,
 ): Uint8Array {
-  if (networks.length % 20 !== 0) throw new RangeError(`${networks.length} bytes: not a multiple of 20`)
+  if (networks.length % 20 !== 0) throw new RangeError(`the network list has ${networks.length} bytes, which is not a multiple of 20`)
   const { bytes, view } = header(NETWORKS, 0, ENTRY_WORDS + 1 + networks.length / 4)
   view[3] = OPERATIONS.indexOf(operation)
   view[4] = revision

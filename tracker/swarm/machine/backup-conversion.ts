@@ -87,7 +87,7 @@ export async function tableOf(chunks: AsyncIterable<Uint8Array>): Promise<Store>
     restorer ??= new Restorer(store)
     restorer.add(chunk)
   }
-  if (store === null || restorer === null) throw new SnapshotDamaged('a snapshot begins with its manifest')
+  if (store === null || restorer === null) throw new SnapshotDamaged('the first chunk of the snapshot is not its manifest')
   restorer.finish()
   return store
 }

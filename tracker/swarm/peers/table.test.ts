@@ -108,7 +108,7 @@ function assertMatchesModel(w: ReturnType<typeof setUp>, model: Model, hashes: n
     const swarm = model.swarms.get(String(hash))
     const expected = new Set(swarm?.peers.keys() ?? [])
     assert.deepEqual(real.peers, expected, `seed ${seed} hash ${hash}`)
-    assert.equal(real.count, expected.size, `seed ${seed}: no peer twice`)
+    assert.equal(real.count, expected.size, `seed ${seed}: no peer is listed twice`)
     const counts = model.counts(String(hash))
     assert.deepEqual(
       { seeders: real.seeders, leechers: real.leechers },
@@ -188,7 +188,7 @@ test('frees all pages when all peers have left', () => {
   assert.equal(w.store.tags.inUse, 0)
   const before = w.store.peers4.pages.top
   w.apply.apply(driver.entry(joins))
-  assert.equal(w.store.peers4.pages.top, before, 'the same pages serve again')
+  assert.equal(w.store.peers4.pages.top, before, 'freed pages are reused')
 })
 
 test('expires a peer after twice the maximum interval unless it refreshes', () => {
@@ -216,7 +216,7 @@ test('expires a peer after twice the maximum interval unless it refreshes', () =
     }
     w.apply.apply(driver.entry([], refreshes))
   }
-  assert.ok(touched > 200, `touched once a bucket of ${BUCKET_MS} ms: ${touched}`)
+  assert.ok(touched > 200, `refreshed once per bucket of ${BUCKET_MS} ms: ${touched}`)
   assert.equal(w.store.peerCount, 1)
   assert.equal(w.store.counter('expired'), 1)
   assert.equal(w.store.counter('stale_refreshes'), 0)
@@ -320,7 +320,7 @@ test('a full table keeps and serves known peers and does not store new ones', ()
   const first = readSwarm(w, 0, false)
   assert.equal(first.count, stored)
   w.apply.apply(driver.entry(joins.slice(0, 10).map((c) => ({ ...c, flags: SEEDER | COMPLETED }))))
-  assert.equal(w.store.peerCount, stored, 'nobody is lost by changing at capacity')
+  assert.equal(w.store.peerCount, stored, 'no peer is lost by a state change at capacity')
   const few = setUp({ ...LIMITS, torrents: 4 })
   few.apply.apply(new Driver().entry(Array.from({ length: 10 }, (_, i) => ({ ...joins[0]!, hash: i + 1 }))))
   assert.equal(few.store.counter('torrents_refused_full'), 6)
@@ -364,7 +364,7 @@ test('a seeder gets leechers first, a leecher gets both, and no peer gets itself
     assert.ok(seeders >= 31 && seeders <= 33, `${seeders} seeders of 40`)
     for (let j = 0; j < 40; j++) leecherSeen.add(out[j * 3 + 1]! * 65536 + out[j * 3]!)
   }
-  assert.ok(leecherSeen.size > 250, `random windows reach everybody: ${leecherSeen.size} of 299`)
+  assert.ok(leecherSeen.size > 250, `random windows must reach every leecher: ${leecherSeen.size} of 299`)
   const all = announce(joins[5]!, 100)
   assert.equal(all.ports.filter((p) => p === 2).length, 60, 'all leechers, then seeders')
   assert.equal(all.ports.length, 100)

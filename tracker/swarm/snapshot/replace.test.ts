@@ -162,7 +162,7 @@ for (const [name, limits] of Object.entries({ plain: LIMITS, detailed: DETAILED 
       const to = new World(seed + 100, limits)
       from.live(6000, 40, limits.details)
       from.publish(3, 'three')
-      from.publish(300, 'nobody is there')
+      from.publish(300, 'the swarm is empty')
       to.publish(3, 'other')
       to.live(seed * 1000, 60, limits.details)
       to.pass(20)

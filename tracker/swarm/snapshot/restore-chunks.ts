@@ -203,18 +203,18 @@ export class RestoreChunkValidator {
    * must not be used any more.
    */
   fault(chunk: Int32Array): string | null {
-    if (chunk.length === 0 || chunk.length > MAX_CHUNK_WORDS) return `a sheet of ${chunk.length} words`
+    if (chunk.length === 0 || chunk.length > MAX_CHUNK_WORDS) return `a restore chunk must have 1 to ${MAX_CHUNK_WORDS} words, got ${chunk.length}`
     for (let at = 0; at < chunk.length; ) {
-      if (at + HEAD > chunk.length) return 'a torrent is cut short'
+      if (at + HEAD > chunk.length) return 'a torrent record is truncated'
       const fault = this.head(chunk, at)
       if (fault !== null) return fault
       const end = at + recordWords(chunk, at)
-      if (!(end <= chunk.length)) return 'a torrent is longer than its sheet'
+      if (!(end <= chunk.length)) return 'a torrent record extends beyond its restore chunk'
       const detailed = (chunk[at]! & DETAILED) !== 0
       let peer = at + HEAD + chunk[at + 10]!
       for (const v6 of [false, true])
         for (let i = chunk[at + (v6 ? 9 : 8)]!; i > 0; i--, peer += peerWords(v6, detailed))
-          if (!this.peer(chunk, peer, v6)) return 'the peers of a torrent are not in their order'
+          if (!this.peer(chunk, peer, v6)) return 'the peers of a torrent are not sorted, or one has an invalid age'
       at = end
     }
     return null
@@ -223,16 +223,16 @@ export class RestoreChunkValidator {
   private head(chunk: Int32Array, at: number): string | null {
     const order = this.torrents === 0 ? 1 : compareHashes(chunk, at + 1, this.hash, 0)
     const more = (chunk[at]! & MORE) !== 0
-    if ((chunk[at]! & ~(MORE | DETAILED)) !== 0) return 'a torrent of an unknown kind'
-    if (more ? this.torrents === 0 || order !== 0 : order <= 0) return 'the torrents are not in their order'
+    if ((chunk[at]! & ~(MORE | DETAILED)) !== 0) return 'a torrent record has unknown flags'
+    if (more ? this.torrents === 0 || order !== 0 : order <= 0) return 'the torrent records are not sorted by info_hash'
     const publication = chunk[at + 10]!
-    if (chunk[at + 8]! < 0 || chunk[at + 9]! < 0 || publication < 0) return 'a torrent with less than nothing'
+    if (chunk[at + 8]! < 0 || chunk[at + 9]! < 0 || publication < 0) return 'a torrent record has a negative peer count or publication size'
     if (chunk[at + 6]! < 0 || chunk[at + 7]! < 0 || chunk[at + 7]! > 0x10000 || chunk[at + 11]! < 0)
-      return 'a torrent with a count that is none'
-    if (publication > 0 && (more || at + HEAD >= chunk.length)) return 'a publication out of its place'
+      return 'a torrent record has an invalid download count or age'
+    if (publication > 0 && (more || at + HEAD >= chunk.length)) return 'a publication is not in the first record of its torrent'
     const first = chunk[at + HEAD]!
     if (publication > 0 && ((first & 0xff) === 0 || publicationWords(first) !== publication))
-      return 'a publication of another length'
+      return 'a publication has the wrong length'
     if (more) return null
     this.hash.set(chunk.subarray(at + 1, at + 6))
     this.family = 0

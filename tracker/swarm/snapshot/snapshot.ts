@@ -183,13 +183,13 @@ export function openChunk(bytes: Uint8Array): { buffer: number; block: number; d
   ]
   if (magic !== MAGIC) throw new SnapshotDamaged('not a snapshot chunk')
   if (length > aligned.length - HEADER)
-    throw new SnapshotDamaged(`snapshot chunk ${buffer}/${block} is cut short`)
+    throw new SnapshotDamaged(`snapshot chunk ${buffer}/${block} is truncated`)
   const data = aligned.subarray(HEADER, HEADER + length)
   if (
     (checksum(data) ^ Math.imul(buffer + 1, 0x27d4eb2f) ^ Math.imul(block + 1, 0x165667b1)) !==
     expectedChecksum
   )
-    throw new SnapshotDamaged(`snapshot chunk ${buffer}/${block} has a wrong checksum`)
+    throw new SnapshotDamaged(`snapshot chunk ${buffer}/${block} has an invalid checksum`)
   return { buffer, block, data }
 }
 
@@ -199,7 +199,7 @@ export const isStaged = (chunk: Uint8Array): boolean => chunk[4] === STAGED && c
 /** Returns the table limits from a snapshot's first chunk. */
 export function snapshotLimits(first: Uint8Array): Limits {
   const { buffer, data } = openChunk(first)
-  if (buffer !== FIRST) throw new SnapshotDamaged('a snapshot begins with its manifest')
+  if (buffer !== FIRST) throw new SnapshotDamaged('the first chunk of the snapshot is not its manifest')
   return (JSON.parse(new TextDecoder().decode(data)) as Manifest).limits
 }
 
@@ -220,7 +220,7 @@ export class Restorer {
     if (isStaged(bytes)) return
     const { buffer, block, data } = openChunk(bytes)
     if (this.manifest === null) {
-      if (buffer !== FIRST) throw new SnapshotDamaged('a snapshot begins with its manifest')
+      if (buffer !== FIRST) throw new SnapshotDamaged('the first chunk of the snapshot is not its manifest')
       this.begin(JSON.parse(new TextDecoder().decode(data)) as Manifest)
     } else if (buffer === LAST) {
       if (block !== this.count)
@@ -253,7 +253,7 @@ export class Restorer {
     for (const [name, value] of Object.entries(manifest.limits))
       if (localLimits[name as keyof Limits] !== value)
         throw new SnapshotDamaged(
-          `snapshot needs ${name} = ${value}, this replica has ${localLimits[name as keyof Limits]}`,
+          `the snapshot needs the table limit ${name} = ${value}, but this replica has ${localLimits[name as keyof Limits]}`,
         )
     // The outgrown part of the index is already zero, and writing it would make it resident again.
     const outgrown = outgrownIndex(this.store).byteLength
@@ -269,7 +269,7 @@ export class Restorer {
 
   /** Completes the restore. Throws if the last chunk is missing or the cluster version is unsupported. */
   finish(): void {
-    if (!this.done) throw new SnapshotDamaged(`snapshot ends after ${this.count} chunks`)
+    if (!this.done) throw new SnapshotDamaged(`the snapshot is truncated after ${this.count} chunks`)
     if (this.store.level > MAX_CLUSTER_VERSION) throw new LevelUnknown(this.store.level)
     this.store.hashing.refresh()
   }

@@ -81,7 +81,7 @@ export class Staging {
         continue
       }
       const entry = this.readLog(index)
-      if (entry === null) throw new Error(`entry ${index} of the log is gone, and a restore needs it`)
+      if (entry === null) throw new Error(`log entry ${index} was compacted, but a restore still needs it`)
       const copy = Uint8Array.from(entry)
       yield new Int32Array(copy.buffer, ENTRY_HEADER_WORDS * 4, (copy.length >>> 2) - ENTRY_HEADER_WORDS)
     }

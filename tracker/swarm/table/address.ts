@@ -67,6 +67,6 @@ const text6 = (words: readonly number[]): string =>
 export function addressRejectionMessage(kind: number, v6: boolean, words: readonly number[]): string {
   const address = v6 ? text6(words) : text4(words[0]!)
   return kind === BOGON
-    ? `${address} cannot be the address of a peer`
-    : `${address} is private, and private peers are not taken here`
+    ? `${address} is not a valid peer address`
+    : `${address} is a private IP address, which this tracker does not accept`
 }

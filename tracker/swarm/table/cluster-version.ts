@@ -18,8 +18,8 @@ export class LevelUnknown extends Error {
   override readonly name = 'LevelUnknown'
   constructor(level: number) {
     super(
-      `this cluster works at level ${level}, this version knows levels up to ${MAX_CLUSTER_VERSION}: ` +
-        'install a version at least as new as that of the other replicas',
+      `the cluster version is ${level}, but this release supports cluster versions up to ${MAX_CLUSTER_VERSION}: ` +
+        'install a release at least as new as that of the other replicas',
     )
   }
 }

@@ -158,14 +158,14 @@ const OLD_COLLISIONS = (() => {
 test('finds info_hashes of any pattern within a few probes', () => {
   for (const [name, family] of [
     ...Object.entries(KEY_PATTERNS),
-    ['what met under the old hash', OLD_COLLISIONS] as const,
+    ['keys that collide under the old hash', OLD_COLLISIONS] as const,
   ]) {
     const world = new World(2)
     world.change(
       Array.from({ length: COUNT }, (_, i) => ({ hash: family(i), address: [0x05060708], port: 1 })),
     )
     const { most, mean } = world.probes()
-    assert.ok(most <= 64 && mean < 3, `${name}: ${most} looks, ${mean.toFixed(2)} on average`)
+    assert.ok(most <= 64 && mean < 3, `${name}: at most ${most} probes, ${mean.toFixed(2)} on average`)
   }
 })
 
@@ -180,9 +180,9 @@ test("spreads peers of any pattern evenly over a swarm's leaves", () => {
   })()
   const families: Readonly<Record<string, (i: number) => { address: number[]; port: number }>> = {
     'ports of one address': (i) => ({ address: [0x05060708], port: i + 1 }),
-    'addresses in a row': (i) => ({ address: [0x00000005 | (i << 8)], port: 6881 }),
+    'consecutive addresses': (i) => ({ address: [0x00000005 | (i << 8)], port: 6881 }),
     'one /64': (i) => ({ address: [0x00000120, 0, i, i << 16], port: 6881 }),
-    'what met under the old hash': () => words.next().value as { address: number[]; port: number },
+    'keys that collide under the old hash': () => words.next().value as { address: number[]; port: number },
   }
   for (const [name, family] of Object.entries(families)) {
     const world = new World(2)
@@ -245,7 +245,7 @@ test('raising the cluster version keeps all peers, counts and lists, with identi
   const restorer = new Restorer(reader.store)
   for (const chunk of taken.chunks()) restorer.add(Uint8Array.from(chunk))
   restorer.finish()
-  assert.equal(digest(reader.store), was, 'a snapshot is as of its beginning')
+  assert.equal(digest(reader.store), was, 'a snapshot reflects the state at its start')
   assert.equal(digest(one.store), digest(two.store))
   assert.equal(one.store.level, 2)
   assert.equal(one.store.control[C_INDEX_OLD], 0)

@@ -125,7 +125,7 @@ function blocks(store: Store): number {
   const seen = new Set<number>()
   const walk = (first: number): void => {
     for (let at = first; at > 0; at = store.publications[(at - 1) * RECORD]!) {
-      assert.ok(!seen.has(at), `block ${at - 1} is in two places`)
+      assert.ok(!seen.has(at), `block ${at - 1} is allocated twice`)
       seen.add(at)
     }
   }

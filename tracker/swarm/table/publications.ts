@@ -63,7 +63,7 @@ export function publicationRecord(
 ): Int32Array<ArrayBuffer> {
   const name = new TextEncoder().encode(metadata.name)
   if (name.length === 0 || name.length > MAX_PUBLICATION_NAME_BYTES)
-    throw new RangeError(`a name of ${name.length} bytes instead of 1 to ${MAX_PUBLICATION_NAME_BYTES}`)
+    throw new RangeError(`a torrent name must have 1 to ${MAX_PUBLICATION_NAME_BYTES} bytes, got ${name.length}`)
   const words = new Int32Array(publicationWords(name.length))
   const bytes = new Uint8Array(words.buffer)
   words[0] = name.length | (metadata.private ? PRIVATE : 0) | (metadata.byToken ? BY_TOKEN : 0)

@@ -214,7 +214,7 @@ test('access lists match a set model under random operations and never exceed th
   )
   const w = setUp()
   w.apply.apply(accessEntry(DENY, 'replace', 0, hashBytes(...Array.from({ length: 201 }, (_, i) => i * 7))))
-  assert.equal(accessState(w.store, DENY).entries, 0, 'over the limit: nothing of it')
+  assert.equal(accessState(w.store, DENY).entries, 0, 'a list over the limit is rejected completely')
 })
 
 test('a connection ID is valid on every member, only for its address, for two windows plus the grace windows', () => {
@@ -247,7 +247,7 @@ test('a connection ID is valid on every member, only for its address, for two wi
   at(b, WINDOW_MS * 4)
   assert.equal(good(others, 0), true, 'the previous window')
   b.apply.apply(idKeyEntry([33, 44]))
-  assert.equal(good(others, 0), true, 'a new key leaves old windows alone')
+  assert.equal(good(others, 0), true, 'a new key does not invalidate IDs from earlier windows')
   at(b, WINDOW_MS * 5)
   assert.equal(good(others, 0), false)
   assert.equal(good(others, 1), true, 'one window of grace')

@@ -98,10 +98,10 @@ export function validateSettings(settings: Settings): string | null {
     return `intervalMaxSeconds (${settings.intervalMaxSeconds}) is below intervalSeconds (${settings.intervalSeconds})`
   if (settings.numwantDefault > settings.numwantMax)
     return `numwantDefault (${settings.numwantDefault}) is above numwantMax (${settings.numwantMax})`
-  if (!ALLOW_PRIVATE.includes(settings.allowPrivate)) return `allowPrivate is not one of auto, on, off`
-  if (!PUBLISH.includes(settings.publish)) return `publish is not one of anyone, token, nobody`
-  if (!PASSKEY_MODES.includes(settings.passkeys)) return `passkeys is not one of off, optional, required`
-  if (typeof settings.lsd !== 'boolean') return `lsd is neither true nor false`
+  if (!ALLOW_PRIVATE.includes(settings.allowPrivate)) return 'allowPrivate must be auto, on or off'
+  if (!PUBLISH.includes(settings.publish)) return 'publish must be anyone, token or nobody'
+  if (!PASSKEY_MODES.includes(settings.passkeys)) return 'passkeys must be off, optional or required'
+  if (typeof settings.lsd !== 'boolean') return 'lsd must be true or false'
   return null
 }
 

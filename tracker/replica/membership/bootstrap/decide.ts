@@ -106,27 +106,27 @@ export const nextBootstrapStep = (facts: BootstrapInput): BootstrapStep => {
   const { identity, name, initialMembers, answers } = facts
   if (identity !== null) return stepWithIdentity(facts, identity)
   if (initialMembers.length > 0 && !initialMembers.includes(name))
-    return refuse(`--initial-members does not name this replica ("${name}")`)
+    return refuse(`--initial-members does not include this replica ("${name}")`)
   const clusters = [...answers].flatMap(([who, a]) => (a.kind === 'member' ? [{ who, id: a.clusterId }] : []))
   const first = clusters[0]
   if (first !== undefined) {
     const other = clusters.find((c) => c.id !== first.id)
     if (other !== undefined)
       return refuse(
-        `"${first.who}" belongs to cluster ${first.id}, "${other.who}" to ${other.id}: name members of one cluster`,
+        `"${first.who}" belongs to cluster ${first.id}, but "${other.who}" belongs to cluster ${other.id}: list members of one cluster only`,
       )
     return { kind: 'join', clusterId: first.id, through: first.who }
   }
   const wrongKey = [...answers].filter(([, a]) => a.kind === 'wrong key').map(([who]) => `"${who}"`)
   if (wrongKey.length > 0)
     return wait(
-      `${wrongKey.join(', ')}: another network key. The same --network-key-file is needed everywhere`,
+      `${wrongKey.join(', ')}: different network key. All replicas need the same --network-key-file`,
     )
   const certificateErrors = [...answers].flatMap(([who, a]) =>
     a.kind === 'certificate' ? [`"${who}": ${a.reason}`] : [],
   )
   if (certificateErrors.length > 0) return wait(certificateErrors.join('; '))
-  if (facts.joinOnly) return wait('no member of a cluster answers yet')
+  if (facts.joinOnly) return wait('no cluster member has responded yet')
   return create(facts)
 }
 
@@ -134,7 +134,7 @@ const create = ({ name, initialMembers, level: own, answers }: BootstrapInput): 
   const others = initialMembers.filter((n) => n !== name)
   const silent = others.filter((n) => (answers.get(n)?.kind ?? 'silent') === 'silent')
   if (silent.length > 0)
-    return wait(`a new cluster needs every initial member; no answer from ${silent.join(', ')}`)
+    return wait(`a new cluster needs every initial member; no response from ${silent.join(', ')}`)
   const mismatch = others.map((n) => disagreement(n, initialMembers, answers.get(n))).find((f) => f !== null)
   if (mismatch !== undefined) return wait(mismatch)
   const lowest = [...initialMembers, name].sort()[0]!
@@ -158,13 +158,13 @@ const levelOf = (a: ProbeResult | undefined): number => (a?.kind === 'empty' ? (
 const disagreement = (who: string, mine: readonly string[], a: ProbeResult | undefined): string | null => {
   if (a === undefined || (a.kind !== 'empty' && a.kind !== 'forming')) return null
   if (a.name !== undefined && a.name !== who)
-    return `at the address of "${who}" answers "${a.name}": correct --initial-members or --name`
+    return `the replica at the address of "${who}" is named "${a.name}": correct --initial-members or --name`
   if (a.initialMembers === undefined) return null
   const theirs = [...a.initialMembers].sort().join(', ')
   if (theirs === [...mine].sort().join(', ')) return null
   return (
-    `"${who}" was started with other --initial-members (${theirs || 'none'}) than this replica ` +
-    `(${[...mine].sort().join(', ')}): all of them have to name the same`
+    `"${who}" was started with different --initial-members (${theirs || 'none'}) than this replica ` +
+    `(${[...mine].sort().join(', ')}): all replicas need the same list`
   )
 }
 
@@ -179,7 +179,7 @@ const stepWithIdentity = (facts: BootstrapInput, identity: Identity): BootstrapS
   if (identity.phase === 'joining') return { kind: 'ask', identity }
   if (identity.phase === 'restoring')
     return refuse(
-      'a snapshot was being restored here and was not done: run skep ctl snapshot restore again, or delete this data directory',
+      'a restore into this data directory was interrupted: run `skep ctl snapshot restore` again, or delete the directory',
     )
   const others = identity.initialMembers.map((m) => m.name).filter((n) => n !== name)
   const started = others.flatMap((n) => {
@@ -189,13 +189,13 @@ const stepWithIdentity = (facts: BootstrapInput, identity: Identity): BootstrapS
   const foreign = started.find((s) => s.clusterId !== identity.clusterId)
   if (foreign !== undefined)
     return refuse(
-      `"${foreign.n}" belongs to cluster ${foreign.clusterId}, this replica was to form ${identity.clusterId} with it and ` +
-        'never did: delete this data directory and start again, then it joins the other',
+      `"${foreign.n}" belongs to cluster ${foreign.clusterId}, but this replica has an unfinished bootstrap of cluster ${identity.clusterId}: ` +
+        'delete this data directory and restart the replica to join the existing cluster',
     )
   if (started.length > 0) return start(identity)
   const creator = creatorOf(identity)
   if (creator !== name)
-    return wait(`"${creator}" starts the cluster once every initial member has its record`)
+    return wait(`"${creator}" will start the cluster once every initial member has stored the bootstrap record`)
   const lacking = others.filter((n) => {
     const a = answers.get(n)
     return !(a?.kind === 'forming' && a.clusterId === identity.clusterId)
@@ -203,7 +203,7 @@ const stepWithIdentity = (facts: BootstrapInput, identity: Identity): BootstrapS
   if (lacking.length === 0) return start(identity)
   const to = lacking.filter((n) => ['empty', 'forming'].includes(answers.get(n)?.kind ?? ''))
   const unreachable = lacking.filter((n) => !to.includes(n))
-  const reason = `every initial member needs the record of the new cluster; no answer from ${unreachable.join(', ')}`
+  const reason = `every initial member must store the bootstrap record; no response from ${unreachable.join(', ')}`
   return { kind: 'pledge', to, reason: unreachable.length === 0 ? '' : reason }
 }
 
@@ -230,17 +230,17 @@ export const acceptClusterProposal = (
   const { identity, name, initialMembers, joinOnly } = facts
   const me = p.initialMembers.find((m) => m.name === name)
   if (me === undefined)
-    return `"${name}" is not among the members of the cluster that "${creatorOf(p)}" forms`
+    return `"${name}" is not an initial member of the cluster that "${creatorOf(p)}" is bootstrapping`
   if (identity !== null && identity.clusterId === p.clusterId) return identity
   if (identity !== null && identity.phase !== 'forming')
-    return `"${name}" belongs to cluster ${identity.clusterId} already`
+    return `"${name}" already belongs to cluster ${identity.clusterId}`
   // Only the same creator may replace a record, because it may have lost its disk before any member started.
   if (identity !== null && creatorOf(identity) !== creatorOf(p))
-    return `"${name}" has the record of another new cluster, made by "${creatorOf(identity)}": all replicas have to name the same --initial-members`
-  if (joinOnly) return `"${name}" was started with --join: it forms no new cluster`
+    return `"${name}" already has the bootstrap record of another cluster, created by "${creatorOf(identity)}": all replicas need the same --initial-members`
+  if (joinOnly) return `"${name}" was started with --join, so it cannot bootstrap a new cluster`
   const theirs = p.initialMembers.map((m) => m.name).sort()
   if (theirs.join() !== [...initialMembers].sort().join())
-    return `"${name}" was started with other --initial-members (${initialMembers.join(', ')}) than "${creatorOf(p)}" (${theirs.join(', ')})`
+    return `"${name}" was started with different --initial-members (${initialMembers.join(', ')}) than "${creatorOf(p)}" (${theirs.join(', ')})`
   const { clusterId, birth } = p
   return {
     version: p.level ?? 1,
@@ -295,8 +295,8 @@ export const decodeIdentity = (bytes: Uint8Array, level: number): Identity => {
   const identity = JSON.parse(Buffer.from(bytes).toString()) as Identity
   if (!(identity.version >= 1 && identity.version <= level))
     throw new IdentityTooNew(
-      `the cluster of this data directory works at level ${identity.version}, and this version knows levels up to ` +
-        `${level}: install a version at least as new as that of the other replicas`,
+      `this data directory has cluster version ${identity.version}, but this release supports cluster versions up to ` +
+        `${level}: install a release at least as new as that of the other replicas`,
     )
   return identity
 }

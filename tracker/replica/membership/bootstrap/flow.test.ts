@@ -21,7 +21,7 @@ import {
 class Unreachable extends Error {
   readonly wrongKey: boolean
   constructor(wrongKey = false) {
-    super('nobody there')
+    super('connection refused')
     this.wrongKey = wrongKey
   }
 }
@@ -268,7 +268,7 @@ test('a crash of any replica before any step still results in one cluster', asyn
       const cluster = new TestCluster(THREE, at)
       cluster.crash = { at, who, lost: false }
       for (const name of THREE) await cluster.start(name)
-      assert.ok(await cluster.settle(), `crash of ${who} before step ${at} never settles`)
+      assert.ok(await cluster.settle(), `the bootstrap never finishes after ${who} crashes before step ${at}`)
       assertOneCluster(cluster)
       cluster.stop()
       maxSteps = Math.max(maxSteps, at)
@@ -336,7 +336,7 @@ test('a cluster bootstraps at the highest version that all initial members suppo
     assert.equal(await cluster.settle(30), true)
     for (const { born } of cluster.replicas.values()) {
       assert.equal((born!.birth as { level: number }).level, oldest)
-      assert.equal(born!.version, oldest, 'an older version refuses the folder of a newer cluster')
+      assert.equal(born!.version, oldest, 'an older release rejects the data directory of a newer cluster')
     }
     cluster.stop()
   }
@@ -415,7 +415,7 @@ test('a temporary rejection is logged once and retried; a final one fails startu
   const cluster = new TestCluster([])
   cluster.join = ['c0:1']
   const state = fakeRunningCluster(cluster)
-  state.refuse = { is: 'refused', sentence: 'a member called r5 is alive', final: false }
+  state.refuse = { is: 'refused', sentence: 'a member named r5 is already running', final: false }
   const r = cluster.add('r5')
   await cluster.start('r5')
   await cluster.settle(20)

@@ -118,9 +118,9 @@ export class Bootstrap {
   async run(): Promise<Identity> {
     const load = this.o.load ?? null
     if (load !== null && this.identity !== null)
-      this.report(`--restore-from ${load.file} is left alone: this data folder belongs to a cluster already`)
+      this.report(`ignoring --restore-from ${load.file}: this data directory already belongs to a cluster`)
     for (;;) {
-      if (this.stopped) throw new BootstrapStopped('stopped before it was a member')
+      if (this.stopped) throw new BootstrapStopped('the replica was stopped before it became a member')
       const step = nextBootstrapStep(await this.facts())
       if (step.kind === 'resume') return await this.initializeLog(step.identity)
       if (step.kind === 'refuse') throw new BootstrapError(step.reason)
@@ -131,7 +131,7 @@ export class Bootstrap {
       if (step.kind === 'create' && load !== null) {
         if (step.level < this.o.level)
           throw new BootstrapError(
-            `--restore-from ${load.file}: an initial member runs an older version, which cannot read it`,
+            `--restore-from ${load.file}: an initial member runs an older version, which cannot read the backup`,
           )
         this.identity = await load.begin()
         continue
@@ -156,9 +156,9 @@ export class Bootstrap {
   private skipLoad({ file }: Load): void {
     if (this.loadInterrupted)
       throw new BootstrapError(
-        `--restore-from ${file} was not done when this replica ended, and there is a cluster by now: delete this data folder, then it joins`,
+        `--restore-from ${file} was interrupted, and a cluster now exists: delete this data directory and restart the replica to join it`,
       )
-    this.report(`--restore-from ${file} is left alone: this replica joins a cluster that is there`)
+    this.report(`ignoring --restore-from ${file}: this replica is joining an existing cluster`)
   }
 
   /** Makes `run` reject before its next step. */
@@ -176,7 +176,7 @@ export class Bootstrap {
   }
 
   private async reply(question: MembershipQuery | null): Promise<MembershipResponse> {
-    if (question === null) return { is: 'refused', sentence: 'a question of another version', final: true }
+    if (question === null) return { is: 'refused', sentence: 'the membership request is malformed or from an unsupported version', final: true }
     if (question.ask === 'pledge') {
       const incompatibility = this.o.refuses(question.pledge.birth)
       if (incompatibility !== null)
@@ -190,7 +190,7 @@ export class Bootstrap {
       })
       if (rejection !== '') return { is: 'refused', sentence: rejection, final: false }
     } else if (question.ask !== 'who')
-      return { is: 'later', sentence: `"${this.o.name}" is no member of a cluster yet` }
+      return { is: 'later', sentence: `"${this.o.name}" is not a cluster member yet` }
     return this.who()
   }
 
@@ -247,7 +247,7 @@ export class Bootstrap {
     if (response.is === 'forming') return { ...response, kind: 'forming' }
     if (response.is === 'member')
       return { kind: 'member', clusterId: response.clusterId, name: response.name }
-    return { kind: 'silent', reason: 'it answered something else' }
+    return { kind: 'silent', reason: 'unexpected response' }
   }
 
   private async request(
@@ -256,7 +256,7 @@ export class Bootstrap {
   ): Promise<MembershipResponse | { silent: ProbeResult }> {
     try {
       const response = decodeMembershipResponse(await this.o.ask(address, encodeMembershipQuery(question)))
-      return response ?? { silent: { kind: 'silent', reason: 'what it answered is malformed' } }
+      return response ?? { silent: { kind: 'silent', reason: 'malformed response' } }
     } catch (error) {
       const { wrongKey, certificate } = error as { wrongKey?: unknown; certificate?: unknown }
       if (wrongKey === true) return { silent: { kind: 'wrong key' } }
@@ -312,13 +312,13 @@ export class Bootstrap {
    */
   private async prepareJoin(through: string): Promise<boolean> {
     const { o } = this
-    if (o.address === '') throw new BootstrapError('a member needs an address that the others can reach')
+    if (o.address === '') throw new BootstrapError('cannot join a cluster without an address that the other replicas can reach')
     const address = o.initialMembers.find((m) => m.name === through)?.address ?? through
     const who = await this.ask(address)
     if (who.kind !== 'member') return false
     const response = await this.request(address, { ask: 'record', clusterId: who.clusterId })
     if ('silent' in response || response.is !== 'record') {
-      this.report('sentence' in response ? response.sentence : `"${through}" does not answer any more`)
+      this.report('sentence' in response ? response.sentence : `"${through}" stopped responding`)
       return false
     }
     const incompatibility = o.refuses(response.birth)
@@ -360,7 +360,7 @@ export class Bootstrap {
       ...o.initialMembers.filter((m) => m.name !== name).map((m) => m.address),
       ...(identity.known ?? []).map((m) => m.address),
     ]
-    let sentence = 'no member of the cluster answers'
+    let sentence = 'no cluster member is responding'
     for (const address of new Set(addresses.filter((a) => a !== '' && a !== o.address))) {
       const response = await this.followRedirects(address, question)
       if ('silent' in response || !('sentence' in response)) continue
@@ -373,7 +373,7 @@ export class Bootstrap {
       })
       return true
     }
-    this.report(`${name} asks to be added: ${sentence}`)
+    this.report(`${name} is waiting to join: ${sentence}`)
     return false
   }
 

@@ -25,14 +25,14 @@ test('distinguishes members, empty replicas, unreachable ones and those with ano
       assert.deepEqual(await queryIdentity(otherKey!.address, by(KEY)), { kind: 'wrong key' })
       assert.equal((await queryIdentity(otherKey!.address, by(KEY, OTHER_KEY))).kind, 'member')
       const unreachable = await queryIdentity({ host: '127.0.0.1', port: 1 }, by(KEY))
-      assert.deepEqual(unreachable, { kind: 'silent', reason: 'nobody listens at 127.0.0.1:1' })
+      assert.deepEqual(unreachable, { kind: 'silent', reason: 'connection refused by 127.0.0.1:1' })
       const nowhere = { host: 'nowhere.invalid', port: 1 }
       const notFound = Object.assign(new Error('not found'), { code: 'ENOTFOUND' })
       const lookup = (_n: string, _o: unknown, done: (e: Error, a: never) => void): void =>
         done(notFound, [] as never)
       assert.deepEqual(await queryIdentity(nowhere, { ...by(KEY), lookup: lookup as never }), {
         kind: 'silent',
-        reason: 'no address for the name nowhere.invalid',
+        reason: 'cannot resolve the host name nowhere.invalid',
       })
     },
     true,

@@ -62,10 +62,10 @@ export const queryReplica = async (
   query: Uint8Array,
   o: ReplicaQueryOptions,
 ): Promise<Uint8Array> => {
-  if (query.length > MAX_HANDSHAKE_BODY_BYTES) throw new RangeError(`a question of ${query.length} bytes`)
+  if (query.length > MAX_HANDSHAKE_BODY_BYTES) throw new RangeError(`the query of ${query.length} bytes exceeds the maximum of ${MAX_HANDSHAKE_BODY_BYTES} bytes`)
   const routes = routesTo(o.security, address, 0)
   if (routes.length === 0)
-    throw new ReplicaQueryFailed({ sentence: 'there is no network key', wrongKey: true })
+    throw new ReplicaQueryFailed({ sentence: 'no network key is configured', wrongKey: true })
   let bestFailure: DialFailure | null = null
   for (let i = 0; ; )
     try {
@@ -102,14 +102,14 @@ const attempt = (way: DialRoute, query: Uint8Array, o: ReplicaQueryOptions): Pro
         wire.close('answered')
         return undefined
       },
-      closed: (reason) => fail(`no answer: ${reason}`),
+      closed: (reason) => fail(`no response: ${reason}`),
     })
     wire.allow(MAX_FRAME_BYTES - HEADER_BYTES)
     const writer = new FrameWriter(ANONYMOUS, new WireClock(now(), 0), now, { stamp: () => {} })
     writer.plain(wire, QUESTION, 0, query)
   }
   const socket = dial({ way, security, lookup, name }, opened, failed)
-  const timer = setTimeout(() => fail(`no answer within ${timeoutMs} ms`), timeoutMs)
+  const timer = setTimeout(() => fail(`no response within ${timeoutMs} ms`), timeoutMs)
   return promise.finally(() => {
     clearTimeout(timer)
     socket.destroy()
@@ -132,12 +132,12 @@ export const queryIdentity = async (address: Address, o: ReplicaQueryOptions): P
     const { clusterId, id, name } = response
     if (clusterId === '') return { kind: 'empty' }
     if (typeof clusterId !== 'string' || typeof id !== 'number' || typeof name !== 'string')
-      return { kind: 'silent', reason: 'what it answered is malformed' }
+      return { kind: 'silent', reason: 'malformed response' }
     return { kind: 'member', clusterId, id, name }
   } catch (error) {
     if (error instanceof ReplicaQueryFailed)
       return error.wrongKey ? { kind: 'wrong key' } : { kind: 'silent', reason: error.message }
-    if (error instanceof SyntaxError) return { kind: 'silent', reason: 'what it answered is malformed' }
+    if (error instanceof SyntaxError) return { kind: 'silent', reason: 'malformed response' }
     throw error
   }
 }

@@ -26,10 +26,10 @@ test('a section is valid only for its own member, incarnation and batch number',
   ] as const) {
     const s = section(changes, touches)
     assert.equal(validateSection(s, MEMBER, 3, 9), null)
-    assert.equal(validateSection(s, MEMBER + 1, 3, 9), 'of another member')
-    assert.equal(validateSection(s, MEMBER, 4, 9), 'another batch')
-    assert.equal(validateSection(s, MEMBER, 3, 8), 'another batch')
-    assert.equal(validateSection(s.subarray(0, s.length - 4), MEMBER, 3, 9), 'another length')
+    assert.equal(validateSection(s, MEMBER + 1, 3, 9), 'wrong member ID')
+    assert.equal(validateSection(s, MEMBER, 4, 9), 'wrong incarnation or batch number')
+    assert.equal(validateSection(s, MEMBER, 3, 8), 'wrong incarnation or batch number')
+    assert.equal(validateSection(s.subarray(0, s.length - 4), MEMBER, 3, 9), 'wrong section length')
   }
 })
 

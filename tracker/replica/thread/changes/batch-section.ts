@@ -18,12 +18,12 @@ export const validateSection = (
   number: number,
 ): string | null => {
   const words = section.length >>> 2
-  if (section.length % 4 !== 0 || words < SECTION_WORDS) return 'too short'
+  if (section.length % 4 !== 0 || words < SECTION_WORDS) return 'the section is too short'
   const view = new DataView(section.buffer, section.byteOffset, section.byteLength)
   const word = (at: number): number => view.getInt32(at * 4, true)
-  if ((word(0) >>> 0) + word(1) * 2 ** 32 !== member) return 'of another member'
-  if (word(2) !== incarnation || word(3) !== (number | 0)) return 'another batch'
-  if (word(4) !== words) return 'another length'
+  if ((word(0) >>> 0) + word(1) * 2 ** 32 !== member) return 'wrong member ID'
+  if (word(2) !== incarnation || word(3) !== (number | 0)) return 'wrong incarnation or batch number'
+  if (word(4) !== words) return 'wrong section length'
   let at = SECTION_WORDS
   for (let part = word(5); part > 0; part--) {
     if (at + PART_WORDS > words) return 'a part is missing'
@@ -33,7 +33,7 @@ export const validateSection = (
     if (error !== null) return error
     at = end
   }
-  return at === words && word(5) >= 0 ? null : 'more than its parts'
+  return at === words && word(5) >= 0 ? null : 'extra data after the last part'
 }
 
 const validatePart = (
@@ -48,12 +48,12 @@ const validatePart = (
   if (what === REFRESHES)
     return areValidRefreshes(section.subarray(at * 4, end * 4), count)
       ? null
-      : 'not as many touches as it says'
-  if (what !== CHANGES && what !== PUBLICATIONS) return 'a part of an unknown kind'
+      : 'the refresh count does not match the data'
+  if (what !== CHANGES && what !== PUBLICATIONS) return 'unknown part type'
   const wordsOf = what === CHANGES ? loggedWords : publicationWords
   for (let i = 0; i < count; i++) {
     if (at >= end) return 'a change is missing'
     at += wordsOf(word(at))
   }
-  return at === end && count >= 0 ? null : 'not as many changes as it says'
+  return at === end && count >= 0 ? null : 'the change count does not match the data'
 }

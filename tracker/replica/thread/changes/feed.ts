@@ -294,7 +294,7 @@ export class RingFeed implements Feed<PendingRingBatch> {
     }
     const p = this.producers[producer]!
     if (!p.outcomes.push(first, count, outcome))
-      throw new Error(`the outcomes of producer ${producer} are full`)
+      throw new Error(`the outcome ring of producer ${producer} is full`)
     p.told = true
   }
 }

@@ -55,7 +55,7 @@ const SEARCH_INTERVAL_MS = 5000
 
 const NOT_A_MEMBER_YET: Rejection = {
   code: 'no cluster yet',
-  sentence: 'this replica is no member of a cluster yet',
+  sentence: 'this replica is not a cluster member yet',
 }
 
 export class Network {
@@ -165,7 +165,7 @@ export class Network {
     for (const { id, address } of now.members) {
       const was = before.members.find((m) => m.id === id)?.address ?? address
       if (was !== address)
-        this.handler.moved?.(`the cluster has ${nameOf(now, id)} at ${address} now (was ${was})`)
+        this.handler.moved?.(`the cluster recorded the new address ${address} for ${nameOf(now, id)} (was ${was})`)
     }
   }
 
@@ -261,7 +261,7 @@ export class Network {
     this.unreported = false
     for (const { id, address } of this.moved()) {
       const was = followed.directory.members.find((m) => m.id === id)!.address
-      const message = `${nameOf(followed.directory, id)} is at ${address} now, and the cluster has it at ${was || 'nowhere'}`
+      const message = `${nameOf(followed.directory, id)} moved to ${address}; its recorded address is still ${was || 'unknown'}`
       if (this.lastReported.get(id) !== message) this.handler.moved?.(message)
       this.lastReported.set(id, message)
     }
@@ -275,7 +275,7 @@ export class Network {
   /** Sends one query to the replica at `address` (`host:port`) and returns the response. */
   ask(address: string, question: Uint8Array): Promise<Uint8Array> {
     const to = addressOf(address)
-    if (to === null) return Promise.reject(new Error(`"${address}" is no address: host:port is needed`))
+    if (to === null) return Promise.reject(new Error(`invalid replica address "${address}": expected host:port`))
     return queryReplica(to, question, this.queryOptions())
   }
 

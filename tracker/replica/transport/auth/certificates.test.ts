@@ -83,7 +83,7 @@ test('a member with only the key is told that the other requires certificates', 
 
 const invalidCertificates: readonly [what: string, mine: Pem, its: Pem, sentence: RegExp][] = [
   [
-    'another authority',
+    'another CA',
     replicaPem('r1', foreignCa, [clusterCa]),
     replicaPem('r2'),
     /the certificate for r1 comes from an authority that --replica-tls-ca does not have/,
@@ -184,7 +184,7 @@ test('the key port presents no certificate, because one would admit clients with
   const { port } = both.address() as { port: number }
   const unauthenticated = tlsConnect({ port, host: '127.0.0.1', rejectUnauthorized: false })
   const [socket] = (await came) as [TLSSocket]
-  assert.equal(socket.isSessionReused(), false, 'no key was shown')
+  assert.equal(socket.isSessionReused(), false, 'no network key was presented')
   unauthenticated.destroy()
   both.close()
 
@@ -193,7 +193,7 @@ test('the key port presents no certificate, because one would admit clients with
     async (a) => {
       for (const options of [{ rejectUnauthorized: false }, certifiedClient(replicaPem('r2'))]) {
         const dialled = tlsConnect({ port: a!.address.port, host: '127.0.0.1', ...options })
-        dialled.once('secureConnect', () => assert.fail('it came in without the key'))
+        dialled.once('secureConnect', () => assert.fail('the client was admitted without the network key'))
         const [error] = (await once(dialled, 'error')) as [NodeJS.ErrnoException]
         assert.match(error.code!, /HANDSHAKE_FAILURE/)
         assert.deepEqual(dialled.getPeerCertificate() ?? {}, {})
@@ -238,8 +238,8 @@ test('connection routes are tried in the expected order', () => {
   assert.equal(nextRoute(byCertificate, 0, refused), -1)
   assert.equal(nextRoute(byCertificate, 0, { ...refused, otherPort: true }), 1)
   const routes = routesTo({ keys, certificates }, { host: 'h', port: 1 }, 2)
-  assert.equal(nextRoute(routes, 0, { wrongKey: false, sentence: 'nobody listens' }), 1)
-  assert.equal(nextRoute(routes, 1, { wrongKey: false, sentence: 'nobody listens' }), -1)
+  assert.equal(nextRoute(routes, 0, { wrongKey: false, sentence: 'connection refused' }), 1)
+  assert.equal(nextRoute(routes, 1, { wrongKey: false, sentence: 'connection refused' }), -1)
   assert.equal(nextRoute(routes, 1, { wrongKey: true, sentence: 'wrong key' }), -1)
   assert.equal(nextRoute(routes, 1, { wrongKey: false, certificate: true, sentence: 'no keys here' }), 2)
 })

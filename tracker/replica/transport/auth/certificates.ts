@@ -110,15 +110,15 @@ export const namesMatchMember = (names: readonly string[], { name, host }: Membe
  */
 export const verifyPeerCertificate = (socket: TLSSocket, who: MemberName | null): string => {
   const names = namesOf(socket)
-  const description = `the certificate for ${names.slice(0, MAX_NAMES_SHOWN).join(', ') || 'nobody'}`
-  if (socket.isSessionReused()) return 'a session that was kept is no certificate'
+  const description = `the certificate for ${names.slice(0, MAX_NAMES_SHOWN).join(', ') || '(no DNS name)'}`
+  if (socket.isSessionReused()) return 'resumed TLS sessions are not accepted; a certificate is required'
   if (!socket.authorized) return authorizationErrorMessage(socket, description)
   return who === null || namesMatchMember(names, who) ? '' : nameMismatchMessage(names, who)
 }
 
 /** Returns the error message for a certificate whose names do not match the member. */
 export const nameMismatchMessage = (names: readonly string[], { name }: MemberName): string =>
-  `the certificate for ${names.slice(0, MAX_NAMES_SHOWN).join(', ') || 'nobody'} does not speak for "${name}": ` +
+  `the certificate for ${names.slice(0, MAX_NAMES_SHOWN).join(', ') || '(no DNS name)'} is not valid for "${name}": ` +
   `one of its DNS names must be ${name}, or begin with "${name}."`
 
 /** Maximum number of names listed in an error message. */
@@ -127,11 +127,11 @@ const MAX_NAMES_SHOWN = 3
 const authorizationErrorMessage = (socket: TLSSocket, description: string): string => {
   const certificate = socket.getPeerCertificate()
   const code = String(socket.authorizationError)
-  if (certificate?.valid_to === undefined) return 'no certificate was shown'
+  if (certificate?.valid_to === undefined) return 'the peer presented no certificate'
   if (code === 'CERT_HAS_EXPIRED') return `${description} has expired (${certificate.valid_to})`
   if (code === 'CERT_NOT_YET_VALID')
-    return `${description} is valid from ${certificate.valid_from} on: is a clock wrong?`
+    return `${description} is not valid until ${certificate.valid_from}: check the clocks`
   if (code === 'INVALID_PURPOSE')
-    return `${description} may not be used for this: it needs both extended key usages, serverAuth and clientAuth`
-  return `${description} comes from an authority that --replica-tls-ca does not have (${code})`
+    return `${description} has the wrong purpose: it needs the extended key usages serverAuth and clientAuth`
+  return `${description} is signed by a CA that is not in --replica-tls-ca (${code})`
 }

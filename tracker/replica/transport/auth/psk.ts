@@ -31,9 +31,9 @@ export const pskOf = (networkKey: string): Psk => ({
 /** Parses a key file with one key per line, ignoring blank lines. Throws if it has no keys or too many. */
 export const pskRing = (text: string): readonly Psk[] => {
   const lines = text.split(/\r?\n/).filter((line) => line.trim() !== '')
-  if (lines.length === 0) throw new Error('no network key: replicas talk only to those who share one')
+  if (lines.length === 0) throw new Error('no network key found: replicas need a shared key to connect to each other')
   if (lines.length > MAX_KEYS)
-    throw new Error(`${lines.length} network keys; ${MAX_KEYS} are the most, two are enough to change one`)
+    throw new Error(`found ${lines.length} network keys, but the maximum is ${MAX_KEYS}; a key rotation needs only two`)
   return lines.map((line) => pskOf(line.trim()))
 }
 
@@ -74,7 +74,7 @@ export const clientTls = (psk: Psk, name = ''): TlsConnectOptions => ({
   ...(name === '' ? {} : { servername: name }),
   ca: [],
   pskCallback: () => ({ psk: psk.key, identity: psk.identity }),
-  checkServerIdentity: () => new Error('a certificate is no network key'),
+  checkServerIdentity: () => new Error('the peer presented a certificate instead of the network key'),
 })
 
 /** Returns true if the handshake used the PSK. Otherwise TLS 1.3 has fallen back to certificates. */

@@ -76,7 +76,7 @@ test('the wire clock accepts only timestamps from this process', () => {
   const us = clock.toWire(1234.5678)
   const back = clock.fromWire(us, 1300)
   assert.ok(back <= 1234.5678 && back > 1234.5667)
-  assert.equal(clock.fromWire(us, 1234), Number.NEGATIVE_INFINITY, 'a time that has not come yet')
+  assert.equal(clock.fromWire(us, 1234), Number.NEGATIVE_INFINITY, 'a timestamp in the future')
   const earlierProcess = new WireClock(1000, 0.4999)
   assert.equal(clock.fromWire(earlierProcess.toWire(1200), 1300), Number.NEGATIVE_INFINITY)
   const otherProcess = new WireClock(1000, 0.5001)

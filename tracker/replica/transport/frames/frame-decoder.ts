@@ -34,7 +34,7 @@ export class FrameDecoder {
   /** Supplies the next piece. `next` must have returned null for the previous one. */
   push(piece: Uint8Array): void {
     if (this.fault !== null) return
-    if (this.at < this.piece.length) throw new Error('the piece before is not read to its end')
+    if (this.at < this.piece.length) throw new Error('the previous input buffer has not been fully decoded')
     this.piece = piece
     this.view = new DataView(piece.buffer, piece.byteOffset, piece.byteLength)
     this.at = 0

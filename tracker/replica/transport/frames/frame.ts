@@ -128,7 +128,7 @@ export type Head = Pick<
 /** Returns the first 64 bits of a cluster ID (32 hexadecimal digits) as two halves, or zeros for ''. */
 export const clusterDigest = (clusterId: string): { high: number; low: number } => {
   if (clusterId === '') return { high: 0, low: 0 }
-  if (!/^[0-9a-f]{32}$/.test(clusterId)) throw new RangeError(`"${clusterId}" is no cluster ID`)
+  if (!/^[0-9a-f]{32}$/.test(clusterId)) throw new RangeError(`invalid cluster ID "${clusterId}": expected 32 hexadecimal digits`)
   return {
     high: Number.parseInt(clusterId.slice(0, 8), 16),
     low: Number.parseInt(clusterId.slice(8, 16), 16),
@@ -144,7 +144,7 @@ export const writeHeader = (
   bodyBytes: number,
 ): void => {
   if (bodyBytes > MAX_FRAME_BYTES - HEADER_BYTES)
-    throw new RangeError(`a frame of ${bodyBytes + HEADER_BYTES} bytes; ${MAX_FRAME_BYTES} is the most`)
+    throw new RangeError(`a frame of ${bodyBytes + HEADER_BYTES} bytes exceeds the maximum of ${MAX_FRAME_BYTES} bytes`)
   const echo = stamp.echoUs >= 0
   const leaseUs = Math.ceil(stamp.leaseAgeMs * 1000)
   view.setUint32(at, bodyBytes, true)
@@ -204,7 +204,7 @@ export const readHeader = (view: DataView, at: number, out: Frame): void => {
 }
 
 const putId = (view: DataView, at: number, id: number): void => {
-  if (!(id >= 0 && id < 2 ** 52)) throw new RangeError(`${id} is no member ID`)
+  if (!(id >= 0 && id < 2 ** 52)) throw new RangeError(`invalid member ID ${id}: it must be below 2^52`)
   view.setUint32(at, id >>> 0, true)
   view.setUint32(at + 4, Math.floor(id / TWO_32), true)
 }
@@ -214,7 +214,7 @@ const getId = (view: DataView, at: number): number =>
 
 /** Writes a 48-bit integer, which is enough for 8.9 years of microseconds and for any log index. */
 export const put48 = (view: DataView, at: number, n: number): void => {
-  if (!(n >= 0 && n < TWO_48)) throw new RangeError(`${n} does not fit 48 bits`)
+  if (!(n >= 0 && n < TWO_48)) throw new RangeError(`${n} does not fit in 48 bits`)
   view.setUint32(at, n >>> 0, true)
   view.setUint16(at + 4, Math.floor(n / TWO_32), true)
 }

@@ -138,7 +138,7 @@ export class TestMember implements Receiver {
     this.wake()
   }
   turnedAway(_from: string, sentence: string): void {
-    this.note(`turned away: ${sentence}`)
+    this.note(`rejected incoming: ${sentence}`)
   }
   stream(begin: StreamBegin): StreamSink | Rejection {
     return this.sink(begin)

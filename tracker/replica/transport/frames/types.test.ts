@@ -10,7 +10,7 @@ import { NOTICE_REFUSED } from './frame-body.ts'
 import { BATCH_QUEUE_BYTES } from '../peer.ts'
 import { CLUSTER, each, message, TestMember, withMembers } from './types.case.ts'
 
-each('messages, batches and notices reach who they are for, in the order of their connection', () =>
+each('delivers messages, batches and notices to their recipients, in order per connection', () =>
   withMembers([{}, {}, {}], async (a, b, c) => {
     for (let i = 0; i < 100; i++) {
       a!.transport.send(i, 2, message(MSG_APP, i))
@@ -31,7 +31,7 @@ each('messages, batches and notices reach who they are for, in the order of thei
   }),
 )
 
-each('the frames of a turn leave in one write, and are told together', () =>
+each('sends the frames of one loop iteration in one write and delivers them together', () =>
   withMembers([{}, {}], async (a, b) => {
     const before = a!.stateOf(2)!
     const { reads } = b!
@@ -50,7 +50,7 @@ each('the frames of a turn leave in one write, and are told together', () =>
   }),
 )
 
-each('large messages arrive whole', () =>
+each('delivers large messages intact', () =>
   withMembers([{}, {}], async (a, b) => {
     const large = new Uint8Array(9_000_000)
     large.set(message(MSG_APP, 9))
@@ -65,7 +65,7 @@ each('large messages arrive whole', () =>
   }),
 )
 
-each('without a connection Raft messages are dropped and counted, batches refused', () =>
+each('drops and counts Raft messages and rejects batches while disconnected', () =>
   withMembers(
     [{}],
     async (a) => {
@@ -75,7 +75,7 @@ each('without a connection Raft messages are dropped and counted, batches refuse
       await a!.until(() => a!.stateOf(2)!.lastError !== '')
       const { state, droppedFrames, refusedBatches, lastError } = a!.stateOf(2)!
       assert.deepEqual([state, droppedFrames, refusedBatches], ['dialing', 1, 1])
-      assert.equal(lastError, 'nobody listens at 127.0.0.1:1')
+      assert.equal(lastError, 'connection refused by 127.0.0.1:1')
       a!.transport.send(0, 99, message(MSG_APP, 1))
       assert.equal(a!.transport.sendBatch(0, 99, 1, 1, new Uint8Array(4)), false)
     },
@@ -83,7 +83,7 @@ each('without a connection Raft messages are dropped and counted, batches refuse
   ),
 )
 
-each('what waits has a limit: batches are refused first, then Raft messages dropped', () =>
+each('a full send queue rejects batches first, then drops Raft messages', () =>
   // On a busy machine, pongs can queue for seconds behind this data, which must not cause a timeout.
   withMembers([{ keepaliveMs: 60_000 }, { keepaliveMs: 60_000 }], async (a, b) => {
     const section = new Uint8Array(1024 * 1024)
@@ -111,7 +111,7 @@ each('what waits has a limit: batches are refused first, then Raft messages drop
   }),
 )
 
-each('relays go to members that know them, and are dropped rather than kept', () => {
+each('sends relay frames only to members that support them, and drops them under backpressure', () => {
   const at = (id: number, level: number) => ({
     self: { clusterId: CLUSTER, id, name: `r${id}`, level, incarnation: 1 },
   })
@@ -132,11 +132,11 @@ each('relays go to members that know them, and are dropped rather than kept', ()
     let sent = 0
     while (transport.relay(2, new Uint8Array(60_000))) sent++
     // The previous frame may still be queued.
-    assert(sent === 3 || sent === 4, `${sent} wait: no more than 256 KiB may`)
+    assert(sent === 3 || sent === 4, `${sent} relay frames were queued, but the limit is 256 KiB`)
   })
 })
 
-each('a member that dies is reported, and met again when it is back, at its new incarnation', () =>
+each('reports a member that exits, and reconnects to its new incarnation', () =>
   withMembers([{}, {}], async (a, b) => {
     await b!.transport.close()
     await a!.until(() => a!.events.filter((e) => e.startsWith('down 2')).length === 3)
@@ -160,7 +160,7 @@ each('a member that dies is reported, and met again when it is back, at its new 
   }),
 )
 
-each('a member that gives no sign of life is left, and dialled again', async () => {
+each('disconnects and redials a member that stops responding', async () => {
   // A server that sends WELCOME and then nothing.
   const mute = createServer((socket) => {
     const frame = new Uint8Array(HEADER_BYTES)
@@ -196,7 +196,7 @@ each('a member that gives no sign of life is left, and dialled again', async () 
   }
 })
 
-each('stamps travel: term, lease, commit, readiness, and the echo in our own clock', () =>
+each('frames carry the term, lease, commit index, disk readiness and echoed timestamp', () =>
   withMembers([{}, {}], async (a, b) => {
     const echoes = new Echoes()
     echoes.enter(4)
@@ -229,7 +229,7 @@ each('stamps travel: term, lease, commit, readiness, and the echo in our own clo
   }),
 )
 
-each('a mere notice of a commit waits for the next append and leaves with it, once', () =>
+each('delays an empty append and merges it into the next append', () =>
   withMembers([{ noticeMs: 60_000 }, { noticeMs: 1 }], async (a, b) => {
     const append = new Uint8Array(200)
     append.set(message(MSG_APP, 3))
@@ -246,7 +246,7 @@ each('a mere notice of a commit waits for the next append and leaves with it, on
   }),
 )
 
-each('a member that moves is dialled at its new address; one that is gone is let go', () =>
+each('dials a moved member at its new address and disconnects a removed member', () =>
   withMembers([{}, {}], async (a, b) => {
     const moved = new TestMember(2, { self: { ...selfOf(2), incarnation: 2 } })
     await moved.open()
@@ -271,7 +271,7 @@ each('a member that moves is dialled at its new address; one that is gone is let
   }),
 )
 
-each('names are looked up at each dial', async () => {
+each('resolves host names on every dial', async () => {
   const at = { host: '127.0.0.1' }
   const lookups: string[] = []
   const lookup = (
@@ -309,13 +309,13 @@ each('names are looked up at each dial', async () => {
   )
 })
 
-each('a member whose name still leads elsewhere is dialled where it came from', () =>
+each('dials a member with a stale DNS record at the address that it connected from', () =>
   withMembers(
     [{}, {}],
     async (a, b) => {
       // Nothing listens there, as with a pod's previous address.
       a!.transport.setPeers([{ ...b!.peer, address: { host: '127.0.0.9', port: b!.address.port } }])
-      await a!.until(() => a!.stateOf(2)!.lastError.startsWith('nobody listens at 127.0.0.9'))
+      await a!.until(() => a!.stateOf(2)!.lastError.startsWith('connection refused by 127.0.0.9'))
       b!.transport.setPeers([a!.peer])
       await a!.connected(2)
       a!.transport.send(0, 2, message(MSG_APP, 1))
@@ -325,7 +325,7 @@ each('a member whose name still leads elsewhere is dialled where it came from', 
   ),
 )
 
-each('where a member was met somebody else may listen: its name counts then', () =>
+each('falls back to the host name if another replica listens at the observed address', () =>
   withMembers(
     [{}, {}, {}],
     async (a, _, c) => {
@@ -349,7 +349,7 @@ each('where a member was met somebody else may listen: its name counts then', ()
   ),
 )
 
-each('every keepalive measures the way there and back', () =>
+each('measures the round-trip time with every keepalive', () =>
   withMembers([{ keepaliveMs: 5 }, {}], async (a) => {
     await a!.until(() => a!.stateOf(2)!.rttMs !== null)
     assert.ok(a!.stateOf(2)!.rttMs! >= 0)
