@@ -84,7 +84,7 @@ test('downloads a published torrent according to file priorities and keeps its s
     again.link.ask({ command: 'verify', torrents: [torrent] }),
     again.link.ask({ command: 'list' }),
   ])
-  assert.equal(listed.torrents[0]?.state, 'checking', 'who waits for the end sees that it has begun')
+  assert.equal(listed.torrents[0]?.state, 'checking', 'the state is checking as soon as the command returns')
   assert.equal((await until(again.link, ({ state }) => state === 'downloading')).progress < 1, true)
   await again.link.ask({ command: 'remove', torrents: [torrent], data: true })
   assert.deepEqual(await readdir(join(there, 'files/done/album')), ['first.mp3'], 'the edited file stays')
@@ -122,7 +122,7 @@ test('fetches the metadata of a magnet link from a peer, then downloads the sele
   const wanted = [{ file: 0, priority: 'normal' as const }]
   await link.ask({ command: 'prioritize', torrent, files: wanted, ...peer('ban') })
   const { progress } = await until(link, ({ state }) => state === 'paused')
-  assert.ok(progress > 0.4 && progress < 0.6, `${progress} of it are here`)
+  assert.ok(progress > 0.4 && progress < 0.6, `progress is ${progress}`)
   const { pieces } = await link.ask({ command: 'show', torrent, parts: ['pieces'] })
   assert.match(pieces!.have, /[^A=]/)
   // The agent reconnects to a peer as soon as its ban is lifted.
@@ -133,7 +133,7 @@ test('fetches the metadata of a magnet link from a peer, then downloads the sele
   assert.equal(whole.sizeBytes, 2 * data.length)
   await link.ask({ command: 'verify', torrents: [torrent] })
   const { torrents } = await link.ask({ command: 'list' })
-  assert.equal(torrents[0]!.downloadedBytes, whole.downloadedBytes, 'what was counted never shrinks')
+  assert.equal(torrents[0]!.downloadedBytes, whole.downloadedBytes, 'the transfer counters never decrease')
   // A .torrent file already contains the metadata, so the torrent pauses immediately.
   const { torrent: bytes } = await link.ask({ command: 'export', torrent })
   await link.ask({ command: 'remove', torrents: [torrent], data: true })

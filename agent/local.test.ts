@@ -72,5 +72,5 @@ async function advertisesPex(port: number, infoHash: string): Promise<boolean> {
       at = end
     }
   }
-  throw new Error('it says nothing of extensions')
+  throw new Error('the agent sent no extension handshake')
 }

@@ -156,7 +156,7 @@ test('does not announce `completed` after a restart or when existing files are s
   const paused = await until(finder.link, ({ state }) => state === 'paused')
   assert.equal(paused.progress, 1)
   await finder.stop()
-  assert.deepEqual(events(), ['started 0', 'stopped 0'], 'where the files were there')
+  assert.deepEqual(events(), ['started 0', 'stopped 0'], 'when the files already existed')
 })
 
 /** Publishes two files of two pieces each, and returns the commands of a second agent that downloads them. */

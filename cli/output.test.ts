@@ -21,7 +21,7 @@ test('bounds memory while the reader is stalled, and reports the number of dropp
   output.again = (count) => reported.push(count)
   const line = 'x'.repeat(64 * 1024)
   for (let i = 0; i < 100; i++) output.write(line)
-  assert.ok(stream.writableLength <= 1024 * 1024 + 2 * line.length, `${stream.writableLength} wait`)
+  assert.ok(stream.writableLength <= 1024 * 1024 + 2 * line.length, `${stream.writableLength} bytes are buffered`)
   const kept = 100 - output.lost
   while (lines.length < kept || stream.writableLength > 0) {
     take()

@@ -96,7 +96,7 @@ function reportSizes(built: ReadonlyMap<string, Buffer>): number {
     if (isFirst) sum += bytes
     console.log(`${String(bytes).padStart(7)} B  ${path}${isFirst ? '  (first load)' : ''}`)
   }
-  console.log(`${String(sum).padStart(7)} B  first load, gzip; at most ${MAX_FIRST_LOAD_BYTES}`)
+  console.log(`${String(sum).padStart(7)} B  first load, gzip; the limit is ${MAX_FIRST_LOAD_BYTES}`)
   return sum
 }
 
@@ -109,7 +109,7 @@ async function check(): Promise<boolean> {
       (path) => fresh.get(path)?.equals(committed.get(path) ?? Buffer.alloc(0)) !== true,
     )
     if (differing.length > 0)
-      console.error(`pwa/built is not of these sources (${differing[0]}): npm --prefix pwa run build`)
+      console.error(`pwa/built is out of date (${differing[0]} differs); run npm --prefix pwa run build`)
     return differing.length === 0 && reportSizes(fresh) <= MAX_FIRST_LOAD_BYTES
   } finally {
     rmSync(folder, { recursive: true })

@@ -56,7 +56,7 @@ test('connects to the next replica when the current one fails, and re-registers 
       name: 'home',
       devices,
       now: Date.now,
-      enter: () => assert.fail('nobody calls'),
+      enter: () => assert.fail('no client should connect'),
     },
     urls: urls.map((url) => () => url),
     note: (reached) => notes.push(reached),

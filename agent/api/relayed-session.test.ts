@@ -121,6 +121,6 @@ test("pairing by QR code requires both the agent's key and the correct code", as
   assert.equal(JSON.parse(wrong.heard[0]!).refused, 'wrong')
   assert.ok(JSON.parse((await w.byKey(JSON.stringify(request))).heard[0]!).token)
   const { message } = noiseInitiate(publicOf(newSecret()), SESSION_PROLOGUE)
-  const end = (await w.call(Uint8Array.of(TO.key, ...message), () => assert.fail('it answered'))).end
+  const end = (await w.call(Uint8Array.of(TO.key, ...message), () => assert.fail('the agent responded to an invalid handshake'))).end
   assert.equal(end?.[0], CLOSE.malformed)
 })

@@ -21,7 +21,7 @@ test('refreshes cached addresses, and serves saved or stale ones for a day while
   })
   assert.deepEqual(await names('tracker.lan'), ['10.0.0.1'])
   servers = () => ['10.0.0.2', '10.0.0.3']
-  assert.deepEqual(await names('tracker.lan'), ['10.0.0.1'], 'asked a moment ago')
+  assert.deepEqual(await names('tracker.lan'), ['10.0.0.1'], 'the last lookup was too recent to repeat')
   nowMs += 61_000
   assert.deepEqual(await names('tracker.lan'), ['10.0.0.2', '10.0.0.3'])
   assert.deepEqual(saved, { 'tracker.lan': ['10.0.0.2', '10.0.0.3'] })

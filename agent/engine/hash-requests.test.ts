@@ -76,7 +76,7 @@ for (const version of ['v2', 'hybrid'] as const)
     await complete.promise
     assert(readFileSync(place('leecher/file')).equals(data))
     // Either peer can be asked first. Hashes from the malicious peer fail their proof.
-    assert(heard.includes('right-sums') || heard.includes('bad-hashes'), 'hashes of blocks were asked for')
+    assert(heard.includes('right-sums') || heard.includes('bad-hashes'), 'block hashes were requested')
     assert.equal(run.torrent.counts.banned, 1)
   })
 

@@ -45,7 +45,7 @@ test('pausing stops all downloads within a round trip, and resuming completes th
   // One round trip, plus the block that is being sent.
   world.clock.advance(40 + 10)
   assert.equal(bytesDownloadedIn(world, leecher, 5000), 0)
-  assert.ok(leecher.wasted <= 50 / ((16384 * 1000) / 2e6) + 1, `${leecher.wasted} blocks came in vain`)
+  assert.ok(leecher.wasted <= 50 / ((16384 * 1000) / 2e6) + 1, `${leecher.wasted} blocks were wasted`)
   leecher.hear({ kind: 'resume' })
   world.clock.advance(10_000)
   assert.equal(leecher.torrent.complete, true)

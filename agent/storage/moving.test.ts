@@ -61,7 +61,7 @@ test('resumes an interrupted move and does not overwrite an unrelated file', asy
   const folder = `${home.folder}-new`
   mkdirSync(join(folder, 'torrent/in'), { recursive: true })
   renameSync(join(home.folder, 'torrent/in/0'), join(folder, 'torrent/in/0'))
-  writeFileSync(join(folder, 'torrent/in/2'), 'of somebody else')
+  writeFileSync(join(folder, 'torrent/in/2'), 'written by another program')
   await assert.rejects(move(home, folder), /in\/2: another file has that name/)
   assert.deepEqual(readdirSync(join(home.folder, 'torrent/in')), ['1', '2'])
   rmSync(join(folder, 'torrent/in/2'))

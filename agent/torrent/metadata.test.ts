@@ -76,8 +76,8 @@ test('gets the metadata although most peers are corrupt, unresponsive or claim a
   run()
   assert.ok(learnt() !== null && same(learnt()!, INFO))
   assert.ok(nowMs() < 10_000, `${nowMs()} ms`)
-  assert.ok(gone.includes(6), 'who lied about the size is sent away')
-  assert.ok(!gone.includes(8), 'who was honest stays')
+  assert.ok(gone.includes(6), 'the peer that sent a false size is disconnected')
+  assert.ok(!gone.includes(8), 'the honest peer stays connected')
 })
 
 test('accepts no metadata and disconnects all peers when all are corrupt', () => {
@@ -122,13 +122,13 @@ test('replays peer state from the metadata phase on the same connections', () =>
   assert.equal(t.peers.get(2)!.pieces, 1)
   assert.ok(
     calls.some(([name, peer]) => name === 'request' && peer === 1),
-    'a seeder is asked at once',
+    'blocks are requested from a seeder immediately',
   )
   assert.ok(
     calls.some(([name, peer]) => name === 'disconnect' && peer === 3),
-    'spare bits are no pieces',
+    'spare bits do not count as pieces',
   )
-  assert.ok(!calls.some(([name]) => name === 'greet'), 'nobody is greeted twice')
+  assert.ok(!calls.some(([name]) => name === 'greet'), 'no peer gets a second bitfield')
 })
 
 test('a private torrent drops peers that were found through the DHT', () => {

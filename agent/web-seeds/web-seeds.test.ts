@@ -144,7 +144,7 @@ test('disconnects from a server that sends more than the requested range', async
 })
 
 test('does not contact a loopback URL that comes from the torrent', async (t) => {
-  const url = await serve(t, '127.0.0.1', () => assert.fail('it was asked'))
+  const url = await serve(t, '127.0.0.1', () => assert.fail('the web seed received a request'))
   const { run } = await download(t, [url], [])
   const seeds = run.webSeeds!
   while (seeds.view[0]!.problem === null) await new Promise(setImmediate)

@@ -32,23 +32,23 @@ test('settings can be changed individually', () => {
 })
 
 for (const [what, command, id, reason] of [
-  ['no object', 7, null, /Object/],
-  ['no command of ours', { id: 3, command: 'format-disk' }, 3, /^command: /],
-  ['a member that is not known', { id: 3, command: 'pause', torrents: [HASH], hard: true }, 3, /^hard: /],
+  ['a value that is not an object', 7, null, /Object/],
+  ['an unknown command', { id: 3, command: 'format-disk' }, 3, /^command: /],
+  ['an unknown field', { id: 3, command: 'pause', torrents: [HASH], hard: true }, 3, /^hard: /],
   [
-    'an infoHash in capitals',
+    'an uppercase infoHash',
     { id: 3, command: 'pause', torrents: [HASH.toUpperCase()] },
     3,
     /^torrents.0: an infoHash/,
   ],
-  ['a limit of nothing', { id: 3, command: 'limit', up: 0 }, 3, /^up: a limit is 1024/],
+  ['a limit of zero', { id: 3, command: 'limit', up: 0 }, 3, /^up: a limit is 1024/],
   [
     'a peer without a port',
     { id: 3, command: 'add-peers', torrent: HASH, peers: ['::1'] },
     3,
     /^peers.0: a peer is/,
   ],
-  ['an id that is a text', { id: '3', command: 'list' }, null, /^id: /],
+  ['an id that is a string', { id: '3', command: 'list' }, null, /^id: /],
 ] as const)
   test(`rejects a command: ${what}`, () => {
     const result = read(command)

@@ -81,17 +81,17 @@ const invalidInputs: readonly (readonly [string, string, RegExp])[] = [
   ['a huge length', '99999999999999999999:a', /longer than the input/],
   ['an unclosed list', 'li1e', /end of the input/],
   ['an unclosed dictionary', 'd1:a', /end of the input/],
-  ['a dictionary key that is no string', 'di1ei2ee', /expected a string as dictionary key/],
-  ['a key twice', 'd1:ai1e1:ai2ee', /the key "a" occurs twice/],
+  ['a dictionary key that is not a string', 'di1ei2ee', /expected a string as dictionary key/],
+  ['a duplicate key', 'd1:ai1e1:ai2ee', /the key "a" occurs twice/],
   ['an empty integer', 'ie', /expected the digits/],
   ['minus zero', 'i-0e', /leading zero/],
   ['a leading zero', 'i01e', /leading zero/],
   ['a leading zero in a length', '01:a', /leading zero/],
   ['a fraction', 'i1.5e', /expected "e" at the end of an integer, found "."/],
-  ['an integer beyond 64 bits by far', `i${'9'.repeat(21)}e`, /too long/],
+  ['an integer far larger than 64 bits', `i${'9'.repeat(21)}e`, /too long/],
   ['trailing bytes', 'i1ei2e', /after the value/],
-  ['a nest of lists', 'l'.repeat(50_000), /deeper than 32/],
-  ['a nest of dictionaries', 'd1:a'.repeat(50_000), /deeper than 32/],
+  ['deeply nested lists', 'l'.repeat(50_000), /deeper than 32/],
+  ['deeply nested dictionaries', 'd1:a'.repeat(50_000), /deeper than 32/],
 ]
 for (const [name, text, reason] of invalidInputs)
   test(`rejects ${name}`, () => {

@@ -115,7 +115,7 @@ const invalidInputs: readonly (readonly [string, Uint8Array, RegExp])[] = [
     /paths of all files have 134219776 characters; the limit is 134217728/,
   ],
   [
-    'a size that no memory has room to count the pieces of',
+    'a size that needs too many pieces',
     encode({
       name: 'n',
       'piece length': PIECE,

@@ -90,7 +90,7 @@ test("CPace matches the draft's ristretto255 test vector", () => {
   assert.deepEqual(first.finish(second.share), secret)
   assert.deepEqual(second.finish(first.share), secret)
   assert.equal(first.finish(new Uint8Array(32)), null, 'the neutral element')
-  assert.equal(first.finish(new Uint8Array(32).fill(255)), null, 'no point')
+  assert.equal(first.finish(new Uint8Array(32).fill(255)), null, 'an invalid point')
   const other = share({ ...session, password: 'password', begins: false })
   assert.notDeepEqual(first.finish(other.share), other.finish(first.share))
 })

@@ -56,7 +56,7 @@ test('closes the channel when a record is dropped, replayed, modified or reorder
     change(up)
     carry()
     assert.deepEqual(ended, [[CLOSE_ABNORMAL, '']])
-    assert.ok(said.length <= 1, 'nothing after the fault')
+    assert.ok(said.length <= 1, 'no message is delivered after the error')
   }
 })
 

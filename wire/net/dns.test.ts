@@ -25,7 +25,7 @@ test('rejects looping, forward and out-of-bounds names, invalid UTF-8 and error 
   assert.equal(decodeDns(hex(`${head} 01 61 c00c 000c 0001`)), null, 'to its own start')
   assert.equal(decodeDns(hex(`${head} c010 000c 0001 00`)), null, 'forward')
   assert.equal(decodeDns(hex(`${head} 3f 61`)), null, 'out of the message')
-  assert.equal(decodeDns(hex(`${head} 01 ff 00 000c 0001`)), null, 'no UTF-8')
+  assert.equal(decodeDns(hex(`${head} 01 ff 00 000c 0001`)), null, 'invalid UTF-8')
   assert.equal(decodeDns(hex('0000 0003 0000 0000 0000 0000')), null, 'an error code')
 })
 
@@ -37,7 +37,7 @@ test('preserves a dot inside a label and ignores only ASCII case', () => {
     'local',
   ])
   assert.ok(sameName('SKEP.Local', 'skep.local'))
-  assert.ok(!sameName('ÄB.local', 'äb.local'), 'only letters of ASCII')
+  assert.ok(!sameName('ÄB.local', 'äb.local'), 'only ASCII letters are case-folded')
 })
 
 test('messages survive an encode and decode round trip', () => {

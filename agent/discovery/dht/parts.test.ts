@@ -54,7 +54,7 @@ test('a full bucket keeps its nodes and promotes a replacement after two failure
   const has = (port: number) => known.seeds(nodes[0]!.id).some((node) => node.port === port)
   assert.ok(!has(9))
   known.failed(nodes[0]!)
-  assert.ok(has(1), 'one silence is no end')
+  assert.ok(has(1), 'one timeout does not remove a node')
   known.failed(nodes[0]!)
   assert.deepEqual([has(1), has(9)], [false, true])
 })
@@ -144,7 +144,7 @@ test('rate-limits a flooding address and still serves other addresses', () => {
   assert.ok(rate.allows('192.0.2.1', 2))
   assert.ok(rate.allows('198.51.100.9', 10_001))
   for (let i = 0; i < 500; i++) if (rate.allows(`2001:db8::${i.toString(16)}`, 10_002)) answered++
-  assert.equal(answered, 200, 'all of a /64 count as one')
+  assert.equal(answered, 200, 'all addresses of a /64 share one limit')
 })
 
 test('restores saved nodes and ignores a malformed file', () => {
@@ -167,7 +167,7 @@ test('looks up a torrent only while its trackers fail in fallback mode, and alwa
   assert.equal(schedule.next(0), null, 'one search at a time')
   schedule.ended(open, 0, 0, 0.5)
   assert.equal(schedule.next(1999), null)
-  assert.equal(schedule.next(2000), open, 'nobody was found: again soon')
+  assert.equal(schedule.next(2000), open, 'a lookup without peers is retried soon')
   schedule.ended(open, 3, 2000, 0.5)
   assert.equal(schedule.next(14 * MINUTE), null)
   assert.equal(schedule.next(60 * MINUTE), open)

@@ -162,9 +162,9 @@ function runRandomScenario(seed: number): void {
     const first = event === 'started' || (event === 'completed' && completions === 0)
     assert.ok(
       before === undefined ? first : event !== 'started',
-      `${label}: ${event} where it is known, or not`,
+      `${label}: event ${event} does not match the tracker's state`,
     )
-    if (event === '') assert.ok(now >= before!.untilMs, `${label}: asked before its interval is over`)
+    if (event === '') assert.ok(now >= before!.untilMs, `${label}: announced before the interval elapsed`)
     if (event === 'completed') assert.equal(before?.completed ?? 0, 0, `${label}: completed twice`)
     // A failing tracker may be retried before its interval ends.
     if (reply.kind !== 'answered') {
@@ -189,14 +189,14 @@ function runRandomScenario(seed: number): void {
   }
   for (const url of urls) world.behaviours.set(url, { reply: answered(), afterMs: 100 })
   world.pass(7_200_000)
-  assert.ok(completions > 0, `seed ${seed}: nobody heard that all was loaded`)
+  assert.ok(completions > 0, `seed ${seed}: no tracker received completed`)
   assert.ok(
     world.tiers.trackers.some(({ state }) => state === 'working'),
     `seed ${seed}: no tracker works`,
   )
   const stoppedUrls = world.tiers.leave().map(({ url }) => url)
   for (const url of known.keys())
-    assert.ok(stoppedUrls.includes(url), `seed ${seed}: ${url} hears no stopped`)
+    assert.ok(stoppedUrls.includes(url), `seed ${seed}: ${url} did not receive stopped`)
 }
 
 const silent: Reply = { kind: 'silent', reason: '' }

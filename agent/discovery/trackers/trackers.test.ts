@@ -180,7 +180,7 @@ test('scrapes a paused torrent and falls back to the next tracker on failure', a
     assert.deepEqual([by, seeders, leechers], [urls[Math.max(1, from)]!.replace('/announce', ''), 7, 1])
     stop()
   }
-  assert.deepEqual([...failing.heard, ...tracker.heard], [], 'nobody was announced')
+  assert.deepEqual([...failing.heard, ...tracker.heard], [], 'no announce was sent')
 })
 
 test('shutdown waits for the `stopped` announces of torrents that were just stopped', async () => {

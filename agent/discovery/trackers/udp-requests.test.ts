@@ -168,7 +168,7 @@ function randomTraffic(seed: number): void {
   assert.equal(
     world.requests.tick(world.clock.now()),
     Number.POSITIVE_INFINITY,
-    `seed ${seed}: nothing is left`,
+    `seed ${seed}: no request is still pending`,
   )
 }
 

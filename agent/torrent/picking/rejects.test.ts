@@ -78,7 +78,7 @@ class Fixture {
         this.heard++
         this.hear({ kind: this.gives(peer, piece) ? 'block' : 'reject', peer, piece, begin, length })
         for (const run of this.later.splice(0)) run()
-        assert.ok(this.heard < 1e5, 'a peer that refuses is asked without end')
+        assert.ok(this.heard < 1e5, 'requests to a rejecting peer never stop')
       }
       this.nowMs += 1000
       this.hear({ kind: 'tick' })

@@ -63,7 +63,7 @@ test('requests missing piece layers and accepts only hashes that verify', () => 
     assert(!roots.take({ ...request, length: 256 }, hashes))
     assert(!roots.complete)
     assert(roots.take(request, hashes))
-    assert(roots.take(request, hashes), 'twice does no harm')
+    assert(roots.take(request, hashes), 'receiving the same hashes twice is harmless')
   }
   assert(roots.complete)
   assert.deepEqual(roots.asPieceLayers(), new Map([[latin1(largeRoot), Uint8Array.from(large)]]))
