@@ -6,8 +6,8 @@ import { createPublicKey, verify } from 'node:crypto'
 import { type TestContext, test } from 'node:test'
 import { getCACertificates, setDefaultCACertificates } from 'node:tls'
 import { type PushMessage, startPushService } from '@skep/testing/push-service.ts'
-import { createCertificateAuthority } from './tls/certificate-authority.ts'
 import { newPushKeys, type PushOptions, push } from './push.ts'
+import { createCertificateAuthority } from './tls/certificate-authority.ts'
 
 /** Starts a push service whose certificate is trusted for the duration of the test. */
 async function service(t: TestContext, status: number, said = '') {
@@ -77,7 +77,7 @@ test('rejects forbidden addresses, names that resolve to them, and plain HTTP', 
   for (const [host, reason] of [
     ['127.0.0.1', /^127\.0\.0\.1 is a private address$/],
     // This is detected only after DNS resolution.
-    ['localhost', /localhost leads to (127\.0\.0\.1|::1), which is a private address/],
+    ['localhost', /localhost resolves to (127\.0\.0\.1|::1), which is a private address/],
   ] as const) {
     const pushed = await push(place(host), 'text', 'topic', options)
     assert.equal(pushed.kind, 'failed')

@@ -6,8 +6,8 @@ import { spawnSync } from 'node:child_process'
 import { mkdirSync, rmSync, statfsSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { Disk } from './io/disk.ts'
 import { preallocator } from './fs/preallocate.ts'
+import { Disk } from './io/disk.ts'
 import {
   ALL,
   BYTES,
@@ -42,7 +42,7 @@ test('pauses a download when the disk is full and resumes it automatically', asy
   writeFileSync(ballast, Buffer.alloc((bavail - 20) * bsize))
   const rest = fetch(opened, range(3, ALL))
   const [reason] = await opened.heard.next('failed')
-  assert.equal(reason, 'the disk is full: the download goes on by itself once there is room')
+  assert.equal(reason, 'the disk is full; the download resumes automatically when space is available')
   rmSync(ballast)
   await opened.heard.next('ready')
   await rest
@@ -63,7 +63,10 @@ test('preallocation waits until the whole file fits, and then keeps the space re
   const opened = await begin(home, {}, new Disk({ preallocate: preallocator() }))
   t.after(() => end(opened))
   const first = fetch(opened, [3])
-  assert.match(String(await Promise.race([opened.heard.next('failed'), first])), /once there is room/)
+  assert.match(
+    String(await Promise.race([opened.heard.next('failed'), first])),
+    /when space is available|free some space to continue/,
+  )
   assert.equal(statSync(file).blocks, 0)
   rmSync(ballast)
   await first

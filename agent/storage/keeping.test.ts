@@ -71,7 +71,10 @@ test('a file that changes between its hashing and the first start of a published
   const hashedSinceMs = Date.now()
   writeFileSync(join(home.folder, 'torrent/in/0'), 'edit', { flag: 'r+' })
   const published = { ...home, stateFile: `${home.stateFile}-published` }
-  await assert.rejects(begin(published, { published: true, hashedSinceMs }), /its files have changed/)
+  await assert.rejects(
+    begin(published, { published: true, hashedSinceMs }),
+    /files have changed since it was published/,
+  )
 })
 
 test('a new hard link does not cause a recheck', async () => {

@@ -8,8 +8,8 @@ import { appendFile, mkdir, readFile, rm, stat, symlink, utimes, writeFile } fro
 import { basename, join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { openLogger } from '@skep/cli/log.ts'
-import { type PublishOptions, publishFolder } from './publish-dir.ts'
 import { agent, folder, seeding, until } from '../whole.case.ts'
+import { type PublishOptions, publishFolder } from './publish-dir.ts'
 
 /** Starts the publisher on an empty directory. The test triggers each scan. */
 async function watched(t: TestContext) {
@@ -80,7 +80,7 @@ test("seeds the directory's files and never overwrites a changed file with the o
   const { link } = await agent(here)
   await link.ask({ command: 'add-peers', torrent, peers: [other.peer] }).catch(() => {})
   const { problem } = await until(link, (row) => row.problem !== null || seeding(row))
-  assert.match(problem ?? '', /its files have changed/)
+  assert.match(problem ?? '', /files have changed since it was published/)
   assert.equal(await readFile(path, 'utf8'), 'the other version')
 })
 

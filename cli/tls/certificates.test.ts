@@ -90,23 +90,23 @@ test('serves a replaced certificate, which clients that trust the CA accept', as
 test('keeps the previous certificate and reports why when the new files are invalid', async (t) => {
   const { certificate, put } = await watched(t, one)
   const cases: [Partial<KeyPair>, RegExp][] = [
-    [{ cert: two.cert }, /tls\.key is not that of the certificate .*tls\.crt/],
-    [{ cert: ca.pair.cert + one.cert }, /certificate of the key is number 2 in it, and must be the first/],
-    [{ cert: two.cert.slice(0, 300) }, /tls\.crt: its end is missing/],
+    [{ cert: two.cert }, /tls\.key does not match the certificate .*tls\.crt/],
+    [{ cert: ca.pair.cert + one.cert }, /matches the key is number 2 in the file; it must be the first/],
+    [{ cert: two.cert.slice(0, 300) }, /tls\.crt: the certificate is truncated/],
     [
       { cert: `${one.cert}${ca.pair.cert.slice(0, 300)}` },
-      /tls\.crt, certificate 2 of 2: its end is missing/,
+      /tls\.crt, certificate 2 of 2: the certificate is truncated/,
     ],
-    [{ cert: '' }, /tls\.crt: there is no certificate in it/],
+    [{ cert: '' }, /tls\.crt: no PEM certificate found/],
     [{ cert: one.cert.replace(/\n.{9}/, '\nAAAAAAAAA') }, /tls\.crt: /],
-    [{ cert: one.cert, key: one.key.slice(0, 90) }, /tls\.key: there is no private key in it/],
-    [{ key: one.key.replaceAll('PRIVATE', 'ENCRYPTED PRIVATE') }, /needs a passphrase; .* openssl pkey -in/],
+    [{ cert: one.cert, key: one.key.slice(0, 90) }, /tls\.key: no complete PEM private key found/],
+    [{ key: one.key.replaceAll('PRIVATE', 'ENCRYPTED PRIVATE') }, /is encrypted; .* openssl pkey -in/],
     [expired, /tls\.crt: it expired on 20/],
-    [early, /tls\.crt: it is not valid before 20.*is the clock right/],
+    [early, /tls\.crt: it is not valid before 20.*check the system clock/],
   ]
   for (const [pair, expected] of cases) {
     assert.match(await put(pair), expected)
-    assert.match(certificate.warnings().join(), /the certificate that was read before stays in force/)
+    assert.match(certificate.warnings().join(), /the previous certificate stays active/)
     assert.equal(certificate.value.names.slice(0, 15), 'DNS:one.example')
   }
   assert.equal(await put(two), '')
@@ -134,14 +134,14 @@ test('fails at startup with an actionable error when the files are invalid', asy
   const { put, folder } = folderOf(t)
   const [cert, key] = [put('tls.crt', one.cert), put('tls.key', two.key)]
   await assert.rejects(openCertificate({ cert, key }), (error: CertificateError) => {
-    assert.match(error.message, /is not that of the certificate/)
+    assert.match(error.message, /does not match the certificate/)
     return error.exitCode === 64
   })
-  await assert.rejects(openCertificate({ cert, key: join(folder, 'none') }), /none: the file is not there/)
+  await assert.rejects(openCertificate({ cert, key: join(folder, 'none') }), /none: no such file/)
   symlinkSync('/dev/zero', join(folder, 'endless'))
   await assert.rejects(openCertificate({ cert: join(folder, 'endless'), key }), /it is a device/)
   put('tls.key', one.key)
-  await assert.rejects(openCertificate({ cert, key, ca: key }), /there is no certificate in it/)
+  await assert.rejects(openCertificate({ cert, key, ca: key }), /no PEM certificate found/)
 })
 
 test('issued certificates have the requested names, issuer and validity', () => {
@@ -155,5 +155,5 @@ test('issued certificates have the requested names, issuer and validity', () => 
   // RFC 5280, section 4.1.2.5: the time encoding changes in 2050.
   const long = new X509Certificate(ca.issue({ names: ['x'], days: 10, from: Date.UTC(2049, 11, 30) }).cert)
   assert.deepEqual([long.validFrom, long.validTo], ['Dec 30 00:00:00 2049 GMT', 'Jan  9 00:00:00 2050 GMT'])
-  assert.throws(() => new CertificateAuthority(one), /not that of an authority/)
+  assert.throws(() => new CertificateAuthority(one), /not a P-256 CA certificate/)
 })

@@ -37,6 +37,6 @@ test('accepts the pinned certificate despite wrong name and expiry, and sends no
   const port = await serve(known)
   assert.equal(await fetchText(port), 'secret')
   assert.equal(await fetchText(port), 'secret')
-  await assert.rejects(fetchText(await serve(other)), /shows another certificate/)
+  await assert.rejects(fetchText(await serve(other)), /does not match the pinned certificate/)
   assert.equal(requestCount, 2)
 })

@@ -87,7 +87,7 @@ test('reads status and changes lists and settings through a replica control API'
   assert.deepEqual(report.certificates, [{ purpose: 'tls', expiresMs: ends, fault: '' }])
   // A server with a different certificate is rejected before the token is sent.
   certificates = []
-  await assert.rejects(members.status({ ...at, podUid: 'w' }), /shows another certificate/)
+  await assert.rejects(members.status({ ...at, podUid: 'w' }), /does not match the pinned certificate/)
   certificates = [cert]
 
   // If the replica rejects the new key, the client falls back to the old one.

@@ -198,7 +198,7 @@ test('list flags can be repeated or comma-separated, and boolean flags can be ba
   assert.throws(() => flags('--udp-port'), /argument missing/)
   assert.throws(() => flags('extra'), /too many arguments/)
   assert.throws(() => flags('--udp-port', 'x'), UsageError)
-  assert.throws(() => flags('--config', '/does/not/exist'), /the file is not there/)
+  assert.throws(() => flags('--config', '/does/not/exist'), /no such file/)
 })
 
 test('the output of --print-config parses back to the same configuration', () => {
@@ -220,8 +220,8 @@ test('the output of --print-config parses back to the same configuration', () =>
   const text = printConfig(TABLE, first.config, first.sources, null)
   assert.deepEqual(config({ file: file(text) }), first.config)
   for (const key of CONFIG_KEYS) assert.ok(text.includes(`\n${OPTIONS[key].flag}: `), key)
-  assert.match(text, /This value: SKEP_DENY_LIST\./)
-  assert.match(text, /This value: --request-timeout\./)
+  assert.match(text, /Source: SKEP_DENY_LIST\./)
+  assert.match(text, /Source: --request-timeout\./)
 })
 
 test('every default is valid and round-trips through its display form', () => {

@@ -58,7 +58,7 @@ for (const [what, command, id, reason] of [
   })
 
 test('returns an error instead of throwing for invalid JSON', () => {
-  assert.deepEqual(readCommand('{"id":1'), { ok: false, id: null, reason: 'no JSON' })
+  assert.deepEqual(readCommand('{"id":1'), { ok: false, id: null, reason: 'invalid JSON' })
 })
 
 test('subprotocol names and close codes are valid for the WebSocket API', () => {

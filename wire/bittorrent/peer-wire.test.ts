@@ -97,15 +97,17 @@ test('rejects an oversized message by its header, before the body arrives', () =
     return decodeAll([bytes])
   }
   assert.deepEqual(decodeAll([Uint8Array.of(0x7f, 0xff, 0xff, 0xff)]), [
-    'refused: a message of 2147483647 bytes',
+    'refused: invalid message length: 2147483647 bytes',
   ])
-  assert.deepEqual(begins(9 + 128 * 1024 + 1, MESSAGE.piece), ['refused: a block of 131073 bytes'])
-  assert.deepEqual(begins(9, MESSAGE.piece), ['refused: a block of 0 bytes'])
-  assert.deepEqual(begins(1 + 14, MESSAGE.bitfield), ['refused: a bitfield of 14 bytes'])
-  assert.deepEqual(begins(6, MESSAGE.have), ['refused: a message 4 of 6 bytes'])
+  assert.deepEqual(begins(9 + 128 * 1024 + 1, MESSAGE.piece), ['refused: invalid block length: 131073 bytes'])
+  assert.deepEqual(begins(9, MESSAGE.piece), ['refused: invalid block length: 0 bytes'])
+  assert.deepEqual(begins(1 + 14, MESSAGE.bitfield), ['refused: invalid bitfield length: 14 bytes'])
+  assert.deepEqual(begins(6, MESSAGE.have), ['refused: invalid length for message type 4: 6 bytes'])
   assert.deepEqual(begins(9 + 128 * 1024, MESSAGE.piece), [])
   assert.deepEqual(begins(128 * 1024 + 1, MESSAGE.extended), [])
-  assert.deepEqual(begins(128 * 1024 + 2, MESSAGE.extended), ['refused: an extended message of 131073 bytes'])
+  assert.deepEqual(begins(128 * 1024 + 2, MESSAGE.extended), [
+    'refused: invalid length of an extension message: 131073 bytes',
+  ])
 })
 
 test('a stopped decoder emits no further messages, even from the current chunk', () => {

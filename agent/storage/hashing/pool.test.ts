@@ -9,5 +9,5 @@ test('a closed pool rejects new jobs', async () => {
   const job = { parts: [], pieceLengthBytes: 16_384, sums: 'sha1' } as const
   await pool.hash(job)
   await pool.close()
-  await assert.rejects(pool.hash(job), /no more is hashed/)
+  await assert.rejects(pool.hash(job), /the hash pool is closed/)
 })

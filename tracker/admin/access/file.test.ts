@@ -125,12 +125,12 @@ test('rejects pipes, devices, directories and oversized files without blocking',
   const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), A))
   const file = await w.start()
   for (const [make, fault] of [
-    [() => execFileSync('mkfifo', [denyListPath(w.folder)]), /it is a named pipe, and only files are read/],
+    [() => execFileSync('mkfifo', [denyListPath(w.folder)]), /it is a named pipe, not a regular file/],
     [() => symlinkSync('/dev/zero', denyListPath(w.folder)), /it is a device/],
-    [() => mkdirSync(denyListPath(w.folder)), /it is a folder/],
+    [() => mkdirSync(denyListPath(w.folder)), /it is a directory/],
     [
       () => truncateSync(createEmptyFile(denyListPath(w.folder)), 2 ** 40),
-      /has 1099511627776 bytes, at most/,
+      /has 1099511627776 bytes; the limit is/,
     ],
   ] as const) {
     rmSync(denyListPath(w.folder), { recursive: true })

@@ -112,11 +112,11 @@ test(
     writeFileSync(path, `${'a'.repeat(40)}\n`)
     const keys = await watched(t, path)
     for (const [make, expectedError] of [
-      [() => execFileSync('mkfifo', [path]), /key: it is a named pipe, and only files are read/],
+      [() => execFileSync('mkfifo', [path]), /key: it is a named pipe, not a regular file/],
       [() => symlinkSync('/dev/zero', path), /key: it is a device/],
-      [() => mkdirSync(path), /key: it is a folder/],
-      [() => truncateSync(createEmptyFile(path), 2 ** 40), /has 1099511627776 bytes, at most 65536 are read/],
-      [() => undefined, /key: the file is not there/],
+      [() => mkdirSync(path), /key: it is a directory/],
+      [() => truncateSync(createEmptyFile(path), 2 ** 40), /has 1099511627776 bytes; the limit is 65536/],
+      [() => undefined, /key: no such file/],
     ] as const) {
       rmSync(path, { recursive: true })
       make()
@@ -152,5 +152,5 @@ test('creates a key once with mode 0600, reads it back, and rejects short or mis
   const short = join(folder, 'short')
   writeFileSync(short, 'hunter2\n', { mode: 0o644 })
   await assert.rejects(openNetworkKey(folder, short), NetworkKeyError)
-  await assert.rejects(openNetworkKey(folder, join(folder, 'none')), /the file is not there/)
+  await assert.rejects(openNetworkKey(folder, join(folder, 'none')), /no such file/)
 })

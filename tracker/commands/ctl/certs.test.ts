@@ -88,5 +88,5 @@ test('HTTPS works with the right CA or a pinned certificate, and explains each T
   }
   const own = ['--data-dir', folder, '--control-port', local]
   assert.match((await ctl('status', ...own)).err, through, 'this machine may ask without TLS')
-  await assert.rejects(ctl('status', ...own, '--ca', at('network.key')), /there is no certificate in it/)
+  await assert.rejects(ctl('status', ...own, '--ca', at('network.key')), /no PEM certificate found/)
 })

@@ -8,9 +8,9 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { controlToken } from '../../admin/keys/network-key.ts'
 import { clusterClient } from '../../commands/ctl/common/client.ts'
 import { ctlCommand } from '../../commands/ctl/main.ts'
-import { controlToken } from '../../admin/keys/network-key.ts'
 import { announce, answering, folder, LOCAL, skep } from './process.case.ts'
 
 test('a replica in standby can be reconfigured and restarts with its swarms', async (t) => {
@@ -63,7 +63,7 @@ test('a replica in standby can be reconfigured and restarts with its swarms', as
   assert.match((await tracker.get(announce(7002))).text, /8:completei2e/)
   const printed = skep(t, ['tracker', ...LOCAL, `--data-dir=${dataDir}`, '--print-config'])
   await printed.ended
-  assert.match(printed.text(), new RegExp(`This value: the page.*\\n.*udp-port: ${port}`))
+  assert.match(printed.text(), new RegExp(`Source: changed in the web UI.*\\n.*udp-port: ${port}`))
   assert.equal((await ctl('stop')).code, 0)
   assert.equal((await tracker.ended).code, 0)
 })

@@ -52,7 +52,7 @@ test(
     execFileSync('mkfifo', [pipe])
     const start = (...more: string[]) => skep(t, ['tracker', ...LOCAL, `--data-dir=${dir}/data`, ...more])
     for (const [tracker, expected] of [
-      [start(`--deny-list=${missing}`), /--deny-list .*none: the file is not there/],
+      [start(`--deny-list=${missing}`), /--deny-list .*none: no such file/],
       [start(`--allow-list=${bad}`), /--allow-list .*bad, line 3: .*1234.* is not an info_hash/],
       [start(`--deny-list=${pipe}`), /--deny-list .*pipe: it is a named pipe/],
       [start('--deny-list=/dev/zero'), /--deny-list \/dev\/zero: it is a device/],
@@ -99,7 +99,7 @@ test('the tracker keeps serving and stops cleanly when the file system of a list
   const mount = hanging(t)
   rmSync(link)
   symlinkSync(join(mount, 'list'), link)
-  await tracker.line(/link: its file system has not answered for 10 s; the list stays/)
+  await tracker.line(/link: the file system did not respond within 10 s; the list stays/)
   assert.match((await tracker.get(announce(7001))).text, /failure reason/)
   tracker.child.kill('SIGTERM')
   assert.equal((await tracker.ended).code, 0)
@@ -133,7 +133,7 @@ test(
       [pipe, /link: it is a named pipe.*What was read before stays in force/],
       [
         join(hanging(t), 'key'),
-        /link: its file system has not answered for 10 s.*What was read before stays/,
+        /link: the file system did not respond within 10 s.*What was read before stays/,
       ],
     ] as const) {
       rmSync(link)
@@ -152,9 +152,9 @@ test('a key file that hangs at startup causes a temporary failure instead of a h
   const tracker = skep(t, ['tracker', ...LOCAL, `--data-dir=${dir}/data`, key])
   const ctl = skep(t, ['ctl', 'status', key])
   assert.equal((await tracker.ended).code, 75, tracker.text())
-  assert.match(tracker.text(), /network key .*key: its file system has not answered for 10 s/)
+  assert.match(tracker.text(), /network key .*key: the file system did not respond within 10 s/)
   assert.equal((await ctl.ended).code, 1)
-  assert.match(ctl.text(), /network key .*key: its file system has not answered for 10 s/)
+  assert.match(ctl.text(), /network key .*key: the file system did not respond within 10 s/)
 })
 
 /** Mounts a FUSE file system that never responds, and returns its path. */

@@ -195,7 +195,7 @@ test('startup failures print the cause and a fix, and exit with the matching cod
     [start('--udp-port', String(ports.udp)), 69, /UDP port \d+ of 127\.0\.0\.1 is taken.*--udp-port/],
     [start('--data-dir', dataDir), 74, /is in use by process/],
     [start('--data-dir', '/dev/null/x'), 74, /--data-dir names another one/],
-    [start('--network-key-file', join(dataDir, 'none')), 64, /none: the file is not there/],
+    [start('--network-key-file', join(dataDir, 'none')), 64, /none: no such file/],
   ] as const
   for (const [end, expected, message] of cases) {
     const { code, stdout, stderr } = await end

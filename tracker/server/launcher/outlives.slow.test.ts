@@ -54,9 +54,9 @@ test(
     change()
     while ((await lostLines(http)) === 0);
     assert.equal((await get(http, '/readyz')).status, 200)
-    const telling = readUntil(pipe, /lines of this log were lost/)
+    const telling = readUntil(pipe, /log lines were dropped/)
     change()
-    assert.match(String((await telling).why), /reader has gone/)
+    assert.match(String((await telling).why), /reader of standard output has exited/)
     child.kill('SIGTERM')
     assert.equal((await ended).code, 0)
   },

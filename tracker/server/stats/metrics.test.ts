@@ -59,7 +59,7 @@ const sources = (replica: () => Promise<ReplicaFigures>): MetricSources => ({
   controlApi: () => ({ ...controlCounts(), wrongTokens: 2 }),
   certificates: () => ({ public: { expiresAt: 1_800_000_000_000, fault: 'half a file' } }),
   lostLines: () => 11,
-  listFaults: () => ({ allow: '', deny: 'the file is not there' }),
+  listFaults: () => ({ allow: '', deny: 'no such file' }),
   saves: () => ({ ageSeconds: 90, bytes: 4096, failures: 2 }),
   replica,
 })
