@@ -1,12 +1,11 @@
-// docs/reference/configuration.md, from the table of options: `npm run generate -- docs` writes it.
-// Refuses: any fact about an option that is not in the table.
+// Generates docs/reference/configuration.md from the option table. `npm run generate -- docs` runs this file.
 
 import { writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { manualTables } from '@skep/cli/options/manual.ts'
 import { TABLE } from './table.ts'
 
-/** docs/reference/configuration.md, whole. */
+/** Returns the complete text of docs/reference/configuration.md. */
 export function configurationDocument(): string {
   const lines = [
     '# Configuration',

@@ -285,7 +285,7 @@ test('shell completions list every option and are valid in each shell', () => {
   assert.throws(() => completion('tcsh'), UsageError)
 })
 
-test('docs/reference/configuration.md is what the table says (npm run generate -- docs)', () => {
+test('docs/reference/configuration.md matches the option table (npm run generate -- docs)', () => {
   assert.equal(
     readFileSync(new URL('../../docs/reference/configuration.md', import.meta.url), 'utf8'),
     configurationDocument(),
@@ -300,8 +300,8 @@ test('multi-replica options are validated, and a single replica needs none of th
   assert.equal(flags('--request-timeout', '5s', '--keepalive', '100ms').parkForMs, 5000)
   const certified = ['--replica-tls-cert', 'c', '--replica-tls-key', 'k', '--replica-tls-ca', 'a']
   const cases: [string[], RegExp][] = [
-    [[three], /--initial-members needs --network-key-file: all replicas share one key/],
-    [[three, '--name', 'r9', '--network-key-file', 'k'], /does not name this replica \(--name r9\)/],
+    [[three], /--initial-members needs --network-key-file, because all replicas share one key/],
+    [[three, '--name', 'r9', '--network-key-file', 'k'], /must include this replica \(--name r9\)/],
     [['--initial-members', 'r0=h:1,r0=h:2', '--network-key-file', 'k'], /the name r0 twice/],
     [['--initial-members', 'r0=h:1,r1=h:1', '--network-key-file', 'k'], /the address h:1 twice/],
     [['--initial-members', 'r0=h'], /it must be 0 to 64 replicas such as/],
@@ -328,9 +328,9 @@ test('the AF_XDP engine requires an interface, a fixed port and unfragmented res
   assert.equal(flags(...xdp).udpInterface, 'eth0')
   const cases: [string[], RegExp][] = [
     [['--udp-engine', 'xdp'], /--udp-engine xdp needs --udp-interface NAME/],
-    [['--udp-interface', 'eth0'], /--udp-interface is for --udp-engine xdp/],
+    [['--udp-interface', 'eth0'], /--udp-interface needs --udp-engine xdp/],
     [[...xdp, '--udp-port', '0'], /needs a --udp-port that is not 0/],
-    [[...xdp, '--udp-max-response-size', '1400'], /--udp-max-response-size is at most 1232/],
+    [[...xdp, '--udp-max-response-size', '1400'], /--udp-max-response-size must be at most 1232/],
   ]
   for (const [args, expected] of cases)
     assert.throws(

@@ -1,5 +1,5 @@
-// docs/operations/lan-discovery.md has every option, and docs/reference/metrics.md every metric and event of
-// the sidecar. REWRITE=1 writes what is between the marks.
+// Tests that the sidecar's options in docs/operations/lan-discovery.md and its metrics in
+// docs/reference/metrics.md are current. REWRITE=1 regenerates the text between the markers.
 
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -17,20 +17,20 @@ function assertSection(file: string, lines: readonly string[]): void {
   const url = new URL(`../../docs/${file}`, import.meta.url)
   const doc = readFileSync(url, 'utf8')
   const [from, to] = [doc.indexOf(BEGIN), doc.indexOf(END)]
-  assert.ok(from >= 0 && to > from, `the marks are missing in ${file}`)
+  assert.ok(from >= 0 && to > from, `the markers are missing in ${file}`)
   const expected = `${doc.slice(0, from)}${BEGIN}\n${lines.join('\n').trim()}\n\n${doc.slice(to)}`
   if (process.env.REWRITE === '1') writeFileSync(url, expected)
   else assert.equal(doc, expected)
 }
 
-test('docs/operations/lan-discovery.md has the options as they are', () => {
+test('docs/operations/lan-discovery.md lists the current options', () => {
   assertSection(
     'operations/lan-discovery.md',
     manualTables(TABLE).map((line) => line.replace(/^## /, '### ')),
   )
 })
 
-test('docs/reference/metrics.md has the metrics of the sidecar as they are', async () => {
+test('docs/reference/metrics.md lists the current sidecar metrics', async () => {
   const registry = multicastMetrics(() => ({ counts: newCounts(), ready: true, links: 1, neighbours: 0 }))
   const metrics = await registry.getMetricsAsJSON()
   assertSection('reference/metrics.md', [

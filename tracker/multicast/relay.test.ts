@@ -153,6 +153,6 @@ test('discovery responses are rate-limited per address', { skip }, async () => {
   }
   assert.equal(w.counts.queries, 100)
   assert.equal(w.counts.discovered + w.counts.queriesRefused, 100)
-  assert.ok(w.counts.discovered < 20, `${w.counts.discovered} answers`)
+  assert.ok(w.counts.discovered < 20, `${w.counts.discovered} responses`)
   await w.end()
 })

@@ -41,7 +41,7 @@ function bpf(step: string, command: number, fill: (words: Int32Array) => void): 
 
 /** Creates a map and returns its file descriptor. */
 export const createMap = (type: number, keyBytes: number, valueBytes: number, maxEntries: number): number =>
-  bpf('a map', MAP_CREATE, (words) =>
+  bpf('creating a BPF map', MAP_CREATE, (words) =>
     words.set([type, keyBytes, valueBytes, maxEntries, type === LPM_TRIE ? NO_PREALLOC : 0]),
   )
 

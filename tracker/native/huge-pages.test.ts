@@ -33,8 +33,8 @@ test('collapses only the filled range into huge pages', { skip }, async (t) => {
   t.after(native!.keepInHugePages(filled, 1))
   await done.promise
   if (seen[1] === 0 && (await isRefused())) return t.skip('huge-pages: the kernel has none free')
-  assert.ok(seen[2]! > seen[1]! && seen[1]! > 0, `it follows the growth: ${seen}`)
-  assert.ok(seen[1]! <= 16 && seen[2]! <= 32, `and does not run ahead of it: ${seen}`)
+  assert.ok(seen[2]! > seen[1]! && seen[1]! > 0, `huge pages grow with the filled range: ${seen}`)
+  assert.ok(seen[1]! <= 16 && seen[2]! <= 32, `huge pages do not exceed the filled range: ${seen}`)
   assert.deepEqual([bytes.lastIndexOf(7), bytes.indexOf(0)], [32 * MIB - 1, 32 * MIB])
 })
 

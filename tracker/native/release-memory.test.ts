@@ -23,7 +23,7 @@ test('returns memory freed between live allocations to the OS', { skip }, async 
   // The second collection waits until the first has freed the buffers.
   collect()
   collect()
-  assert.ok(process.memoryUsage.rss() > targetRss, 'the C library keeps it by itself')
+  assert.ok(process.memoryUsage.rss() > targetRss, 'glibc does not release the memory without a trim')
   t.after((await import('./release-memory.ts')).startMemoryTrimming(1))
   for (let i = 0; i < MAX_POLLS && process.memoryUsage.rss() > targetRss; i++) await setTimeout(10)
   assert.ok(process.memoryUsage.rss() <= targetRss)

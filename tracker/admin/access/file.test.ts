@@ -115,8 +115,8 @@ test('keeps the list when the file is truncated to zero bytes, and clears it whe
   writeFileSync(denyListPath(w.folder), '')
   await file.look()
   assert.deepEqual(w.commits, [A])
-  assert.match(file.fault(), /--deny-list .*deny.txt: the file is empty, the list in force has 1 entry;/)
-  writeFileSync(denyListPath(w.folder), '# nobody\n')
+  assert.match(file.fault(), /--deny-list .*deny.txt: the file is empty, but the active list has 1 entry;/)
+  writeFileSync(denyListPath(w.folder), '# no entries\n')
   await file.look()
   assert.deepEqual([w.commits, file.fault()], [[A, ''], ''])
 })
@@ -192,7 +192,7 @@ test('retries a failed commit at the next check', async (t) => {
   const file = await w.start()
   await file.look()
   assert.deepEqual(w.commits, [A])
-  assert.ok(w.lines.some((line) => line.includes('no leader; tried again')))
+  assert.ok(w.lines.some((line) => line.includes('no leader; retrying')))
 })
 
 test('parses info_hashes as hex, base32 or magnet links and rejects other text', () => {

@@ -19,7 +19,7 @@ test('every method of the service has a required role', () => {
 const REPLICA: ControlledReplica = {
   status: async () => ({ name: 'r0', state: State.SERVING }),
   born: () => null,
-  awaits: () => 'nobody is let further',
+  awaits: () => 'not bootstrapped',
   drain: async () => 'drained',
   stop: () => {},
   ...RUNNING_STUBS,
@@ -71,7 +71,7 @@ test('a role permits its own and lower calls, and a denial names the required ro
         await outcome(client, call as keyof typeof CALLS),
         hasRole(role, needed)
           ? ''
-          : `${name} needs the role ${needed}, and the token "a-${role}" has the role ${role}`,
+          : `${name} requires the ${needed} role, but token "a-${role}" has the ${role} role`,
       )
     assert.equal(await outcome(root, call as keyof typeof CALLS), '')
   }

@@ -13,7 +13,7 @@ test('the wait grows with each invalid token, decays over time and is per addres
   assert.deepEqual(wrong.another('192.0.2.2'), { seconds: 0, holdMs: 0 })
   assert.equal(wrong.warnings().length, 1)
   now += 24_000
-  assert.equal(wrong.another('192.0.2.1').seconds, 6, 'one that comes too early makes the wait longer')
+  assert.equal(wrong.another('192.0.2.1').seconds, 6, 'an attempt during the wait extends it')
   now += 12_000
   assert.equal(wrong.another('192.0.2.1').seconds, 0)
 })

@@ -60,7 +60,7 @@ async function world(t: TestContext) {
     born: true,
     requests: [] as unknown[],
     faults: [] as unknown[],
-    reply: { ok: true, sentence: 'r1 votes now' },
+    reply: { ok: true, sentence: 'r1 is now a voter' },
   }
   const event = { at: '2026-01-31T12:00:00.000Z', term: 3, member: 7, name: 'r1', called: 2, detail: '' }
   const members = {
@@ -88,7 +88,7 @@ async function world(t: TestContext) {
   const routes = clusterRoutes({
     status: async () => ({ name: 'r0', state: State.SERVING, raft: { term: 3n } }),
     born: () => (told.born ? member : null),
-    awaits: () => (told.born ? '' : 'no answer from r1'),
+    awaits: () => (told.born ? '' : 'no response from r1'),
     drain: async (forMs, undo) => `${forMs} ${undo}`,
     stop: (purge) => seen.stops.push(purge),
     ...RUNNING_STUBS,
@@ -166,7 +166,7 @@ test('every path except /health requires a valid token', async (t) => {
   assert.equal((await post(port, {}, '/nothing/here')).status, 401)
   assert.equal((await post(port, { authorization: `Bearer ${TOKEN}` })).status, 200)
   assert.deepEqual(JSON.parse((await post(port, {}, '/health')).body), { status: 'ok' })
-  await assert.rejects(client(url, 'wrong').status({}), failsWith(Code.Unauthenticated, /wrong token/))
+  await assert.rejects(client(url, 'wrong').status({}), failsWith(Code.Unauthenticated, /invalid token/))
 })
 
 test('a foreign Host or Origin header is rejected even with a valid token', async (t) => {
@@ -278,10 +278,10 @@ test('access lists support replace, add, remove and off, with revision and capac
     operation: AccessOperation.REPLACE,
     infoHashes: many,
   })
-  await assert.rejects(full, failsWith(Code.ResourceExhausted, /at most 10/))
+  await assert.rejects(full, failsWith(Code.ResourceExhausted, /can hold 10 /))
   const short = ctl.changeAccess({ list, operation: AccessOperation.ADD, infoHashes: [Buffer.alloc(19)] })
   await assert.rejects(short, failsWith(Code.InvalidArgument, /20 bytes/))
-  await assert.rejects(ctl.getAccess({}), failsWith(Code.InvalidArgument, /allow or deny/))
+  await assert.rejects(ctl.getAccess({}), failsWith(Code.InvalidArgument, /allow, deny or networks/))
   const off = await ctl.changeAccess({ list, operation: AccessOperation.OFF })
   assert.deepEqual([off.active, off.entries], [false, 0])
 })
@@ -292,7 +292,7 @@ test('concurrent changes are serialized', async () => {
   const log = new Apply(store, { part() {}, batch() {} })
   let inFlight = 0
   const changes = changesOf(store, async (entry) => {
-    assert.equal(++inFlight, 1, 'two changes under way')
+    assert.equal(++inFlight, 1, 'changes must not overlap')
     await new Promise(setImmediate)
     log.apply(entry)
     inFlight--
@@ -311,7 +311,7 @@ test('a rejected change and a change with an unknown outcome have different erro
   seen.outcome = 'unknown'
   await assert.rejects(
     ctl.changeSettings({ numwantMax: 100 }),
-    failsWith(Code.DeadlineExceeded, /look whether/),
+    failsWith(Code.DeadlineExceeded, /check its result/),
   )
 })
 
@@ -366,7 +366,7 @@ test('an oversized request body is rejected', async (t) => {
 test('membership requests and their errors are passed through unchanged', async (t) => {
   const { url, told } = await world(t)
   const cluster = client(url)
-  assert.equal((await cluster.promoteMembers({ members: ['r1', 'r2'] })).message, 'r1 votes now')
+  assert.equal((await cluster.promoteMembers({ members: ['r1', 'r2'] })).message, 'r1 is now a voter')
   await cluster.demoteMembers({ members: ['r1'] })
   await cluster.removeMember({ member: 'r1' })
   await cluster.transferLeadership({})
@@ -376,11 +376,11 @@ test('membership requests and their errors are passed through unchanged', async 
     { kind: 'remove', who: 'r1' },
     { kind: 'transfer', to: '' },
   ])
-  told.reply = { ok: false, sentence: 'ask r1', again: true } as never
-  await assert.rejects(cluster.transferLeadership({ member: 'r0' }), failsWith(Code.Unavailable, /ask r1/))
+  told.reply = { ok: false, sentence: 'the leader is r1', again: true } as never
+  await assert.rejects(cluster.transferLeadership({ member: 'r0' }), failsWith(Code.Unavailable, /the leader is r1/))
   told.reply = { ok: false, sentence: 'two voters' }
   await assert.rejects(cluster.removeMember({ member: 'r1' }), failsWith(Code.FailedPrecondition, /two/))
-  await assert.rejects(cluster.removeMember({}), failsWith(Code.InvalidArgument, /must be named/))
+  await assert.rejects(cluster.removeMember({}), failsWith(Code.InvalidArgument, /name or ID is required/))
   const numbers: bigint[] = []
   for await (const { number, memberName } of cluster.events({ since: 1n })) {
     numbers.push(number)
@@ -397,7 +397,7 @@ test('InjectFault validates the member and the parameters, and a zero duration c
   const [[first, cut], second] = told.faults as [[number, { cut: string }], unknown]
   assert.deepEqual([first, cut.cut, second], [7, 'both', [7, null]])
   for (const [request, expected] of [
-    [{ member: 'r9', cut: Cut.BOTH, durationMs: 1000 }, /no other member called r9/],
+    [{ member: 'r9', cut: Cut.BOTH, durationMs: 1000 }, /no other member named r9/],
     [{ member: 'r1', durationMs: 1000 }, /needs cut, delay_ms or loss/],
     [{ member: 'r1', loss: 2, durationMs: 1000 }, /loss from 0 to 1/],
   ] as const)
@@ -418,7 +418,7 @@ test('before bootstrap a replica serves status, drain and stop, and rejects clus
     () => Array.fromAsync(cluster.saveSnapshot({})),
     () => Array.fromAsync(cluster.events({})),
   ])
-    await assert.rejects(call, failsWith(Code.Unavailable, /no member of a cluster yet.*no answer from r1/))
+    await assert.rejects(call, failsWith(Code.Unavailable, /not a cluster member yet.*no response from r1/))
   await cluster.stop({})
   assert.deepEqual(seen.stops, [false])
   told.born = true
@@ -439,6 +439,6 @@ test('during key rotation the server accepts both tokens and the client finds a 
   tokens.setRoot([fresh, TOKEN])
   for (const token of [fresh, TOKEN]) assert.equal((await client(url, token).status({})).name, 'r0')
   tokens.setRoot([fresh])
-  await assert.rejects(client(url).status({}), failsWith(Code.Unauthenticated, /wrong token/))
+  await assert.rejects(client(url).status({}), failsWith(Code.Unauthenticated, /invalid token/))
   assert.equal((await both.status({})).name, 'r0')
 })

@@ -37,7 +37,7 @@ test('passkeys can be added, fetched, rotated and revoked, and their names are u
   assert.equal((await root.getPasskey({ name: 'ada' })).text, text)
   await assert.rejects(
     root.addPasskey({ name: 'ada' }),
-    failsWith(Code.Aborted, /a passkey called ada already/),
+    failsWith(Code.Aborted, /a passkey named ada already/),
   )
   assert.notEqual((await root.addPasskey({ name: 'bob' })).text, text)
   await root.rotatePasskeyKey({})
@@ -47,7 +47,7 @@ test('passkeys can be added, fetched, rotated and revoked, and their names are u
     (await root.listPasskeys({})).passkeys.map(({ name }) => name),
     ['bob'],
   )
-  await assert.rejects(root.revokePasskey({ name: 'ada' }), failsWith(Code.NotFound, /no passkey called ada/))
+  await assert.rejects(root.revokePasskey({ name: 'ada' }), failsWith(Code.NotFound, /no passkey named ada/))
   assert.notEqual((await root.addPasskey({ name: 'ada', infoHash: HASH })).text, text)
 })
 
@@ -137,7 +137,7 @@ test('credentials and the passkey setting are rejected while the cluster version
     root.rotatePasskeyKey({}),
     root.changeSettings({ passkeys: PasskeyMode.REQUIRED }),
   ])
-    await assert.rejects(call, failsWith(Code.Unavailable, /works at level 3/))
+    await assert.rejects(call, failsWith(Code.Unavailable, /cluster version 3 does not/))
   await root.changeSettings({ passkeys: PasskeyMode.OFF, numwantMax: 100 })
 })
 

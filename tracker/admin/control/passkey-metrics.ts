@@ -11,7 +11,7 @@ type Series = {
   readonly read: (passkey: Credential) => number
 }
 
-/** docs/reference/metrics.md has the same. */
+/** The per-passkey metrics. docs/reference/metrics.md is generated from this table. */
 export const PASSKEY_METRICS: readonly Series[] = [
   {
     ...{ name: 'skep_passkey_uploaded_bytes_total', kind: 'counter' },

@@ -66,8 +66,8 @@ const requestHead = 'POST /skep.cluster.v1.Cluster/Status HTTP/1.1\r\nhost: 127.
 for (const [what, bytes] of [
   ['unfinished headers', requestHead],
   ['unfinished bodies without the token', `${requestHead}content-length: 100\r\n\r\n{`],
-  ['nothing at all', ''],
-  ['the beginning of HTTP/2', 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'],
+  ['no data', ''],
+  ['only the HTTP/2 preface', 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'],
 ] as const)
   test(`200 connections with ${what} do not lock out an authenticated client`, async (t) => {
     const { port, owner, server } = await world(t)
@@ -81,14 +81,14 @@ test('a client is told when all authenticated slots are busy, and gets in once o
   const unfinished = `${requestHead}authorization: Bearer ${TOKEN}\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{`
   const held = await openConnections(t, port, 64, unfinished)
   // All authenticated slots are in use, so the request fails immediately instead of timing out.
-  await assert.rejects(owner.status({}, { timeoutMs: 5000 }), /64 connections with the token are open/)
+  await assert.rejects(owner.status({}, { timeoutMs: 5000 }), /limit of 64 authenticated connections/)
   held[0]!.destroy()
   for (;;)
     try {
       assert.equal((await owner.status({})).name, 'r0')
       break
     } catch (error) {
-      assert.match(String(error), /64 connections/)
+      assert.match(String(error), /64 authenticated connections/)
     }
 })
 
@@ -116,20 +116,20 @@ test('invalid tokens are counted and rate-limited, while a valid token from the 
     assert.equal((await postStatus(port, `wrong-${i}`)).status, 401)
   const { status, text, again } = await postStatus(port, 'wrong-again')
   assert.equal(status, 429)
-  assert.match(text, /too many wrong tokens from 127\.0\.0\.1/)
+  assert.match(text, /too many invalid tokens from 127\.0\.0\.1/)
   assert.ok(Number(again) >= 1)
   assert.equal((await owner.status({})).name, 'r0')
   assert.equal((await postStatus(port, TOKEN)).status, 200)
   assert.equal(server.counts.wrongTokens, INVALID_TOKEN_BURST + 1)
   assert.equal(server.counts.wrongTokensLimited, 1)
-  assert.match(server.warnings().join(), /^127\.0\.0\.1 asked the control API with wrong tokens 21 times/)
+  assert.match(server.warnings().join(), /^127\.0\.0\.1 sent 21 invalid tokens to the control API/)
 })
 
 test('a large request with an invalid token gets a response, not a connection reset', async (t) => {
   const { port } = await world(t)
   const { status, text } = await postStatus(port, 'wrong', `{"x":"${'y'.repeat(4 * 1024 * 1024)}"}`)
   assert.equal(status, 401)
-  assert.match(text, /wrong token/)
+  assert.match(text, /invalid token/)
 })
 
 test('an HTTP/2 session with an invalid token gets 401 and is closed', async (t) => {

@@ -13,7 +13,7 @@ test('Top reports the busiest clients by network', async (t) => {
   assert.deepEqual([name, perSecond, action], ['192.0.2.0/24', 80, Action.RATE_LIMITED])
   assert.match(
     topTable(response),
-    /192\.0\.2\.0\/24 +80 +50\.0 % {2}held to a share\n\ntorrent.*\nnobody asks/,
+    /192\.0\.2\.0\/24 +80 +50\.0 % {2}rate-limited\n\ntorrent.*\nno requests/,
   )
 })
 

@@ -80,7 +80,7 @@ test('reloads a file with several keys without a restart and keeps the keys if i
   assert.deepEqual(updates, [[old, fresh], [fresh]])
   assert.match(networkKeyName(old), /^[0-9a-f]{24}$/)
   writeFileSync(path, Array.from({ length: 9 }, (_, i) => `${i}`.repeat(32)).join('\n'))
-  await assert.rejects(readNetworkKeys(path), /9 lines; 8 keys are the most/)
+  await assert.rejects(readNetworkKeys(path), /9 keys, but the limit is 8/)
 })
 
 test('keeps all keys while the key file is being rewritten', async (t) => {

@@ -93,7 +93,7 @@ test('parses host names and IP addresses with optional ports, and rejects malfor
     't0,t1',
   ]
   for (const wrong of ['t0:7000', 'udp://t0', 't0:0:1', 't0:99999:1', '', ...noHosts])
-    assert.throws(() => parseAnnounceEndpoint(wrong, PORTS), /is neither a host nor/)
+    assert.throws(() => parseAnnounceEndpoint(wrong, PORTS), /invalid host/)
 })
 
 test('status lists the announce URL tiers with the ports actually in use', () => {
@@ -119,6 +119,6 @@ test('status lists the announce URL tiers with the ports actually in use', () =>
       'tier 6: ws://10.0.0.2:9168/announce',
     ],
   )
-  assert.match(statusText([''], 7969), /announce +UDP port 7969, HTTP port 9168; skep ctl announce-list HOST/)
+  assert.match(statusText([''], 7969), /announce +UDP port 7969, HTTP port 9168; for URLs, run skep ctl announce-list HOST/)
   assert.doesNotMatch(statusText(['10.0.0.1:5560'], 0), /announce/)
 })

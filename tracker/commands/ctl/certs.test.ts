@@ -34,7 +34,7 @@ test('the CA is created once and reused, and private keys have mode 0600', async
   const authority = readFileSync(ca, 'utf8')
   const before = readFileSync(certificates[0].cert, 'utf8')
   const again = await ctl('certs', '--out', folder, 'r0', 'r1,10.0.0.2')
-  assert.match(again.out, /Used the authority .*r0\.crt --tls-key .*r0\.key.*r1\.crt .*iPhone/s)
+  assert.match(again.out, /Used the existing CA .*r0\.crt --tls-key .*r0\.key.*r1\.crt .*iPhone/s)
   assert.equal(readFileSync(ca, 'utf8'), authority)
   assert.notEqual(readFileSync(certificates[0].cert, 'utf8'), before)
   const issued = new X509Certificate(readFileSync(join(folder, 'r1.crt')))
@@ -44,8 +44,8 @@ test('the CA is created once and reused, and private keys have mode 0600', async
     assert.equal(statSync(join(folder, `${name}.key`)).mode & 0o777, 0o600)
   // If only one of the CA's files exists, it must not be replaced by a new CA.
   rmSync(join(folder, 'ca.key'))
-  await assert.rejects(ctl('certs', '--out', folder, 'r0'), /ca\.crt is there without its other half/)
-  await assert.rejects(ctl('certs', '--out', folder, 'r0', 'a b'), /"a b" is no host name/)
+  await assert.rejects(ctl('certs', '--out', folder, 'r0'), /only .*ca\.crt exists/)
+  await assert.rejects(ctl('certs', '--out', folder, 'r0', 'a b'), /"a b" is not a valid host name/)
   assert.equal(readFileSync(ca, 'utf8'), authority)
 })
 
@@ -72,14 +72,14 @@ test('HTTPS works with the right CA or a pinned certificate, and explains each T
   }
   const [local, r0, plain] = [await serve('localhost'), await serve('r0'), await serve(null)]
   // A token error proves that the TLS handshake succeeded.
-  const through = /does not take the token/
+  const through = /rejected the token/
   const cases: [port: string, ca: string, says: RegExp][] = [
     [local, at('ca.crt'), through],
     [r0, at('r0.crt'), through],
-    [r0, at('ca.crt'), /https:.* certificate for other names\. Ask by one of them/],
-    [local, at('other/ca.crt'), /not of this authority\. Name the right one by --ca/],
-    [local, 'system', /not of this authority/],
-    [plain, at('ca.crt'), /speaks no TLS: it has no --tls-cert/],
+    [r0, at('ca.crt'), /https:.* certificate for other host names\. Set --control-host/],
+    [local, at('other/ca.crt'), /untrusted CA\. Select the right CA with --ca/],
+    [local, 'system', /untrusted CA/],
+    [plain, at('ca.crt'), /does not use TLS: it runs without --tls-cert/],
   ]
   for (const [port, ca, says] of cases) {
     const { code, err } = await ctl('status', '--data-dir', folder, '--control-port', port, '--ca', ca)
@@ -87,6 +87,6 @@ test('HTTPS works with the right CA or a pinned certificate, and explains each T
     assert.match(err, says)
   }
   const own = ['--data-dir', folder, '--control-port', local]
-  assert.match((await ctl('status', ...own)).err, through, 'this machine may ask without TLS')
+  assert.match((await ctl('status', ...own)).err, through, 'loopback clients need no TLS')
   await assert.rejects(ctl('status', ...own, '--ca', at('network.key')), /no PEM certificate found/)
 })

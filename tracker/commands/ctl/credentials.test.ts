@@ -37,7 +37,7 @@ test('a new passkey is printed as announce URLs, and can be shown, listed and re
   assert.deepEqual(tiers, [[announce], [`udp://127.0.0.1:6969/announce?t=${passkey}`]])
   assert.equal((await run('passkeys show ada')).out, `${tiers.join('\n\n')}\n`)
   assert.match((await run('passkeys')).out, /^name .*\nada +all +in 29d23h +0 of 3 +0 B +0 B +- +never\n$/)
-  assert.match((await run('passkeys revoke adda')).err, /no passkey called adda \(did you mean ada\?\)/)
+  assert.match((await run('passkeys revoke adda')).err, /no passkey named adda \(did you mean ada\?\)/)
   assert.equal((await run('passkeys revoke ada')).code, 0)
   assert.deepEqual(JSON.parse((await run('passkeys --json')).out), [])
 })
@@ -46,11 +46,11 @@ test('invalid arguments are rejected before any request is sent', async (t) => {
   const run = await commandRunner(t)
   for (const [line, result] of [
     ['passkeys ad ada', /did you mean add\?/],
-    ['passkeys add', /needs a name/],
+    ['passkeys add', /needs a user name/],
     ['passkeys rotate ada', /takes no name/],
     ['passkeys add ada --expires 30', /such as 12h or 30d/],
     ['passkeys add ada --peers many', /whole number/],
-    ['passkeys add ada --info-hash 12', /40 hexadecimal/],
+    ['passkeys add ada --info-hash 12', /40 hex digits/],
     ['passkeys --sort nmae', /did you mean name\?/],
     ['token add ada --role admn', /did you mean admin\?/],
     ['keys add', /needs a name/],
@@ -67,10 +67,10 @@ test('a token is limited to its role, and the error names the required role', as
   const { out: token } = await run('token add ada --role operator')
   assert.match(token, /^skep_[\w-]{43}\n$/)
   assert.equal((await run('settings set passkeys=required', token)).code, 0)
-  assert.match((await run('settings set passkeys=required', token)).err, /nobody is served now/)
+  assert.match((await run('settings set passkeys=required', token)).err, /no passkeys exist yet/)
   assert.match(
     (await run('token list', token)).err,
-    /needs the role admin, and the token "ada" has the role operator/,
+    /requires the admin role, but token "ada" has the operator role/,
   )
   assert.match((await run('token list')).out, /\nada +operator +never/)
   await run('token revoke ada')
@@ -87,5 +87,5 @@ test('a change sent to a follower is forwarded to the leader', async (t) => {
     leads: false,
     status: { raft: { ...raft, leaderControlAddress: '127.0.0.1:1' } },
   })
-  await assert.rejects(alone.root.addPasskey({ name: 'ada' }), /ask r1/)
+  await assert.rejects(alone.root.addPasskey({ name: 'ada' }), /the leader is r1/)
 })

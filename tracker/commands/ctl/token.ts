@@ -63,7 +63,7 @@ async function token(context: CtlContext, action = 'read', name?: string): Promi
     const { tokens } = await client.listTokens({})
     if (json) print(JSON.stringify(tokens.map(jsonOf), null, 2))
     else if (tokens.length === 0) note('no named tokens; create one with skep ctl token add NAME')
-    else print(columns(['name', 'role', 'expires', 'made'], tokens.map(rowOf)))
+    else print(columns(['name', 'role', 'expires', 'created'], tokens.map(rowOf)))
   } else if (action === 'add') {
     const request = { name: name!, role: roleOf(options.role), lifetimeSeconds: lifetimeOf(options.expires) }
     const { token: added, text } = await client.addToken(request)

@@ -53,8 +53,8 @@ test('the publish result distinguishes new, repeated and conflicting publication
     text(sent.name, false),
     /^Published: a gnp\.iso\n {2}5\.0 GiB in 2 files, pieces of 256\.0 KiB$/,
   )
-  assert.match(text(sent.name, true), /^Published already/)
-  assert.match(text('other', true), /^Not changed: somebody else has published it as other, .*\n.*--replace/)
+  assert.match(text(sent.name, true), /^Already published/)
+  assert.match(text('other', true), /^Not changed: already published as other, .*\n.*--replace/)
 })
 
 test('table rows fit the terminal width and contain no escape sequences from names', () => {

@@ -61,7 +61,7 @@ test('HTTP and RPC: serves a signed request once and rejects replays, tampering 
   const signed = signedTarget(key, target, { hmac, atSeconds, nonce: nonce(1) })
   assert.equal(await byQuery(target), AUTH_FAILURE_MESSAGES[MISSING])
   const refused = strictAnnounceReply((await get(port, target, { headers })).body)
-  assert(refused.kind === 'failure' && refused.intervalSeconds === 300, 'clients come back soon')
+  assert(refused.kind === 'failure' && refused.intervalSeconds === 300, 'a rejection carries a short retry interval')
   assert.equal(await byQuery(signed.replace('port=7001', 'port=7002')), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
   assert.equal(await byQuery(signed), '')
   assert.equal(await byQuery(signed), AUTH_FAILURE_MESSAGES[REPLAYED])
@@ -104,9 +104,9 @@ test('UDP: a signature is valid only for the announce that it covers', async (t)
     const response = decodeUdpResponse(bench.handle(datagram, address, 1)!, 4)
     return response.kind === 'error' ? response.message : ''
   }
-  assert.equal(send(announce(1)), AUTH_FAILURE_MESSAGES[MISSING_OVER_UDP], 'it sends no URL')
+  assert.equal(send(announce(1)), AUTH_FAILURE_MESSAGES[MISSING_OVER_UDP], 'the announce has no URL data')
   assert.equal(send(announce(1, url(1))), '')
-  assert.equal(send(announce(1, url(1))), '', 'the same datagram again: its answer may have been lost')
+  assert.equal(send(announce(1, url(1))), '', 'a retransmission is accepted')
   assert.equal(send(announce(2, url(1))), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
 })
 
@@ -128,7 +128,7 @@ test('accepts two minutes of clock skew and remembers a nonce for as long as it 
   assert.deepEqual([judge(1, now - 120), judge(2, now + 120)], [ADMITTED, ADMITTED])
   assert.deepEqual([judge(3, now - 121), judge(4, now + hour)], [CLOCK_SKEW, CLOCK_SKEW])
   now += 239
-  assert.equal(judge(2, now - 119), REPLAYED, 'remembered as long as it could be good')
+  assert.equal(judge(2, now - 119), REPLAYED, 'the nonce is remembered while its timestamp is valid')
   now += 2
   assert.equal(judge(2, now), ADMITTED)
 })
@@ -151,5 +151,5 @@ test('one key cannot fill the nonce cache and lock out other keys', (t) => {
     [greedy, greedy, greedy, modest, modest].map((key) => judge(key, now)),
     [ADMITTED, ADMITTED, TOO_MANY_SIGNED, ADMITTED, ADMITTED],
   )
-  assert.equal(judge(greedy, now + 241), ADMITTED, 'and is served again when the others are forgotten')
+  assert.equal(judge(greedy, now + 241), ADMITTED, 'the key is accepted again once its nonces expire')
 })

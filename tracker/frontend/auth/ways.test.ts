@@ -22,16 +22,16 @@ const OTHER_TORRENT = new Uint8Array(20).fill(2)
 /** Expected result code for each passkey, when passkeys are optional and when they are required. */
 const CASES: { readonly [passkey: string]: { optional: number; required: number } } = {
   none: { optional: 0, required: MISSING },
-  'for all': { optional: 0, required: 0 },
+  'for all torrents': { optional: 0, required: 0 },
   'for this torrent': { optional: 0, required: 0 },
   'for another torrent': { optional: WRONG_TORRENT, required: WRONG_TORRENT },
   expired: { optional: INVALID, required: INVALID },
   revoked: { optional: INVALID, required: INVALID },
-  'revoked, its place taken': { optional: INVALID, required: INVALID },
+  'revoked, with its slot reused': { optional: INVALID, required: INVALID },
   forged: { optional: INVALID, required: INVALID },
-  'no passkey at all': { optional: INVALID, required: INVALID },
-  'of the key before': { optional: 0, required: 0 },
-  'of a key long gone': { optional: INVALID, required: INVALID },
+  malformed: { optional: INVALID, required: INVALID },
+  'signed with the previous key': { optional: 0, required: 0 },
+  'signed with a retired key': { optional: INVALID, required: INVALID },
 }
 
 const passkeyOf = (store: Store, name: string): string => {
@@ -58,16 +58,16 @@ function issue({ replica }: TransportFixture): { readonly [name: string]: string
   const all = add('all')
   return {
     none: null,
-    'for all': all,
+    'for all torrents': all,
     'for this torrent': add('here', { infoHash: TORRENT }),
     'for another torrent': add('elsewhere', { infoHash: OTHER_TORRENT }),
     expired: add('expired', { expirySeconds: 1_000_000_000 }),
     revoked: revoked[0]!,
-    'revoked, its place taken': revoked[1]!,
+    'revoked, with its slot reused': revoked[1]!,
     forged: `${all.slice(0, 10)}${all[10] === 'A' ? 'B' : 'A'}${all.slice(11)}`,
-    'no passkey at all': 'x',
-    'of the key before': before,
-    'of a key long gone': gone,
+    malformed: 'x',
+    'signed with the previous key': before,
+    'signed with a retired key': gone,
     two: add('two', { maxPeers: 2 }),
   }
 }
@@ -89,7 +89,7 @@ for (const [way, open] of Object.entries(TEST_TRANSPORTS)) {
         const client = { n: ++n, infoHash: TORRENT, passkey: passkeys[name]! }
         if (wanted === '') stored++
         assert.equal(await fixture.announce(client), wanted, `${mode}: ${name}`)
-        assert.equal(fixture.replica.store.peerCount, stored, `${mode}: ${name}: what is stored`)
+        assert.equal(fixture.replica.store.peerCount, stored, `${mode}: ${name}: stored peers`)
         if (scrapesWithPasskeys(way))
           assert.equal(await fixture.scrape(client), wanted, `${mode}: ${name}: scrape`)
       }

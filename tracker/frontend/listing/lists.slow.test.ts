@@ -157,7 +157,7 @@ test('streams are limited per address, and a closed stream frees its slot immedi
   await Promise.all(Array.from({ length: 16 }, () => begin(1)))
   assert.match(
     await rpcErrorOf(begin(1)),
-    /^ResourceExhausted: there may be 64 streams at once, 16 of them from/,
+    /^ResourceExhausted: too many watch streams: the limit is 64 in total and 16 per address/,
   )
   assert.equal((await begin(2)).value?.reset, true)
   gone.abort()
@@ -209,5 +209,5 @@ test('updates for a stalled client are coalesced, and it gets the latest state w
   while (seen() < swarms) await once(socket, 'data')
   socket.destroy()
   const bytes = Buffer.concat(chunks)
-  assert.ok(bytes.length < (rounds / 2) * swarms * 450, `${bytes.length} bytes came`)
+  assert.ok(bytes.length < (rounds / 2) * swarms * 450, `${bytes.length} bytes received`)
 })

@@ -32,7 +32,7 @@ function expected({ swarms }: World, { order, filter }: ListQuery): { key: numbe
 const query = fc.record({
   order: fc.constantFrom<Order>('size', 'seeders', 'leechers', 'name', 'age'),
   reverse: fc.boolean(),
-  filter: fc.constantFrom('', 'UBU', 'ä', '0', '00', '0101', 'x', 'nobody'),
+  filter: fc.constantFrom('', 'UBU', 'ä', '0', '00', '0101', 'x', 'no match'),
 })
 
 test('the concatenated pages match the reference model in content and order', () => {
@@ -91,7 +91,7 @@ test('a swarm that exists throughout appears exactly once despite concurrent cha
           }
         }
         for (const hash of throughout) assert.ok(seen.includes(hash), `${hash} is on no page`)
-        assert.equal(new Set(seen).size, seen.length, 'none comes twice')
+        assert.equal(new Set(seen).size, seen.length, 'no swarm is listed twice')
       },
     ),
     RUNS,

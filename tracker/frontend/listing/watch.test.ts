@@ -20,7 +20,7 @@ class Client {
     if (update === null) return
     this.messages++
     if (update.reset) this.rows.clear()
-    for (const hash of update.gone) assert.ok(this.rows.delete(hexOf(hash)), 'it was told of what is gone')
+    for (const hash of update.gone) assert.ok(this.rows.delete(hexOf(hash)), 'a removal names a swarm that the client knows')
     for (const row of update.swarms) this.rows.set(row.slice(0, 40), row)
   }
 }
@@ -70,7 +70,7 @@ test('a watcher of all swarms, with or without a filter, converges to the table'
       const { messages } = client
       changes.next()
       client.hear(watch.say())
-      assert.equal(client.messages, messages, 'nothing has changed, and nothing is said')
+      assert.equal(client.messages, messages, 'no message is sent without a change')
     }),
     RUNS,
   )

@@ -68,13 +68,13 @@ class Replica {
     socket.on('message', (data: Buffer) => {
       const { kind, channel, body } = decodeFrame(data)!
       const isEnd = String(body) === 'end'
-      if (String(body) === 'rant') {
+      if (String(body) === 'long-reason') {
         socket.send(encodeFrame(FRAME.end, channel, encodeEnd(1005, 'é'.repeat(300))))
         return
       }
       if (kind === FRAME.open || (kind === FRAME.data && !isEnd))
         socket.send(encodeFrame(FRAME.data, channel, body))
-      else if (isEnd) socket.send(encodeFrame(FRAME.end, channel, encodeEnd(RELAY_CLOSE.code, 'late')))
+      else if (isEnd) socket.send(encodeFrame(FRAME.end, channel, encodeEnd(RELAY_CLOSE.code, 'expired')))
     })
     await Promise.race([once(socket, 'message'), once(socket, 'close')])
     return socket
@@ -120,7 +120,7 @@ test('the web UI reaches an agent on the same or another replica, by key or by p
     page.send(Buffer.from('hello'))
     assert.equal(await nextMessage(page), 'hello')
     page.send(Buffer.from('end'))
-    assert.deepEqual(await ended(page), [RELAY_CLOSE.code, 'late'])
+    assert.deepEqual(await ended(page), [RELAY_CLOSE.code, 'expired'])
   }
   assert.equal(one.sockets.agentsNow, 1)
 })
@@ -132,7 +132,7 @@ test("sanitizes an agent's close code and truncates its reason for the web UI", 
   for (const replica of [one, other]) {
     const page = await replica.page(Uint8Array.of(TO.key, ...publicOf(secret)))
     await nextMessage(page)
-    page.send(Buffer.from('rant'))
+    page.send(Buffer.from('long-reason'))
     assert.deepEqual(await ended(page), [1011, 'é'.repeat(61)])
   }
 })

@@ -3,8 +3,8 @@
 import { WEB_FROM } from '../../swarm/peers/socket-owners.ts'
 
 export const RATE_LIMITED_MESSAGE = 'rate limit exceeded for your address: try again in a few minutes'
-export const CANNOT_STORE = 'tracker cannot store this announce now, try again'
-export const COMMIT_TIMED_OUT = 'tracker timed out storing this announce'
+export const CANNOT_STORE = 'tracker cannot store this now, try again'
+export const COMMIT_TIMED_OUT = 'tracker could not store this in time'
 
 export const clusterVersionMessage = (level: number): string =>
   `WebTorrent requires cluster version ${WEB_FROM}, but the cluster is at version ${level}; it is raised ` +

@@ -126,12 +126,12 @@ test('delivers each offer to one peer and routes answers back', (t) => {
   assert.deepEqual(got.map(({ offer }) => offer!.sdp).sort(), ['1', '2'])
   assert.equal(got[0]!.peer_id, 'cleo'.padEnd(20, '-'))
   const answer = { answer: { type: 'answer', sdp: 'yes' }, to_peer_id: got[0]!.peer_id, offer_id: 'x' }
-  assert.deepEqual(w.say(ann, 'ann', answer), [], 'an answer is not answered')
+  assert.deepEqual(w.say(ann, 'ann', answer), [], 'a WebRTC answer gets no response')
   assert.deepEqual(
     cleo.take().map((m) => [m.answer!.sdp, m.offer_id]),
     [['yes', 'x']],
   )
-  assert.deepEqual(w.counted, [1, 2], 'and changes nothing')
+  assert.deepEqual(w.counted, [1, 2], 'a WebRTC answer does not change the swarm')
 })
 
 test('does not send an offer to a peer whose own offer was just received', (t) => {
@@ -144,7 +144,7 @@ test('does not send an offer to a peer whose own offer was just received', (t) =
   assert.deepEqual(bob.take(), [])
   w.pass(60)
   w.say(ann, 'ann', offers('3'))
-  assert.equal(bob.take().length, 1, 'it came to nothing: another one may')
+  assert.equal(bob.take().length, 1, 'offers are delivered again after the timeout')
 })
 
 test('removes a peer when it stops or its socket closes', (t) => {
@@ -219,7 +219,7 @@ test('relays offers to a peer on another replica only if that replica is reachab
   ])
   w.tracker.relayed(back)
   assert.deepEqual(ann.take(), [{ offer_id: 'é' }])
-  w.tracker.relayed(Buffer.concat([Buffer.from(HASH + 'nobody'.padEnd(20, '-') + far), Buffer.from('{}')]))
+  w.tracker.relayed(Buffer.concat([Buffer.from(HASH + 'unknown'.padEnd(20, '-') + far), Buffer.from('{}')]))
   w.tracker.relayed(new Uint8Array(3))
   assert.equal(w.counts.undelivered, 2)
 })
@@ -227,7 +227,7 @@ test('relays offers to a peer on another replica only if that replica is reachab
 test('rejects announces at cluster version 2 and names the required version', (t) => {
   const w = new World(t, { level: 2 })
   const [reply] = w.say(new FakeClient(), 'ann')
-  assert.match(String(reply!['failure reason']), /from level 3 on, and this cluster works at level 2/)
+  assert.match(String(reply!['failure reason']), /requires cluster version 3, but the cluster is at version 2/)
   assert.deepEqual([reply!.info_hash, w.replica.store.peerCount], [HASH, 0])
 })
 
@@ -255,7 +255,7 @@ test('reports rejected and unknown outcomes, and queues a bounded number of mess
   assert.deepEqual(
     ann.take().map((m) => m['failure reason']),
     ['tracker has no leader now'],
-    'two may wait',
+    'only the message beyond maxWaiting is rejected',
   )
   w.replica.control.setState(1)
   w.tracker.sweep(1001)
@@ -298,7 +298,7 @@ test('removes thousands of closed peers gradually, and all peers with one change
   assert.deepEqual(w.counted, [0, 3000])
   for (const ear of clients.slice(0, 2000)) w.tracker.closed(ear)
   const [reply] = w.say(clients[2500]!, '-p2500', { event: 'completed', left: 0 })
-  assert.equal(reply!.complete, 1, 'who is here is served meanwhile')
+  assert.equal(reply!.complete, 1, 'connected peers are served during the removals')
   w.pass(20)
   assert.deepEqual(w.counted, [1, 999])
   w.tracker.stop(w.nowMs)
@@ -368,7 +368,7 @@ test('rate-limits a flood of peers from one address and serves other addresses',
     // Torrents per socket are limited, so a flood uses many sockets.
     const ear = new FakeClient()
     const [reply] = w.say(ear, `f${i}`, {}, String(i % 50).padEnd(20, 'x'))
-    if (String(reply!['failure reason']).startsWith('too many browsers')) refused++
+    if (String(reply!['failure reason']).startsWith('rate limit exceeded')) refused++
     if (i % 100 !== 50) continue
     const honest = new FakeClient()
     honest.from = { v6: false, words: Int32Array.of(0x02020208 + i, 0, 0, 0) }

@@ -34,8 +34,8 @@ test('missing records are queried until the service is resolved', () => {
   assert.deepEqual(missing(), [])
   const [found] = findings.services()
   assert.deepEqual([found!.instance, found!.port, found!.addresses], ['R1', 6969, ['10.0.0.1']])
-  assert.deepEqual([...found!.texts], [['a', '1']], 'of one key the first text counts')
-  assert.equal(findings.take(response(records)), false, 'nothing new')
+  assert.deepEqual([...found!.texts], [['a', '1']], 'the first value of a repeated key wins')
+  assert.equal(findings.take(response(records)), false, 'known records are not reported as new')
 })
 
 test('replicas are grouped by cluster, other trackers are listed alone, and control characters are filtered', () => {

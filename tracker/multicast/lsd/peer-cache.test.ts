@@ -17,7 +17,7 @@ test('a peer silent for two intervals is reported as gone once per swarm', () =>
   assert.deepEqual(heard.gone(11 * MINUTE, 9), [{ ...peer, infoHashes: [A] }])
   assert.deepEqual(heard.gone(15 * MINUTE, 9), [])
   assert.deepEqual(heard.gone(16 * MINUTE, 9), [{ ...peer, infoHashes: [B] }])
-  assert.deepEqual(heard.gone(99 * MINUTE, 9), [], 'what the tracker never took is nothing to take back')
+  assert.deepEqual(heard.gone(99 * MINUTE, 9), [], 'swarms that the tracker never accepted are not reported')
 })
 
 test('departures are returned in limited batches, each peer with all its swarms', () => {

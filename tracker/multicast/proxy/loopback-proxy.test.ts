@@ -69,7 +69,7 @@ test('clients with the same transaction ID get their own responses over one upst
   assert.deepEqual(
     w.ask('b', announce(2, 99n)),
     ['b: announce 2'],
-    'whatever ID a client of this machine has',
+    'any connection ID from a local client is accepted',
   )
   assert.equal(w.asked(), 'connect announce announce')
   assert.equal(w.front.size, 0)
@@ -128,7 +128,7 @@ test('pending requests are bounded and expire', () => {
   w.asked()
   w.wait(250, 60_250)
   assert.equal(w.front.size, 0)
-  assert.ok(w.asked().split(' ').length < 20, 'one connect for all of them at a time')
+  assert.ok(w.asked().split(' ').length < 20, 'pending requests share one connect request')
 })
 
 test('malformed requests and responses are ignored', () => {

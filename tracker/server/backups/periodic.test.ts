@@ -64,7 +64,7 @@ test("file names sort by time; retention keeps this replica's newest backups and
   assert.deepEqual(
     expiredBackups(files, 'r0', at(3), 9, at(2)),
     [at(1), `${at(0)}.part`],
-    'too old, though few',
+    'the age limit applies below the count limit',
   )
   assert.deepEqual(expiredBackups(files, 'r0', at(1), 9, at(9)), [at(2), at(3), `${at(0)}.part`])
 })
@@ -74,7 +74,7 @@ test('reports and retries a missing directory, writes complete files and ignores
   const path = join(parent, 'saves')
   const { saves, saved } = setUp(t, path)
   await saved(2)
-  assert.match(saves.fault(), /^saving to .*saves fails: the folder is not there$/)
+  assert.match(saves.fault(), /^backup to .*saves failed: the directory does not exist$/)
   assert.deepEqual([saves.figures()?.ageSeconds, saves.figures()!.failures > 0], [null, true])
   mkdirSync(path)
   writeFileSync(join(path, 'other'), '')

@@ -26,14 +26,14 @@ test('a replica in standby can be reconfigured and restarts with its swarms', as
   const key = readFileSync(join(dataDir, 'network.key'), 'utf8').trim()
   const client = clusterClient(`http://127.0.0.1:${tracker.control}`, [controlToken(key)])
   const change = (value: string) => client.changeConfiguration({ changes: [{ name: 'udp-port', value }] })
-  await assert.rejects(change('7000'), /this replica runs: stop it first/)
+  await assert.rejects(change('7000'), /only while the replica is stopped/)
 
   assert.equal((await ctl('stop', '--standby')).code, 0)
-  await tracker.line(/^stopped, but for/)
+  await tracker.line(/^in standby/)
   assert.equal((await client.status({})).state, State.STOPPED)
   assert.equal((await tracker.get('/livez')).status, 200)
   const ready = await tracker.get('/readyz')
-  assert.deepEqual([ready.status, /it was stopped/.test(ready.text)], [503, true])
+  assert.deepEqual([ready.status, /in standby/.test(ready.text)], [503, true])
   assert.match((await tracker.get(announce(7001))).text, /tracker is stopping/)
   await assert.rejects(client.getSettings({}), /this replica is stopped/)
 
@@ -41,7 +41,7 @@ test('a replica in standby can be reconfigured and restarts with its swarms', as
   await assert.rejects(change('70000'), /--udp-port is "70000": it must be/)
   await assert.rejects(
     client.changeConfiguration({ changes: [{ name: 'data-dir', value: '/' }] }),
-    /cannot be changed here/,
+    /cannot be changed through the control API/,
   )
   const taken = createSocket('udp4').bind(0, '127.0.0.1')
   await once(taken, 'listening')
@@ -58,7 +58,7 @@ test('a replica in standby can be reconfigured and restarts with its swarms', as
   taken.close()
   await once(taken, 'close')
 
-  assert.match((await ctl('start')).text, /runs and answers/)
+  assert.match((await ctl('start')).text, /is serving/)
   assert.equal((await client.status({})).udpPort, Number(port))
   assert.match((await tracker.get(announce(7002))).text, /8:completei2e/)
   const printed = skep(t, ['tracker', ...LOCAL, `--data-dir=${dataDir}`, '--print-config'])

@@ -1,4 +1,4 @@
-// The peer agent beside the tracker of `skep start`: it finds a free port, and is restarted when it crashes.
+// Tests the agent that `skep start` runs: it falls back to a free port, and is restarted when it crashes.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -23,7 +23,7 @@ test('skep start runs an agent; it reports a taken port, and restarts the agent 
     ],
     { env: bareEnvironment({ SKEP_AGENT: 'on' }) },
   )
-  await said(/The peer agent runs, too/)
+  await said(/\(agent\) is running/)
   assert.match(text(), /port 5550 is already in use; using a free port instead/)
   const { control } = await line(/^ready$/)
   const port = Number(String(control).split(':')[1])
@@ -39,7 +39,7 @@ test('skep start runs an agent; it reports a taken port, and restarts the agent 
   await said(/the agent crashed \(SIGKILL\); restarting it in 1 s/)
   assert.equal((await get(http, '/readyz')).status, 200)
 
-  await said(/The peer agent runs, too[\s\S]*The peer agent runs, too/)
+  await said(/\(agent\) is running[\s\S]*\(agent\) is running/)
   const pids = [...text().matchAll(/"pid":(\d+)/g)].map(([, pid]) => Number(pid))
   process.kill(pids.at(-1)!, 'SIGKILL')
   await said(/the agent crashed \(SIGKILL\); restarting it in 2 s/)
@@ -63,7 +63,7 @@ for (const late of [false, true])
       ],
       { env: bareEnvironment({ SKEP_AGENT: 'on', SKEP_AGENT_NAME: 'attic' }) },
     )
-    await said(/The peer agent runs, too/)
+    await said(/\(agent\) is running/)
     const agent = `--data-dir=${join(dataDir, 'agent')}`
     const control = /Control API .* port (\d+)/.exec(text())![1]
     if (late) {

@@ -78,9 +78,9 @@ async function cluster(t: TestContext) {
     new Promise((resolve, reject) => {
       look = () => pattern.test(out) && resolve()
       look()
-      void ended.then(() => reject(new Error(`ended without ${pattern}: ${out}`)))
+      void ended.then(() => reject(new Error(`the process exited without printing ${pattern}: ${out}`)))
     })
-  await said(/Ctrl-C stops all of them/)
+  await said(/Ctrl-C to stop all replicas/)
   const rows: Row[] = [...out.matchAll(/^ +(r\d) +\d +(\d+) +(\d+) +(\d+) +(\d+) /gm)].map((found) => {
     const [pid, udp, http, control] = found.slice(2).map(Number) as [number, number, number, number]
     return { name: found[1]!, pid, udp, http, control }
@@ -263,7 +263,7 @@ test('--replicas builds a command line for each replica and rejects invalid comb
   for (const word of words) assert.ok(third!.args.includes(word), `${word} in ${third!.args.join(' ')}`)
   for (const [args, expected] of [
     [['--replicas', '0'], /--replicas is "0"/],
-    [['--replicas', '3', '--name', 'x'], /--name cannot go with it/],
+    [['--replicas', '3', '--name', 'x'], /--name cannot be combined with --replicas/],
     [['--replicas', '3', '--http-port', '65530'], /would be 65540/],
     [
       ['--replicas', '3', '--proxied-udp-port', '6979'],
@@ -332,5 +332,5 @@ test('a replica that waits to bootstrap names the missing members and stops clea
       err: out,
     })
   assert.deepEqual([await recover('r0'), await recover('r7')], [1, 1])
-  assert.match(text, /belongs to no cluster.*no data of a replica/s)
+  assert.match(text, /belongs to no cluster.*contains no replica data/s)
 })

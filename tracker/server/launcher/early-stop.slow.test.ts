@@ -21,12 +21,12 @@ const proc = (pid: number, path: string): string => {
 
 /** Startup stages, each with a check that detects it from outside the process. */
 const STAGES: Readonly<Record<string, (pid: number, dataDir: string) => boolean>> = {
-  'it hears signals': (pid) =>
+  'signal handlers installed': (pid) =>
     (BigInt(`0x${/^SigCgt:\s*(\w+)/m.exec(proc(pid, 'status'))?.[1] ?? '0'}`) & HANGUP_BIT) !== 0n,
-  'it knows its name': (pid) => proc(pid, 'cmdline').startsWith('skep r'),
-  'its replica thread runs': (pid) =>
+  'process title set': (pid) => proc(pid, 'cmdline').startsWith('skep r'),
+  'replica thread started': (pid) =>
     readdirSync(`/proc/${pid}/task`).some((task) => proc(pid, `task/${task}/comm`) === 'replica\n'),
-  'its log is open': (pid, dataDir) => {
+  'Raft log opened': (pid, dataDir) => {
     const owner = join(dataDir, 'replica', 'owner')
     return existsSync(owner) && readFileSync(owner, 'utf8').startsWith(`process ${pid} `)
   },
@@ -43,8 +43,8 @@ async function stopAt({ child, ended, text }: Skep, dataDir: string, stage: stri
 }
 
 for (const [what, data] of [
-  ['an empty folder', false],
-  ['a folder with data', true],
+  ['an empty directory', false],
+  ['a directory with data', true],
 ] as const)
   test(`SIGTERM during startup on ${what} exits with 0 and logs "stopped" last`, LINUX, async (t) => {
     const dataDir = join(folder(t), 'data')
@@ -75,5 +75,5 @@ test('Ctrl-C during cluster startup exits with 0 and prints no announce URLs', L
   const { code } = await ended
   assert.equal(code, 0, text())
   assert.match(text(), /skep: stopped\n$/)
-  assert.doesNotMatch(text(), /Announce URLs|report this|"level":"(error|fatal)"|could not start/)
+  assert.doesNotMatch(text(), /Announce URLs|report this|"level":"(error|fatal)"|failed to start/)
 })

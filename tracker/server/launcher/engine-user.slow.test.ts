@@ -44,8 +44,8 @@ const threadsOf = (pid: number): string[] =>
   })
 
 for (const [what, name, warning] of [
-  ['in force', SERVER_INTERFACE, /do not pass this machine's firewall/],
-  ['not to be had', 'absent0', /is not in force.*there is no interface absent0/],
+  ['active', SERVER_INTERFACE, /bypass this machine's firewall/],
+  ['unavailable', 'absent0', /is not active.*interface absent0 does not exist/],
 ] as const)
   test(`AF_XDP in a container (${what}): the process runs as the owner of the volume and keeps only CAP_IPC_LOCK`, {
     skip,
@@ -74,5 +74,5 @@ for (const [what, name, warning] of [
 test('a command fails instead of running as root if it cannot switch users', { skip }, async (t) => {
   const running = contained(t, ['--version'], '-all')
   assert.notEqual((await running.ended).code, 0)
-  assert.match(running.text(), /cannot become user 10001.*CAP_SETUID/)
+  assert.match(running.text(), /cannot switch to user 10001.*CAP_SETUID/)
 })

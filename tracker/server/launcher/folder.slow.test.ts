@@ -55,7 +55,7 @@ test(
 
     const second = await answering(t, path)
     assert.deepEqual(open(path), [])
-    const { files } = await second.line(/was open to other users: it is closed now/)
+    const { files } = await second.line(/was accessible to other users; restricted it/)
     assert.ok(Number(files) > 5, String(files))
   },
 )
@@ -68,8 +68,8 @@ test('a world-readable or guessable key is used, with a warning that gives the f
   writeFileSync(path, `${'swordfish'.repeat(4)}\n`)
   chmodSync(path, 0o644)
   const { line } = await answering(t, other, `--network-key-file=${path}`)
-  await line(/other users may read it \(mode 644\).*chmod 600/)
-  await line(/line 1: it can be guessed.*openssl rand -hex 32/)
+  await line(/readable by other users \(mode 644\).*chmod 600/)
+  await line(/line 1: the key is easy to guess.*openssl rand -hex 32/)
   // A directory with unrelated files keeps its mode. Only Skep's own files are made private.
   assert.deepEqual(open(other), [other, join(other, 'letter.txt')])
 })
@@ -109,7 +109,7 @@ function mounted(t: TestContext, options: string): string {
 async function refused(t: TestContext, path: string, more: Parameters<typeof skep>[2] = {}) {
   const tracker = skep(t, ['tracker', ...LOCAL, `--data-dir=${path}`], more)
   const { code } = await tracker.ended
-  const { msg } = await tracker.line(/data folder/)
+  const { msg } = await tracker.line(/data directory/)
   assert.doesNotMatch(tracker.text(), /report this/)
   return { code, msg }
 }
@@ -135,7 +135,7 @@ test(
     fill(join(disk, 'filling'))
     const fresh = await refused(t, join(disk, 'data'))
     assert.equal(fresh.code, 75)
-    assert.match(fresh.msg, /data folder .*data: the disk is full.* KiB are free.*make room/)
+    assert.match(fresh.msg, /data directory .*data: the disk is full.* KiB free.*free some space/)
     rmSync(join(disk, 'filling'))
     const first = await answering(t, join(disk, 'data'))
     first.child.kill('SIGTERM')
@@ -161,7 +161,7 @@ test(
       assert.equal(code, 77)
       assert.match(
         msg,
-        new RegExp(`data folder .*${name} lies on a read-only file system: mount it for writing`),
+        new RegExp(`data directory .*${name} is on a read-only file system.*remount it`),
       )
     }
   },
@@ -182,7 +182,7 @@ test('a data directory of another user exits with 77 and names the owner', POSIX
   assert.equal(inside.code, 77)
   assert.match(
     inside.msg,
-    new RegExp(`user ${root ? 65_534 : process.getuid!()} may not use .*replica.*belongs to user`),
+    new RegExp(`user ${root ? 65_534 : process.getuid!()} may not access .*replica.*belongs to user`),
   )
   chmodSync(path, root ? 0o755 : 0o500)
   assert.equal((await refused(t, join(path, 'new'), other)).code, 77)
@@ -194,6 +194,6 @@ test('a data directory that is a file exits with 74', async (t) => {
   writeFileSync(path, '')
   const { code, msg } = await refused(t, path)
   assert.equal(code, 74)
-  assert.match(msg, /--data-dir names another one/)
+  assert.match(msg, /choose another directory with --data-dir/)
   assert.equal(statSync(path).size, 0)
 })

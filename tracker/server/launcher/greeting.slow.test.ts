@@ -13,11 +13,11 @@ test('skep start prints progress, marks URLs whose clients are rejected, and war
   const dataDir = join(folder(t), 'data')
   const args = ['start', ...LOCAL.filter((flag) => !/log-format/.test(flag)), `--data-dir=${dataDir}`]
   const { child, said, ended, text } = skep(t, [...args, '--allow-private-ips=off'])
-  await said(/Ctrl-C stops it/)
-  assert.match(text(), /^skep: starting r0: a new tracker, alone, without torrents; its data go to .*data/)
+  await said(/Press Ctrl-C to stop/)
+  assert.match(text(), /^skep: starting r0 as a new single-replica tracker in .*data/)
   const why = '127\\.0\\.0\\.1 is private, and private peers are not taken here'
   const urls = text().match(
-    new RegExp(`^ +(udp|http)://127.* +\\(clients at this address are refused: ${why}\\)$`, 'gm'),
+    new RegExp(`^ +(udp|http)://127.* +\\(clients at this address are rejected: ${why}\\)$`, 'gm'),
   )
   assert.equal(urls?.length, 2, text())
   const port = /http:\/\/127\.0\.0\.1:(\d+)\/announce/.exec(text())![1]
@@ -25,14 +25,14 @@ test('skep start prints progress, marks URLs whose clients are rejected, and war
   const announced = skep(t, ['announce', /udp:\/\/127\.0\.0\.1:\d+\/announce/.exec(text())![0]])
   assert.equal((await announced.ended).code, 1)
   assert.match(announced.text(), new RegExp(why))
-  await said(/announces are refused for the address they come from/)
+  await said(/announces were rejected because of their source address/)
   assert.match((await get(port, announce(7001))).text, new RegExp(why))
   child.kill('SIGTERM')
   assert.equal((await ended).code, 0)
 
   const again = skep(t, args)
-  await again.said(/Ctrl-C stops it/)
-  assert.match(again.text(), /^skep: starting r0 with what it knew in .*data/)
+  await again.said(/Press Ctrl-C to stop/)
+  assert.match(again.text(), /^skep: starting r0 with the existing data in .*data/)
 })
 
 test('the cluster banner marks rejected URLs and omits other addresses that would be rejected', () => {
@@ -53,12 +53,12 @@ test('the cluster banner marks rejected URLs and omits other addresses that woul
     return clusterWelcome([{ ...row, name: 'r0', allowPrivate }], config, 'key')
   }
   const marked =
-    /^ +(udp|http):.*announce +\(clients at this address are refused: 10\.0\.0\.1 is private, and private/gm
+    /^ +(udp|http):.*announce +\(clients at this address are rejected: 10\.0\.0\.1 is private, and private/gm
   const hosts = ['10.0.0.1', '10.0.0.2', '5.6.7.8']
   assert.equal(banner(hosts, 'off').match(marked)?.length, 2)
-  assert.match(banner(hosts, 'off'), /next tier; also at 5\.6\.7\.8\./)
-  assert.doesNotMatch(banner(hosts, 'auto'), /refused/)
-  assert.match(banner(hosts, 'auto'), /also at 10\.0\.0\.2, 5\.6\.7\.8\./)
+  assert.match(banner(hosts, 'off'), /next tier; the replicas also listen on 5\.6\.7\.8\./)
+  assert.doesNotMatch(banner(hosts, 'auto'), /rejected/)
+  assert.match(banner(hosts, 'auto'), /also listen on 10\.0\.0\.2, 5\.6\.7\.8\./)
 })
 
 test('the cluster banner shows the sidecar command for each replica', {
@@ -78,7 +78,7 @@ test('the cluster banner shows the sidecar command for each replica', {
     ...{ udp: 6969, http: 8168, control: 8169 + 10 * i, replicaPort: 5560, proxiedUdpPort },
   })
   const banner = clusterWelcome([row(0), row(1)], config, 'key')
-  assert.match(banner, /sidecar:\n.* multicast\n.* multicast --replica 127\.0\.0\.1:5567\n\n/)
+  assert.match(banner, /sidecar per replica:\n.* multicast\n.* multicast --replica 127\.0\.0\.1:5567\n\n/)
   assert.doesNotMatch(clusterWelcome([row(0, 0), row(1, 0)], config, 'key'), /multicast/)
 })
 

@@ -55,7 +55,7 @@ async function tracker(t: TestContext, until: string, dataDir: string, ...more: 
       const line = JSON.parse(text) as Line
       if (line.msg.startsWith(until)) resolve(line)
     })
-    void code.then(() => reject(new Error(`ended without "${until}": ${lines.join('\n')}`)))
+    void code.then(() => reject(new Error(`the process exited without printing "${until}": ${lines.join('\n')}`)))
   })
   const get = async (path: string) => {
     const response = await fetch(`http://127.0.0.1:${ports.http}${path}`)
@@ -91,12 +91,12 @@ test('before bootstrap a replica is live but not ready, and names the members it
     const { status, text } = await get('/readyz')
     assert.equal(status, 503)
     if (/no answer from r1/.test(text)) break
-    assert.match(text, /the log is being read/)
+    assert.match(text, /reading the Raft log/)
   }
   assert.match((await get(announce(7001))).text, /no answer from r1/)
   const status = await ctl('status', `--network-key-file=${key}`)
   assert.match(status.text, /state +starting\nnot ready +.*no answer from r1/)
-  assert.match((await ctl('members', `--network-key-file=${key}`)).text, /No member of a cluster yet: .*r1/)
+  assert.match((await ctl('members', `--network-key-file=${key}`)).text, /Not a cluster member yet: .*r1/)
   const settings = await ctl('settings', `--network-key-file=${key}`)
   assert.deepEqual([settings.code, /no answer from r1/.test(settings.text)], [75, true], settings.text)
   // The second key in the file is accepted as well as the active one.
@@ -114,11 +114,11 @@ test('a draining replica is not ready but keeps serving, and the drain can be un
   const { get, ctl, code } = await tracker(t, 'answering', folder(t))
   assert.equal((await get('/readyz')).status, 200)
   const { text } = await ctl('drain', '--for', '1ms')
-  assert.match(text, /alone: nobody can take over; this replica is not ready, and answers/)
+  assert.match(text, /alone: nobody can take over; this replica fails readiness but keeps serving/)
   const ready = await get('/readyz')
-  assert.deepEqual([ready.status, /being drained/.test(ready.text)], [503, true])
+  assert.deepEqual([ready.status, /draining/.test(ready.text)], [503, true])
   assert.match((await get(announce(7001))).text, /8:completei1e/)
-  assert.match((await ctl('status')).text, /serving, being drained/)
+  assert.match((await ctl('status')).text, /serving, draining/)
   assert.equal((await ctl('drain', '--undo')).code, 0)
   assert.equal((await get('/readyz')).status, 200)
   assert.equal((await ctl('stop', '--drain', '--for', '1ms')).code, 0)
@@ -131,10 +131,10 @@ test('a backup bootstraps a new cluster, and a restore never overwrites existing
   const from = await tracker(t, 'answering', first)
   for (const port of [7001, 7002, 7003]) assert.equal((await from.get(announce(port))).status, 200)
   const nowhere = await from.ctl('snapshot', 'save', join(dir, 'none', 'table.skep'))
-  assert.deepEqual([nowhere.code, /^skep: .*: its folder is not there/.test(nowhere.text)], [74, true])
+  assert.deepEqual([nowhere.code, /^skep: .*: the directory does not exist/.test(nowhere.text)], [74, true])
   const saved = await from.ctl('snapshot', 'save', file)
   assert.deepEqual(
-    [saved.code, /whole: the table of cluster [0-9a-f]{32}/.test(saved.text)],
+    [saved.code, /intact backup of cluster [0-9a-f]{32}/.test(saved.text)],
     [0, true],
     saved.text,
   )

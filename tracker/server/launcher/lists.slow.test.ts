@@ -39,7 +39,7 @@ test('a deny list applies from the very first response', async (t) => {
     assert.doesNotMatch(body, /8:complete/, text())
     if (done) assert.match(body, /failure reason/)
   }
-  assert.match(text(), /--deny-list: list in force.*\n(.*\n)*.*"answering"/)
+  assert.match(text(), /--deny-list: list applied.*\n(.*\n)*.*"answering"/)
 })
 
 test(
@@ -73,7 +73,7 @@ test(
     const tracker = await answering(t, dataDir, `--deny-list=${path}`)
     rmSync(path)
     execFileSync('mkfifo', [path])
-    await tracker.line(/deny.txt: it is a named pipe.*the list stays as it is/)
+    await tracker.line(/deny.txt: it is a named pipe.*keeping the current list/)
     assert.match((await tracker.get(announce(7001))).text, /failure reason/)
     const ready = await tracker.get('/readyz')
     assert.deepEqual([ready.status, /deny.txt: it is a named pipe/.test(ready.text)], [200, true], ready.text)
@@ -99,7 +99,7 @@ test('the tracker keeps serving and stops cleanly when the file system of a list
   const mount = hanging(t)
   rmSync(link)
   symlinkSync(join(mount, 'list'), link)
-  await tracker.line(/link: the file system did not respond within 10 s; the list stays/)
+  await tracker.line(/link: the file system did not respond within 10 s; keeping the current list/)
   assert.match((await tracker.get(announce(7001))).text, /failure reason/)
   tracker.child.kill('SIGTERM')
   assert.equal((await tracker.ended).code, 0)
@@ -130,10 +130,10 @@ test(
       return output
     }
     for (const [target, pattern] of [
-      [pipe, /link: it is a named pipe.*What was read before stays in force/],
+      [pipe, /link: it is a named pipe.*The previous content stays active/],
       [
         join(hanging(t), 'key'),
-        /link: the file system did not respond within 10 s.*What was read before stays/,
+        /link: the file system did not respond within 10 s.*The previous content stays active/,
       ],
     ] as const) {
       rmSync(link)

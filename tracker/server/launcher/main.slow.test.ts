@@ -101,7 +101,7 @@ async function tracker(t: TestContext, dataDir: string, ...more: string[]) {
       }
       look()
       void end.then(({ stderr }) =>
-        reject(new Error(`ended without ${pattern}: ${JSON.stringify(lines)} ${stderr}`)),
+        reject(new Error(`the process exited without printing ${pattern}: ${JSON.stringify(lines)} ${stderr}`)),
       )
     })
   const ports = (await line(/^answering$/)) as Record<'udp' | 'http' | 'control' | 'health', number>
@@ -153,7 +153,7 @@ test('ctl status, settings, access, snapshot, doctor and stop --purge work again
 
   assert.match(
     (await ctl('access', 'deny', 'add', `magnet:?xt=urn:btih:${HASH}`)).stdout,
-    /in force: 1 entry, revision 1/,
+    /active: 1 entry, revision 1/,
   )
   assert.match((await get(announce(7001))).text, /failure reason/)
   assert.match((await ctl('access', 'deny', 'remove', HASH, '--revision', '7')).stderr, /revision 1/)
@@ -162,7 +162,7 @@ test('ctl status, settings, access, snapshot, doctor and stop --purge work again
   assert.match((await get(announce(7001))).text, /8:completei1e/)
 
   assert.match((await ctl('snapshot')).stdout, /snapshot at index \d+/)
-  assert.match((await ctl('doctor')).stdout, /ok {4}replica r0 answers announces/)
+  assert.match((await ctl('doctor')).stdout, /ok {4}replica r0 is serving announces/)
   const foreign = join(dataDir, 'foreign.key')
   writeFileSync(foreign, 'x'.repeat(40))
   assert.match((await ctl('status', '--network-key-file', foreign)).stderr, /belongs to another cluster/)
@@ -170,7 +170,7 @@ test('ctl status, settings, access, snapshot, doctor and stop --purge work again
   assert.equal((await end).code, 0)
   assert.deepEqual(existsSync(join(dataDir, 'replica')) ? readdirSync(join(dataDir, 'replica')) : [], [])
   const gone = await ctl('status')
-  assert.deepEqual([gone.code, /nothing answers/.test(gone.stderr)], [69, true])
+  assert.deepEqual([gone.code, /cannot connect/.test(gone.stderr)], [69, true])
 })
 
 test('a watched deny list applies at startup, and an invalid update keeps the old list', async (t) => {
@@ -178,7 +178,7 @@ test('a watched deny list applies at startup, and an invalid update keeps the ol
   const list = join(dataDir, 'deny.txt')
   writeFileSync(list, `${HASH}\n`)
   const { get, line, ctl } = await tracker(t, dataDir, '--deny-list', list)
-  await line(/--deny-list: list in force/)
+  await line(/--deny-list: list applied/)
   assert.match((await get(announce(7001))).text, /failure reason/)
   writeFileSync(list, 'no hash\n')
   await line(/line 1: "no hash" is not an info_hash/)
@@ -192,9 +192,9 @@ test('startup failures print the cause and a fix, and exit with the matching cod
   const start = (...args: string[]) =>
     skep(['tracker', ...LOCAL, '--data-dir', other, '--log-format', 'json', ...args])
   const cases = [
-    [start('--udp-port', String(ports.udp)), 69, /UDP port \d+ of 127\.0\.0\.1 is taken.*--udp-port/],
+    [start('--udp-port', String(ports.udp)), 69, /UDP port \d+ of 127\.0\.0\.1 is already in use.*--udp-port/],
     [start('--data-dir', dataDir), 74, /is in use by process/],
-    [start('--data-dir', '/dev/null/x'), 74, /--data-dir names another one/],
+    [start('--data-dir', '/dev/null/x'), 74, /choose another directory with --data-dir/],
     [start('--network-key-file', join(dataDir, 'none')), 64, /none: no such file/],
   ] as const
   for (const [end, expected, message] of cases) {
@@ -205,7 +205,7 @@ test('startup failures print the cause and a fix, and exit with the matching cod
   for (const [port, message] of [
     ['http', /HTTP port \d+ on 127\.0\.0\.1 is already in use.*--http-port/],
     ['health', /health port \d+ on 127\.0\.0\.1 is already in use.*--health-port/],
-    ['control', /control API port \d+ of 127\.0\.0\.1 is taken.*--control-port/],
+    ['control', /control API port \d+ of 127\.0\.0\.1 is already in use.*--control-port/],
   ] as const) {
     const { code, stdout } = await start(`--${port}-port`, String(ports[port]))
     assert.equal(code, 69)
@@ -230,7 +230,7 @@ test('skep start prints announce URLs, and --purge-on-stop deletes the log', asy
   const args = [SKEP, 'start', ...LOCAL, '--data-dir', dataDir, '--purge-on-stop']
   const child = spawn(process.execPath, args, { env: bareEnvironment() })
   t.after(() => child.kill('SIGKILL'))
-  child.stdout.on('data', (part) => String(part).includes('Ctrl-C stops it') && child.kill('SIGINT'))
+  child.stdout.on('data', (part) => String(part).includes('Press Ctrl-C to stop') && child.kill('SIGINT'))
   const { code, stdout } = await ended(child)
   assert.equal(code, 0)
   assert.match(stdout, /udp:\/\/127\.0\.0\.1:\d+\/announce\n +http:\/\/127\.0\.0\.1:\d+\/announce/)

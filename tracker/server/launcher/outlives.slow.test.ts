@@ -95,7 +95,7 @@ test(
       `--replica-port=${await freeStep()}`,
       `--data-dir=${folder(t)}`,
     ])
-    await cluster.said(/Ctrl-C stops all/)
+    await cluster.said(/Ctrl-C to stop all/)
     const pids = [...cluster.text().matchAll(/^ +r\d +\d +(\d+) /gm)].map((m) => Number(m[1]))
     assert.equal(pids.length, 3)
     for (const pid of [cluster.child.pid!, ...pids]) process.kill(pid, 'SIGUSR1')

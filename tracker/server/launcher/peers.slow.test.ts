@@ -76,10 +76,10 @@ test('a replica joins through a peers file, and one with the wrong key is reject
   const ours = await until(control, (s) => s.raft!.refusedDials.length > 0 && s.raft!.members.length === 2)
   const { from, name, key, outgoing } = ours.raft!.refusedDials[0]!
   assert.deepEqual([from, name, key, outgoing], ['127.0.0.1', 'r2', networkKeyName(KEYS.wrong), false])
-  const warning = ours.warnings.find((w) => /which calls itself r2: wrong network key/.test(w))
+  const warning = ours.warnings.find((w) => /\(reported name r2\): wrong network key/.test(w))
   assert.match(
     warning ?? '',
-    new RegExp(`${networkKeyName(KEYS.wrong)}; here it is ${networkKeyName(KEYS.right)}`),
+    new RegExp(`${networkKeyName(KEYS.wrong)}, expected ${networkKeyName(KEYS.right)}`),
   )
   assert.ok(![...Object.values(KEYS)].some((secret) => JSON.stringify([ours, its]).includes(secret)))
 
@@ -123,6 +123,6 @@ test('members that all moved find each other through the peers file, and an inva
   const warned = await until(control, (s) => s.warnings.some((w) => /peers file/.test(w)))
   assert.match(
     warned.warnings.join(),
-    /entry 1: "127\.0\.0\.1" is no address.*What was read before stays in force/,
+    /entry 1: "127\.0\.0\.1" is not a valid address.*The previous content stays active/,
   )
 })

@@ -97,7 +97,7 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
     rejected.raft!.refusedDials[0]!.reason,
     /the certificate for r3 comes from an authority that --replica-tls-ca/,
   )
-  assert.ok(rejected.warnings.some((w) => /turned away 127\.0\.0\.1: the certificate for r3/.test(w)))
+  assert.ok(rejected.warnings.some((w) => /rejected a connection from 127\.0\.0\.1: the certificate for r3/.test(w)))
   outsider.child.kill('SIGKILL')
 
   // Lose two of the three replicas permanently.
@@ -113,8 +113,8 @@ test('a replica does not start with a certificate that the others would reject',
   const { start, tls } = replicas(t)
   const members = '--initial-members=r0=127.0.0.1:1'
   for (const [pem, expected] of [
-    [replicaPem('r7'), /it is for r7, and this replica is r0/],
-    [replicaPem('r0', foreignCa, [clusterCa]), /none of the authorities in --replica-tls-ca has issued it/],
+    [replicaPem('r7'), /it was issued for r7, but this replica is r0/],
+    [replicaPem('r0', foreignCa, [clusterCa]), /not issued by a CA in --replica-tls-ca/],
   ] as const) {
     const refused = start('r0', 1, [members], tls('r0', pem))
     assert.equal((await refused.ended).code, 64)

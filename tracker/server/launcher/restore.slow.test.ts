@@ -45,7 +45,7 @@ test('restoring into a running cluster previews the loss and requires the cluste
 
   const dry = await restore('--dry-run')
   assert.deepEqual(
-    [dry.code, /forgets 2 peers .*, keeps 2 and gets 1 more/.test(dry.text)],
+    [dry.code, /removes 2 peers .*, keeps 2 and adds 1/.test(dry.text)],
     [0, true],
     dry.text,
   )
@@ -72,7 +72,7 @@ test('restoring into a running cluster previews the loss and requires the cluste
 
   const { clusterId } = JSON.parse((await get('/stats')).text) as { clusterId: string }
   const done = await restore(`--yes-replace=${clusterId}`)
-  assert.deepEqual([done.code, /1 torrent and 3 peers now/.test(done.text)], [0, true], done.text)
+  assert.deepEqual([done.code, /now has 1 torrent and 3 peers/.test(done.text)], [0, true], done.text)
   assert.match((await get(announce(7006))).text, /8:completei4e/)
   assert.doesNotMatch((await get(`/scrape?info_hash=${OTHER.replace(/../g, '%$&')}`)).text, /8:completei1e/)
 
@@ -94,7 +94,7 @@ test('--restore-from initializes a new cluster, is ignored by an existing one, a
   for (const port of [7001, 7002, 7003]) await before.get(announce(port))
   const here = [`--data-dir=${join(dir, 'from')}`, `--control-port=${before.control}`]
   while (
-    !/^warning +saving to .* fails: the folder is not there$/m.test((await ctl('status', ...here)).text)
+    !/^warning +backup to .* failed: the directory does not exist$/m.test((await ctl('status', ...here)).text)
   );
   before.child.kill('SIGTERM')
   await before.ended

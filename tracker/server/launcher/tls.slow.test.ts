@@ -96,7 +96,7 @@ test(`${ROUNDS} certificate renewals under load cause no failed requests or clos
     stopped = true
   }
   await Promise.all([replace(), load])
-  assert.equal(kept.size, 1, 'the kept connection was ended')
+  assert.equal(kept.size, 1, 'the keep-alive connection must stay open')
   t.diagnostic(`${ROUNDS} certificates, 0 failed of ${JSON.stringify(done)}`)
   agent.destroy()
   session.destroy()

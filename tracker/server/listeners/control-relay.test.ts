@@ -74,8 +74,8 @@ test("enforces the token's role and audits the original client address", async (
   assert.deepEqual(
     r0.audits.filter(({ what }) => what === 'Stop').map(({ who, from }) => [who, from]),
     [
-      ['anna', '127.0.0.1 by 127.0.0.1'],
-      ['otto', '192.0.2.7 by 127.0.0.1'],
+      ['anna', '127.0.0.1 via 127.0.0.1'],
+      ['otto', '192.0.2.7 via 127.0.0.1'],
     ],
   )
 })
@@ -87,16 +87,16 @@ test('rejects remote plaintext calls, the root token, unknown tokens and cross-o
     assert.ok(status >= 400)
     return said.message
   }
-  assert.match((await rejectionMessage({ token: 'otto', from: '192.0.2.7' }))!, /by https only/)
+  assert.match((await rejectionMessage({ token: 'otto', from: '192.0.2.7' }))!, /requires HTTPS/)
   assert.match(
     (await rejectionMessage({ token: 'otto', fields: { 'x-forwarded-for': '192.0.2.7' } }))!,
-    /by https only/,
+    /requires HTTPS/,
   )
   assert.match((await rejectionMessage({ token: ROOT }))!, /network key/)
-  assert.match((await rejectionMessage({ token: 'nobody' }))!, /skep ctl token add/)
+  assert.match((await rejectionMessage({ token: 'unknown' }))!, /skep ctl token add/)
   assert.match(
     (await rejectionMessage({ token: 'otto', fields: { origin: 'http://evil.example' } }))!,
-    /other origins/,
+    /cross-origin/,
   )
   assert.equal((await ask({ token: 'otto', fields: { origin: 'http://tracker.example:8168' } })).status, 200)
 })

@@ -11,19 +11,19 @@ test('parses addresses with and without names', () => {
 })
 
 for (const [text, expectedError] of [
-  ['', /peers file p: this is no JSON: /],
-  ['["10.0.0.1:5560",\n  10]]', /no JSON: .*line 2 column \d+/],
-  ['{"peers": []}', /an array is needed, such as/],
+  ['', /peers file p: invalid JSON: /],
+  ['["10.0.0.1:5560",\n  10]]', /invalid JSON: .*line 2 column \d+/],
+  ['{"peers": []}', /expected an array such as/],
   ['[]', /the array is empty/],
-  ['["a:1", "b"]', /entry 2: "b" is no address: host:port/],
-  ['["a:0"]', /entry 1: "a:0" is no address/],
+  ['["a:1", "b"]', /entry 2: "b" is not a valid address: expected the host:port/],
+  ['["a:0"]', /entry 1: "a:0" is not a valid address/],
   ['["a:1", 7]', /entry 2: 7 is neither "host:port" nor/],
   ['["a:1", ["b:1"]]', /entry 2: \["b:1"\] is neither/],
-  ['[{"adress": "a:1"}]', /entry 1: there is no field "adress", only "name" and "address"/],
-  ['[{"name": "r1"}]', /entry 1: it has no "address"/],
-  ['[{"name": 1, "address": "a:1"}]', /entry 1: "name" is 1, and no text/],
-  ['["a:1", "b:1", {"address": "a:1"}]', /entry 3: a:1 stands there twice/],
-  [JSON.stringify(Array.from({ length: 65 }, (_, i) => `h${i}:1`)), /65 entries, 64 are the most/],
+  ['[{"adress": "a:1"}]', /entry 1: unknown field "adress": expected "name" or "address"/],
+  ['[{"name": "r1"}]', /entry 1: "address" is required/],
+  ['[{"name": 1, "address": "a:1"}]', /entry 1: "name" must be a string, not 1/],
+  ['["a:1", "b:1", {"address": "a:1"}]', /entry 3: a:1 is listed twice/],
+  [JSON.stringify(Array.from({ length: 65 }, (_, i) => `h${i}:1`)), /65 entries, but the limit is 64/],
 ] as const)
   test(`rejects ${text.slice(0, 40)}`, () => {
     assert.throws(() => readPeers(text, 'p'), expectedError)

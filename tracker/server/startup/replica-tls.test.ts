@@ -11,11 +11,11 @@ test('a certificate must name the replica and be signed by a CA that the replica
   assert.equal(replicaCertificateError(replicaPem('r1', foreignCa, [clusterCa, foreignCa]), r1), '')
   assert.match(
     replicaCertificateError(replicaPem('r2'), r1),
-    /^it is for r2, and this replica is r1: .* \(skep ctl certs makes such\)$/,
+    /^it was issued for r2, but this replica is r1: .* \(create one with skep ctl certs\)$/,
   )
-  assert.match(replicaCertificateError(replicaPem('10.0.0.1'), r1), /^it is for no DNS name, and/)
+  assert.match(replicaCertificateError(replicaPem('10.0.0.1'), r1), /^it was issued for no DNS name, but/)
   assert.match(
     replicaCertificateError(replicaPem('r1', foreignCa, [clusterCa]), r1),
-    /^none of the authorities in --replica-tls-ca/,
+    /^it was not issued by a CA in --replica-tls-ca/,
   )
 })

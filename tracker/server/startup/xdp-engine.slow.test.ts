@@ -34,7 +34,7 @@ const mayRun = (uid: number): boolean =>
   spawnSync('setpriv', [`--reuid=${uid}`, '--clear-groups', process.execPath, SKEP, '--version']).status === 0
 
 for (const [who, uid] of [
-  ['nobody with three capabilities', UNPRIVILEGED_UID],
+  ['a non-root user with three capabilities', UNPRIVILEGED_UID],
   ['root', 0],
 ] as const)
   test(`AF_XDP as ${who}: no thread keeps the capabilities, and kill -9 detaches the program`, {
@@ -65,7 +65,7 @@ for (const [who, uid] of [
           ),
     )
     const { msg } = await running.line(/udp-engine xdp|^answering/)
-    assert.match(msg, /do not pass this machine's firewall/, running.text())
+    assert.match(msg, /bypass this machine's firewall/, running.text())
     await running.line(/^answering/)
     assert.ok(attached())
     const { pid } = running.child
@@ -85,9 +85,9 @@ for (const [who, uid] of [
     t.after(() => client.close())
     const before = Number(await throughKernel())
     await client.connect()
-    assert.equal(Number(await throughKernel()), before + 1, 'the firewall decides who may connect')
+    assert.equal(Number(await throughKernel()), before + 1, 'a connect request passes through the kernel and its firewall')
     assert.equal((await client.announce({ infoHash: hash20(1) })).kind, 'announce')
-    assert.equal(Number(await throughKernel()), before + 1, 'the kernel has not seen the announce')
+    assert.equal(Number(await throughKernel()), before + 1, 'an announce bypasses the kernel')
 
     // The deny list reaches the XDP program without capabilities. Once it does, the kernel sees only one of
     // the two datagrams.

@@ -1,5 +1,5 @@
-// The metrics as Prometheus reads them, and docs/reference/metrics.md, which must list exactly these.
-// `REWRITE=1 node --test tracker/server/stats/metrics.test.ts` writes the lists anew.
+// Tests the exported metrics, and that docs/reference/metrics.md lists exactly the same ones.
+// `REWRITE=1 node --test tracker/server/stats/metrics.test.ts` regenerates the lists.
 
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -57,7 +57,7 @@ const sources = (replica: () => Promise<ReplicaFigures>): MetricSources => ({
   http: () => ({ ...httpCounts(), announces: 7, connectionsNow: 8, pendingNow: 0, waitingNow: 9 }),
   web: () => ({ ...webCounts(), offers: 13, socketsNow: 14 }),
   controlApi: () => ({ ...controlCounts(), wrongTokens: 2 }),
-  certificates: () => ({ public: { expiresAt: 1_800_000_000_000, fault: 'half a file' } }),
+  certificates: () => ({ public: { expiresAt: 1_800_000_000_000, fault: 'truncated file' } }),
   lostLines: () => 11,
   listFaults: () => ({ allow: '', deny: 'no such file' }),
   saves: () => ({ ageSeconds: 90, bytes: 4096, failures: 2 }),
@@ -70,7 +70,7 @@ function samples(text: string): Map<string, number> {
   for (const line of text.split('\n')) {
     if (line === '' || line.startsWith('#')) continue
     const space = line.lastIndexOf(' ')
-    assert(!found.has(line.slice(0, space)), `twice: ${line}`)
+    assert(!found.has(line.slice(0, space)), `duplicate sample: ${line}`)
     found.set(line.slice(0, space), Number(line.slice(space + 1)))
   }
   return found

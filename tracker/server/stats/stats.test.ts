@@ -48,8 +48,8 @@ test('a replica stays ready through an election, but becomes unready sooner when
   ]
   assert.equal(readyForMs(heard(9000, 400), 1000), 10_000)
   assert.equal(readyForMs(heard(4000, null), 1000), 3000)
-  assert.equal(readyForMs(heard(4000, 4000), 2000), 10_000, 'keepalives are rarer')
-  assert.equal(readyForMs([self], 1000), 10_000, 'alone')
+  assert.equal(readyForMs(heard(4000, 4000), 2000), 10_000, 'a longer heartbeat interval tolerates longer silence')
+  assert.equal(readyForMs([self], 1000), 10_000, 'a single replica is never partitioned')
 })
 
 test('the table scan counts seeders, leechers and torrents without a seeder', () => {
@@ -75,7 +75,7 @@ test('warns when the log overrides an explicit option, but not a default', () =>
     return bootstrapWarnings(given.config, given.sources, store)
   }
   assert.deepEqual(warningsFor({}), [])
-  assert.match(warningsFor({ SKEP_INTERVAL: '20m' })[0]!, /--interval says 1200, the cluster's log 1800/)
+  assert.match(warningsFor({ SKEP_INTERVAL: '20m' })[0]!, /--interval is 1200, but the cluster setting 1800/)
   assert.match(warningsFor({ SKEP_PEER_DETAILS: 'on' })[0]!, /--peer-details/)
 })
 
@@ -93,7 +93,7 @@ test('a small receive buffer produces a warning with a fix', () => {
   )
   assert.match(
     udpWarnings(defaults, { ...udp, ports: { proxiedUdp: 0 } })[0]!,
-    /port 5557, .* is taken.*--proxied-udp-port/,
+    /port 5557 is already in use.*--proxied-udp-port/,
   )
   assert.equal(OPTIONS.udpReceiveBufferBytes.default, defaults.udpReceiveBufferBytes)
 })

@@ -86,7 +86,7 @@ export function statusTable({
       `applied ${raft?.appliedIndex}, committed ${raft?.commitIndex}, last ${raft?.lastIndex}; ${size(disk?.logBytes ?? 0n)}, snapshot at ${disk?.snapshotIndex}`,
     ],
     [
-      'level',
+      'cluster version',
       `${raft?.clusterVersion}${raft?.clusterVersionPendingReason ? `; raise pending: ${raft.clusterVersionPendingReason}` : ''}`,
     ],
     ...(passkeys === PasskeyMode.UNSPECIFIED
@@ -99,7 +99,7 @@ export function statusTable({
       `${number(swarm?.peers ?? 0n)} (capacity ${number(swarm?.peersIpv4Capacity ?? 0n)} IPv4, ${number(swarm?.peersIpv6Capacity ?? 0n)} IPv6), ${size(swarm?.bytesInUse ?? 0n)}`,
     ],
     [
-      'answers',
+      'responses',
       `${number(load?.responses ?? 0n)} in total, ${rounded(load?.responsesPerSecond ?? 0)} per second; announce interval ${showMilliseconds((load?.intervalSeconds ?? 0) * 1000)}`,
     ],
     ...(raft?.members ?? []).map((member): [string, string] => [
@@ -149,7 +149,7 @@ const describeMember = (m: Member, leader: bigint): string[] => [
 ]
 
 const HEAD = [
-  ...(['ID', 'name', 'role', 'address', 'behind', 'heard', 'connection', 'disk', 'version'] as const),
+  ...(['ID', 'name', 'role', 'address', 'lag', 'last contact', 'connection', 'disk', 'version'] as const),
   'member ID',
 ] as const
 

@@ -21,7 +21,7 @@ test('warns if a full table does not fit in the cgroup memory limit', () => {
   assert.equal(memoryFinding(GIB, null, 8 * GIB).verdict, 'good')
   const tight = memoryFinding(GIB, GIB, 8 * GIB)
   assert.deepEqual(
-    [tight.verdict, /need 1280 MiB; its control group allows 1024 MiB/.test(tight.what)],
+    [tight.verdict, /need 1280 MiB; the cgroup allows 1024 MiB/.test(tight.what)],
     ['fair', true],
   )
   assert.match(memoryFinding(null, null, GIB).what, /the machine has 1024 MiB/)
@@ -39,12 +39,12 @@ test('an authentication failure is reported as a key problem, not as an unreacha
   const at = { controlHost: '127.0.0.1', controlPort: 8169 }
   const locked = unreachableFinding(
     at,
-    new ConnectError('the control API needs its token', Code.Unauthenticated),
+    new ConnectError('the control API requires a token', Code.Unauthenticated),
   )
-  assert.match(locked.what, /127\.0\.0\.1 port 8169 does not let this command in/)
+  assert.match(locked.what, /127\.0\.0\.1 port 8169 rejected the token/)
   assert.match(locked.mend, /--network-key-file/)
   const gone = unreachableFinding(at, new ConnectError('connection refused', Code.Unavailable))
-  assert.match(gone.what, /no answer from the control API/)
+  assert.match(gone.what, /no response from the control API/)
   assert.match(gone.mend, /--control-port/)
 })
 
@@ -69,8 +69,8 @@ test('checks connection tracking, MTU, clock source and disk sync time', () => {
 })
 
 test('reports an unready replica, hidden client IPs, disconnected members and unresolvable names', async () => {
-  const waiting = create(StatusResponseSchema, { name: 'r0', notReady: 'no answer from r1', warnings: ['w'] })
-  assert.match(replica(waiting)[0]!.what, /announces wait \(no answer from r1\)/)
+  const waiting = create(StatusResponseSchema, { name: 'r0', notReady: 'no response from r1', warnings: ['w'] })
+  assert.match(replica(waiting)[0]!.what, /not serving announces \(no response from r1\)/)
   const counted = (all: bigint, hidden: bigint) =>
     clients(create(StatusResponseSchema, { load: { announces: all, announcesPrivate: hidden } }))
   assert.deepEqual(counted(0n, 0n), [])
@@ -98,8 +98,8 @@ test('reports an unready replica, hidden client IPs, disconnected members and un
   assert.deepEqual(
     found.map(({ verdict, what }) => [verdict, what]),
     [
-      ['bad', 'r2 (10.0.0.2:5560) is refused: wrong network key'],
-      ['bad', 'the name r1.example of a member has no address here (ENOTFOUND)'],
+      ['bad', 'r2 (10.0.0.2:5560) is not connected (refused): wrong network key'],
+      ['bad', 'cannot resolve the member host name r1.example (ENOTFOUND)'],
     ],
   )
 })

@@ -123,7 +123,7 @@ export async function members(
   const disconnected = others.filter((m) => m.connection !== 'connected')
   const connectionFindings = disconnected.map((m) =>
     bad(
-      `${m.name || m.id} (${m.address}) is ${m.connection || 'not connected'}: ${m.connectionDetail}`,
+      `${m.name || m.id} (${m.address}) is not connected${m.connection === '' ? '' : ` (${m.connection})`}: ${m.connectionDetail}`,
       'check that it is running, is reachable at that address and has the same network key',
     ),
   )

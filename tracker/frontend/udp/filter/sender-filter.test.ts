@@ -76,7 +76,7 @@ for (const family of [4, 6] as const) {
       assert.deepEqual(now.slice(4), honest)
       assert.deepEqual([...served, ...now.slice(0, 4), ...rest()], [...flood, ...flood])
       assert.ok(counts[SERVED_LAST]! > 100)
-      assert.deepEqual(turn([...flood.slice(0, 10), ...honest], 10_000).length, 38, 'it is forgiven')
+      assert.deepEqual(turn([...flood.slice(0, 10), ...honest], 10_000).length, 38, 'a former flooder is served normally')
     })
 
   test(`drops only the heaviest senders' datagrams and none from a busy shared address (IPv${family})`, () => {

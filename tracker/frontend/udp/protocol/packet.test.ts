@@ -87,7 +87,7 @@ test('treats an IPv4-mapped client as the same IPv4 peer and sends it 6-byte pee
   assert.deepEqual(
     peers('::ffff:5.6.7.8', { port: 1 }),
     ['5.6.7.9:2'],
-    'known, and left out of its own answer',
+    'a known peer is omitted from its own response',
   )
   assert.deepEqual(peers('5.6.7.9', { port: 2 }), ['5.6.7.8:1'])
 })
@@ -151,7 +151,7 @@ test('a client that sends a new key with every announce, like aria2, refreshes w
   const { ask, peers, bench, replica, commit } = tracker()
   for (let key = 1; key <= 50; key++) {
     const response = ask('5.6.7.8', { key, event: key === 1 ? 2 : 0 })
-    assert.ok(response?.kind === 'announce' && response.leechers === 1, 'counted once')
+    assert.ok(response?.kind === 'announce' && response.leechers === 1, 'the peer is counted once')
     commit()
     for (let step = 0; step < 16; step++) replica.advance(1000)
   }
@@ -201,7 +201,7 @@ test('rejects and counts bogon addresses, and private addresses where they are d
   assert.equal(off.ask('5.6.7.8')?.kind, 'announce')
   const auto = tracker({ allowPrivate: 'auto' })
   auto.peers('192.168.1.2')
-  assert.deepEqual(auto.peers('5.6.7.8'), [], 'a public asker learns nothing of private peers')
+  assert.deepEqual(auto.peers('5.6.7.8'), [], 'a public client gets no private peers')
   assert.deepEqual(auto.peers('192.168.1.3'), ['192.168.1.2:6881', '5.6.7.8:6881'])
   for (const from of ['0.1.2.3', '224.0.0.1', '255.255.255.255', 'ff02::1'])
     assert.match(errorMessageOf(auto.ask(from)), /cannot be the address of a peer/)
@@ -223,7 +223,7 @@ test('jitters the interval between 90 and 100 %', () => {
     )
     seen.add(response.intervalSeconds)
   }
-  assert.ok(seen.size > 80, `${seen.size} different ones`)
+  assert.ok(seen.size > 80, `${seen.size} distinct intervals`)
 })
 
 test('gives rate-limited clients a short, jittered interval', () => {
@@ -238,7 +238,7 @@ test('gives rate-limited clients a short, jittered interval', () => {
     seen.add(response.intervalSeconds)
   }
   assert.equal(count(bench, 'notStored'), 200)
-  assert.ok(seen.size > 20, `${seen.size} different ones`)
+  assert.ok(seen.size > 20, `${seen.size} distinct intervals`)
 })
 
 test('sends an error for a rejected change and nothing for an unknown or timed-out one, and frees each slot', () => {
@@ -275,7 +275,7 @@ test('responds to a scrape in order, with as many torrents as BEP 15 and the res
   assert.ok(ragged?.kind === 'scrape' && ragged.counts.length === 1)
   const small = tracker({}, { answerBytes: 576 })
   const cut = small.decode('5.6.7.8', small.bench.handle(request, raw('5.6.7.8'), 1))
-  assert.ok(cut?.kind === 'scrape' && cut.counts.length === 47, 'as many as fit')
+  assert.ok(cut?.kind === 'scrape' && cut.counts.length === 47, 'the number of torrents that fit in 576 bytes')
 })
 
 test('copies peer details into the change record when the table stores them', () => {

@@ -67,7 +67,7 @@ const message = (text: string): Uint8Array => new TextEncoder().encode(text)
 const CUT_SHORT = message('truncated announce or scrape request')
 const UNKNOWN_ACTION = message('unknown action')
 const NOT_ALLOWED = message('info_hash not allowed')
-const TRY_AGAIN = message('tracker cannot store this announce now, try again')
+const TRY_AGAIN = message('tracker cannot store this now, try again')
 
 export type PacketParts = {
   readonly store: Store

@@ -28,10 +28,10 @@ test('finds each pending request by sequence number until its outcome and never 
           assert.equal(pending.transactions[slot], model.get(sequence))
           pending.free(slot)
           model.delete(sequence)
-          assert.equal(pending.slot(sequence), -1, 'told twice')
+          assert.equal(pending.slot(sequence), -1, 'a duplicate outcome finds no slot')
         }
         for (const sequence of model.keys()) assert.ok(pending.slot(sequence) >= 0)
-        assert.equal(pending.slot(next), -1, 'not asked for yet')
+        assert.equal(pending.slot(next), -1, 'an unassigned sequence number has no slot')
         assert.ok(pending.count >= model.size && pending.count <= 7)
         if (model.size === 0) assert.equal(pending.count, 0)
       }

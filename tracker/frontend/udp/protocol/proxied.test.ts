@@ -44,13 +44,13 @@ test("binds a connection ID to the client's address, not the proxy's", () => {
 test('adds an SPP header to immediate and deferred responses to SPP requests', () => {
   const w = worker()
   const first = w.ask(spp(connect(1), { client: '2001:db8::7', to: '2001:db8::1' }))
-  assert.deepEqual(headed(first), ['v6:7000 by v6:5556: connect 1'])
+  assert.deepEqual(headed(first), ['v6:7000 via v6:5556: connect 1'])
   const id = idOf(w.ask(spp(connect(2))))
   w.ask(spp(join(id, 3)))
-  assert.deepEqual(headed(w.commit()), ['5.6.7.7:7000 by 198.51.100.1:5556: announce 3'])
+  assert.deepEqual(headed(w.commit()), ['5.6.7.7:7000 via 198.51.100.1:5556: announce 3'])
   // So does the response to a PROXY v2 request with an arrival time.
   assert.deepEqual(headed(w.ask(v2(scrape(id, 4), { arrivedMs: 9999 }))), [
-    '5.6.7.7:7000 by 198.51.100.1:5556: scrape 4',
+    '5.6.7.7:7000 via 198.51.100.1:5556: scrape 4',
   ])
 })
 
@@ -78,11 +78,11 @@ test('drops datagrams from untrusted senders and datagrams without a header', ()
 test('only the leader responds to a multicast request', () => {
   const w = worker()
   const id = idOf(w.ask(group(connect(1), 9999)))
-  assert.deepEqual(headed(w.ask(group(scrape(id, 2), 9999))), [`5.6.7.7:7000 by ${GROUP}:5556: scrape 2`])
+  assert.deepEqual(headed(w.ask(group(scrape(id, 2), 9999))), [`5.6.7.7:7000 via ${GROUP}:5556: scrape 2`])
   w.control.setReign(Number.POSITIVE_INFINITY, 0)
   assert.deepEqual(w.ask(group(connect(3), 9999), group(scrape(id, 4), 9999)), [])
   assert.equal(w.count('groupElsewhere'), 2)
-  assert.deepEqual(bare(w.ask(v2(scrape(id, 5)))), ['scrape 5'], 'what was sent to this replica is answered')
+  assert.deepEqual(bare(w.ask(v2(scrape(id, 5)))), ['scrape 5'], 'a follower still serves direct requests')
 })
 
 test('drops a multicast request without an arrival time', () => {
@@ -95,7 +95,7 @@ test('drops multicast requests that arrived before this replica became leader', 
   const w = worker()
   w.control.setReign(9000, Number.POSITIVE_INFINITY)
   assert.deepEqual(headed(w.ask(group(connect(1), 8999.9), group(connect(2), 9000))), [
-    `5.6.7.7:7000 by ${GROUP}:5556: connect 2`,
+    `5.6.7.7:7000 via ${GROUP}:5556: connect 2`,
   ])
   assert.equal(w.count('groupBefore'), 1)
 })
@@ -108,7 +108,7 @@ test('without a leader, queues multicast requests including connects, and serves
   assert.deepEqual(bare(w.ask(v2(connect(3)))), ['connect 3'])
   w.control.setState(1)
   w.control.setReign(9992, Number.POSITIVE_INFINITY)
-  assert.deepEqual(headed(w.ask()), [`5.6.7.7:7000 by ${GROUP}:5556: connect 2`])
+  assert.deepEqual(headed(w.ask()), [`5.6.7.7:7000 via ${GROUP}:5556: connect 2`])
   assert.deepEqual([w.count('groupBefore'), w.count('waited')], [1, 2])
 })
 
@@ -158,7 +158,7 @@ test('drops the response to a multicast announce that commits after leadership e
   assert.equal(w.count('leaseLost'), 2)
   // The slots were freed, and the next announce gets a response.
   w.ask(group(join(id, 4), 10_450))
-  assert.deepEqual(headed(w.commit()), [`5.6.7.7:7000 by ${GROUP}:5556: announce 4`])
+  assert.deepEqual(headed(w.commit()), [`5.6.7.7:7000 via ${GROUP}:5556: announce 4`])
   assert.equal(w.replica.changes, 3)
 })
 

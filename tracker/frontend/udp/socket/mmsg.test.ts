@@ -69,7 +69,7 @@ test('counts receive buffer drops and keeps sending after one datagram fails', {
   sender.outbox.count = 16
   assert.equal(sender.send(), 16)
   const got = server.receive()
-  assert.ok(got < 16 && server.drops() === 16 - got, `${got} came, ${server.drops()} dropped`)
+  assert.ok(got < 16 && server.drops() === 16 - got, `${got} received, ${server.drops()} dropped`)
   server.close()
   sender.close()
 })

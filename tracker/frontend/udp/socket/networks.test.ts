@@ -45,5 +45,5 @@ test('trusts loopback only on a loopback listener, and other networks only if co
 
 test('throws for an entry that is not a valid network', () => {
   for (const entry of ['10.0.0.0/33', '10.0.0.0/', 'x', '::/129', '10.0.0.0/1.5'])
-    assert.throws(() => new Networks([entry]), /is no network/)
+    assert.throws(() => new Networks([entry]), /is not a valid network/)
 })

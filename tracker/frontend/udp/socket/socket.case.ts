@@ -218,8 +218,8 @@ export function socketCases(name: string, traits: SocketTraits): void {
       const response = await c.ask(bytes, 77)
       assert.match(response.kind === 'error' ? response.message : response.kind, pattern)
     }
-    await wrong(good.subarray(0, ANNOUNCE_BYTES - 1), /cut short/)
-    await wrong(good.subarray(0, 16), /cut short/)
+    await wrong(good.subarray(0, ANNOUNCE_BYTES - 1), /truncated/)
+    await wrong(good.subarray(0, 16), /truncated/)
     const action = good.slice()
     action[11] = 9
     await wrong(action, /unknown action/)

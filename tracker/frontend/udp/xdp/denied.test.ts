@@ -68,7 +68,7 @@ test('the XDP program drops and counts datagrams from denied networks and follow
   assert.deepEqual(await change('remove', ['10.0.0.0/8', 'fd99::/127']), [other])
   assert.deepEqual(await change('replace', [client, client6]), [client, client6])
   assert.deepEqual(await change('replace', ['10.99.0.8', 'fd99::', ENDS.server, ENDS.server6]), [])
-  assert.deepEqual(await change('replace', ['::/8', '8000::/1']), [client6], 'IPv4 is in no network of IPv6')
+  assert.deepEqual(await change('replace', ['::/8', '8000::/1']), [client6], 'IPv6 networks do not match IPv4 addresses')
   assert.deepEqual(await change('off', []), [])
   held.letGo()
   assert.equal(held.dropped(), 10)

@@ -52,11 +52,11 @@ else {
       assert.throws(
         () => attach(SERVER_INTERFACE, 2),
         (error) =>
-          error instanceof XdpUnavailableError && /another program has vb already/.test(error.message),
+          error instanceof XdpUnavailableError && /another XDP program is already attached to vb/.test(error.message),
       )
       detach(first)
       detach(attach(SERVER_INTERFACE, 2))
-      assert.throws(() => attach('nowhere0', 2), /no interface nowhere0.*--udp-interface/)
+      assert.throws(() => attach('nowhere0', 2), /interface nowhere0 does not exist.*--udp-interface/)
     })
   })
 }

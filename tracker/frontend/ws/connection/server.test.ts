@@ -121,7 +121,7 @@ test('stops sending to a client that does not read, and closes it after a timeou
   // On loopback the kernel buffers several megabytes before any backpressure.
   while (client.send('x'.repeat(65_536))) {
     if (++sent % 16 === 0) await new Promise((done) => setImmediate(done))
-    assert(sent < 1000, 'it is never enough')
+    assert(sent < 1000, 'send() must eventually report backpressure')
   }
   w.pass(32)
   await w.until(() => w.gone === 1)
@@ -173,7 +173,7 @@ test('closes all clients with 1001 and the reason on shutdown', async (t) => {
   await w.open(t)
   const socket = await w.client()
   const closed = once(socket, 'close')
-  await w.sockets.stop('it stops')
+  await w.sockets.stop('shutting down')
   const [code, reason] = await closed
-  assert.deepEqual([code, String(reason)], [1001, 'it stops'])
+  assert.deepEqual([code, String(reason)], [1001, 'shutting down'])
 })
