@@ -1,28 +1,22 @@
 // Scenario in which one user controls two agents on different hosts from the command line: publish on one,
 // then add, list, limit and remove on the other. The checks use the `--json` output of the commands.
 
-import { execFile } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { promisify } from 'node:util'
-import { until } from '@skep/testing/harness/processes.ts'
+import { runSkep } from '@skep/testing/harness/skep.ts'
 import { sha256Of } from '@skep/testing/harness/torrent.ts'
-import { environment } from '@skep/testing/harness/tracker.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import type { Published, TorrentRow } from '@skep/wire/agent/control.ts'
 import { type Agent, TRACKER } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
 
 const BYTES = 8 << 20
 const DOWNLOAD_MS = 60_000
-const run = promisify(execFile)
 
 /** Runs `skep agent ARGS --json` against `agent`. Returns the parsed output, or null if there is none. */
 export async function runAgentCommand<T>(agent: Agent, ...args: readonly string[]): Promise<T> {
-  const program = join(import.meta.dirname, '../../skep.ts')
   const which = ['--agent', agent.control, '--data-dir', agent.dataDir, '--json']
-  const { stdout } = await run(process.execPath, [program, 'agent', ...args, ...which], {
-    env: environment(),
-  })
+  const stdout = await runSkep(['agent', ...args, ...which])
   return (stdout.trim() === '' ? null : JSON.parse(stdout)) as T
 }
 

@@ -7,14 +7,9 @@ import { copyFileSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { agent, folder, seeding, until as untilRow } from '@skep/agent/whole.case.ts'
-import {
-  freePorts,
-  hasProgram,
-  logTail,
-  type Program,
-  startProgram,
-  until,
-} from '@skep/testing/harness/processes.ts'
+import { freePorts } from '@skep/testing/harness/ports.ts'
+import { hasProgram, logTail, type Program, startProgram } from '@skep/testing/harness/processes.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { libtorrentPackage } from '@skep/testing/tools/packages.ts'
 
 const HOST = '127.0.0.1'

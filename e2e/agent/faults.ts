@@ -3,9 +3,9 @@
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { Replicas, serving } from '@skep/testing/harness/cluster/replicas.ts'
-import { until } from '@skep/testing/harness/processes.ts'
-import { scrape } from '@skep/testing/harness/scrape.ts'
+import { Replicas } from '@skep/testing/harness/cluster/replicas.ts'
+import { scrape } from '@skep/testing/harness/udp-client.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { rowOf, UDP_PORT } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
 
@@ -59,7 +59,7 @@ const leaderKilled: Scenario = {
     const replicas = new Replicas(folder, scene.hosts.slice(2, 2 + REPLICAS), false, ['--interval', '1m'])
     try {
       replicas.begin(REPLICAS)
-      await until('the cluster serves', BOOTSTRAP_MS, async () => (await serving(replicas)) || undefined)
+      await replicas.waitUntilServing(BOOTSTRAP_MS)
       const leader = (await replicas.leader())!
       const others = replicas.all.filter((one) => one !== leader)
       const urls = [leader, ...others].map(({ seat }) => `udp://${seat.address}:${UDP_PORT}/announce`)

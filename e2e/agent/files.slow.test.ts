@@ -9,29 +9,24 @@ import { type TestContext, test } from 'node:test'
 import { Link } from '@skep/agent/commands/connection.ts'
 import { album, crossSeed, Fixture, filesOf, film } from '@skep/agent/ownership.case.ts'
 import { testTorrent } from '@skep/agent/seeder.case.ts'
-import { freePorts, startProgram, until } from '@skep/testing/harness/processes.ts'
-import { environment } from '@skep/testing/harness/tracker.ts'
+import { startAgent } from '@skep/testing/harness/agent.ts'
 
 const LINUX = { skip: process.platform !== 'linux' && 'linux: the test runs only on Linux' }
 
 /** Runs the fixture's agent as a process with at most 1,024 descriptors. Returns its process ID. */
 async function startProcess(f: Fixture): Promise<number> {
   await f.stop()
-  const [port] = await freePorts(1)
-  const dataDir = join(f.home, 'data')
-  const program = startProgram(
-    [
-      ...['sh', '-c', 'ulimit -n 1024 && exec "$@"', 'sh'],
-      ...[process.execPath, join(import.meta.dirname, '../../skep.ts'), 'agent', '--data-dir', dataDir],
-      ...['--download-dir', f.downloads, '--share-dir', f.shared, '--control-port', String(port)],
-      ...['--listen-host', '127.0.0.1', '--listen-port', '0', '--dht', 'off', '--lsd', 'off'],
-    ],
-    { log: join(f.home, 'log'), env: environment() },
-  )
+  const { program, remote, dataDir, controlPort } = await startAgent({
+    home: f.home,
+    before: ['sh', '-c', 'ulimit -n 1024 && exec "$@"', 'sh'],
+    flags: { 'download-dir': f.downloads, 'share-dir': f.shared },
+  })
+  remote.close()
   f.stop = program.stop
-  const connect = async (): Promise<Link> =>
-    Link.open(`127.0.0.1:${port}`, fs.readFileSync(join(dataDir, 'control-token'), 'utf8').trim())
-  f.link = await until('the agent starts', 60_000, () => connect().catch(() => undefined))
+  f.link = await Link.open(
+    `127.0.0.1:${controlPort}`,
+    fs.readFileSync(join(dataDir, 'control-token'), 'utf8').trim(),
+  )
   return program.pid
 }
 

@@ -3,18 +3,18 @@
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { Remote } from '@skep/testing/harness/agent-client.ts'
+import { startAgent } from '@skep/testing/harness/agent.ts'
+import type { Remote } from '@skep/testing/harness/agent-client.ts'
 import { type Host, HUB_4 } from '@skep/testing/harness/network.ts'
-import { logTail, type Program, startProgram, until } from '@skep/testing/harness/processes.ts'
-import { scrape } from '@skep/testing/harness/scrape.ts'
+import { logTail, type Program, startProgram } from '@skep/testing/harness/processes.ts'
 import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
-import { environment } from '@skep/testing/harness/tracker.ts'
+import { scrape } from '@skep/testing/harness/udp-client.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { hasContent } from '../clients/drivers/pairs.ts'
 import { type Client, LIBTORRENT } from '../clients/drivers/programs.ts'
 
 export const UDP_PORT = 6969
-export const HTTP_PORT = 8168
 export const TRACKER = `udp://${HUB_4}:${UDP_PORT}/announce`
 /** Time allowed for a seeder to announce. Clients verify the file first. */
 const SEED_MS = 90_000
@@ -79,18 +79,22 @@ export class Scene {
   /** Starts an agent on the host with index `number`. Reusing a name reuses that agent's directories. */
   async agent(name: string, number: number, options: AgentOptions = {}): Promise<Agent> {
     const host = this.hosts[number]!
-    const home = join(this.folder, name)
-    const downloads = options.downloads ?? join(home, 'downloads')
-    const dataDir = join(home, 'data')
-    mkdirSync(home, { recursive: true })
-    const command = [
-      ...[...host.enter, process.execPath, join(import.meta.dirname, '../../skep.ts'), 'agent'],
-      ...['--name', name, '--data-dir', dataDir, '--download-dir', downloads, '--listen-port', String(PORT)],
-      ...['--control-host', host.address4, '--control-port', String(CONTROL_PORT), '--log-format', 'json'],
-      ...(options.more ?? ['--dht', 'off', '--lsd', 'off']),
-    ]
-    const program = this.keep(startProgram(command, { log: join(home, 'log'), env: environment() }))
-    const remote = await Remote.open(host.address4, CONTROL_PORT, dataDir)
+    const { program, remote, dataDir, downloads } = await startAgent({
+      home: join(this.folder, name),
+      before: host.enter,
+      flags: {
+        name,
+        'download-dir': options.downloads ?? join(this.folder, name, 'downloads'),
+        'control-host': host.address4,
+        'control-port': CONTROL_PORT,
+        'listen-host': undefined,
+        'listen-port': PORT,
+        dht: undefined,
+        lsd: undefined,
+      },
+      more: options.more ?? ['--dht', 'off', '--lsd', 'off'],
+    })
+    this.keep(program)
     const control = `${host.address4}:${CONTROL_PORT}`
     return { name, host, program, remote, dataDir, downloads, control, peer: `${host.address4}:${PORT}` }
   }

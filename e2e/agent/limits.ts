@@ -3,7 +3,7 @@
 // limited.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { until } from '@skep/testing/harness/processes.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { type Agent, rowOf } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
 

@@ -2,20 +2,19 @@
 // .torrent file and from a magnet link.
 
 import assert from 'node:assert/strict'
-import { type ChildProcess, spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
 import { type TestContext, test } from 'node:test'
 import { Disk } from '@skep/agent/storage/io/disk.ts'
 import { type CreatedTorrent, makeTorrent } from '@skep/agent/create/create.ts'
 import { openPeers, type Peers } from '@skep/agent/engine/peer-manager.ts'
-import { freePorts } from '@skep/testing/harness/processes.ts'
+import { freePorts } from '@skep/testing/harness/ports.ts'
 import { libtorrentPackage } from '@skep/testing/tools/packages.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
+import { spawnProgram } from '@skep/testing/harness/processes.ts'
 
 const SCRIPT = new URL('../clients/drivers/libtorrent-transfer.py', import.meta.url).pathname
 const FILES = { a: 3_000_001, b: 16_384, 'c/d': 5, 'c/e': 100_000, f: 1_048_576 }
@@ -51,13 +50,11 @@ async function createFixture(t: TestContext, version: 'v2' | 'hybrid'): Promise<
 /** Starts libtorrent and resolves once it has the complete torrent. */
 async function libtorrent(t: TestContext, args: readonly string[]): Promise<void> {
   const PYTHONPATH = await libtorrentPackage()
-  const child: ChildProcess = spawn('python3', [SCRIPT, ...args], {
+  const { child, text, waitFor } = spawnProgram(['python3', SCRIPT, ...args], {
     env: { ...process.env, PYTHONPATH },
-    stdio: ['ignore', 'pipe', process.env.SHOW ? 'inherit' : 'ignore'],
   })
   t.after(() => child.kill('SIGKILL'))
-  for await (const line of createInterface({ input: child.stdout! })) if (line === 'done') return
-  assert.fail('libtorrent has ended')
+  await waitFor('the complete torrent', () => /^done$/m.exec(text())?.[0])
 }
 
 function assertSameFiles({ source, target }: Fixture): void {

@@ -2,21 +2,22 @@
 // cache and are not a project dependency.
 
 import { join } from 'node:path'
+import { missing } from '@skep/testing/prerequisites.ts'
 import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
 import type { Client } from '../clients/drivers/programs.ts'
 
 const PEER = join(import.meta.dirname, '../../load/bench/agent/webtorrent-peer.ts')
 
 /** Installs WebTorrent and stores its path in `WEBTORRENT`, which the namespaced child process inherits. */
-export async function installWebTorrent(print: (line: string) => void): Promise<void> {
+export async function installWebTorrent(): Promise<void> {
   try {
     process.env.WEBTORRENT = await webTorrentPackages()
   } catch (error) {
-    print(`left out: webtorrent (${(error as Error).message})`)
+    missing('webtorrent', (error as Error).message)
   }
 }
 
-const WEBTORRENT: Client = {
+export const WEBTORRENT: Client = {
   ...{ name: 'webtorrent', program: process.execPath, lacks: {}, needsHost: false },
   command: ({ content, port, seeding, torrent }) => [
     ...[process.execPath, PEER, content, String(port), seeding ? 'seed' : 'leech', torrent],

@@ -5,11 +5,12 @@
 import { existsSync, mkdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type Replica, Replicas, serving } from '@skep/testing/harness/cluster/replicas.ts'
+import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { dropTrafficTo, type Host } from '@skep/testing/harness/network.ts'
-import { logTail, type Program, until } from '@skep/testing/harness/processes.ts'
-import { scrape } from '@skep/testing/harness/scrape.ts'
+import { logTail, type Program } from '@skep/testing/harness/processes.ts'
 import { type Content, makeContent, sha256Of, writeTorrent } from '@skep/testing/harness/torrent.ts'
+import { scrape } from '@skep/testing/harness/udp-client.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { ClientGroup } from './drivers/group.ts'
 import type { Client } from './drivers/programs.ts'
 import { announcePath, probeAnnounce } from './probe.ts'
@@ -101,7 +102,7 @@ class ClusterRun {
   }
 
   whole(): Promise<unknown> {
-    return until('the cluster serves', BOOTSTRAP_MS, async () => (await serving(this.replicas)) || undefined)
+    return this.replicas.waitUntilServing(BOOTSTRAP_MS)
   }
 
   /** Starts each client as the seeder of its own torrent, with the leader in the first tier. */

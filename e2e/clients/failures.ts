@@ -7,8 +7,8 @@ import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { type Replica, Replicas, serving } from '@skep/testing/harness/cluster/replicas.ts'
 import { type Host, HUB_4 } from '@skep/testing/harness/network.ts'
-import { until } from '@skep/testing/harness/processes.ts'
-import { openUdpClient, type UdpClient } from '@skep/testing/harness/udp-client.ts'
+import { UdpClient } from '@skep/testing/harness/udp-client.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
 import { type ProbeResult, probeAnnounce } from './probe.ts'
 
@@ -132,7 +132,7 @@ const FAULTS: Record<string, Fault> = {
       await replicas.kill(at())
       replicas.more = []
       replicas.restart(at())
-      await until('it serves again', READY_MS, async () => (await serving(replicas)) || undefined)
+      await until('it serves again', READY_MS, () => serving(replicas))
       await waitForOutcome(at(), 'stored')
     },
   },
@@ -157,7 +157,7 @@ export class FaultyTracker {
   /** Injects the failure and returns the tracker's address once the failure is observable. */
   async begin(): Promise<string> {
     const { replicas } = this
-    await until('it serves', READY_MS, async () => (await serving(replicas)) || undefined)
+    await until('it serves', READY_MS, () => serving(replicas))
     await this.trouble.begin(this.tools)
     return this.tools.at().seat.address
   }
@@ -218,31 +218,15 @@ function hold(address: string): { destroy(): void } {
   }
 }
 
-const announce = (client: UdpClient, number: number, event: number) =>
-  client.ask((connectionId, transactionId) => {
-    const infoHash = new Uint8Array(20)
-    new DataView(infoHash.buffer).setUint32(16, number)
-    return {
-      kind: 'announce',
-      connectionId,
-      transactionId,
-      infoHash,
-      peerId: new Uint8Array(20).fill(88),
-      downloaded: 0n,
-      left: 1n,
-      uploaded: 0n,
-      event,
-      ip: 0,
-      key: 1,
-      numWant: 1,
-      port: 7777,
-      urlData: new Uint8Array(),
-    }
-  }, RESPONSE_TIMEOUT_MS)
+function announce(client: UdpClient, number: number, event: number) {
+  const infoHash = new Uint8Array(20)
+  new DataView(infoHash.buffer).setUint32(16, number)
+  return client.tryAnnounce({ infoHash, event, key: 1, numWant: 1, port: 7777 }, RESPONSE_TIMEOUT_MS)
+}
 
 /** Announces new torrents until a response shows that the peer was not stored. */
 async function fillTable(address: string): Promise<{ client: UdpClient; numbers: number }> {
-  const client = await openUdpClient(HUB_4, address, UDP_PORT)
+  const client = await UdpClient.open(address, UDP_PORT, HUB_4)
   for (let numbers = 0; numbers < MAX_PEERS; ) {
     const responses = await Promise.all(
       Array.from({ length: BATCH_SIZE }, (_, i) => announce(client, numbers + i, EVENT_STARTED)),

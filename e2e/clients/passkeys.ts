@@ -5,10 +5,11 @@
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { type Replica, Replicas, serving } from '@skep/testing/harness/cluster/replicas.ts'
+import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
-import { logTail, type Program, until } from '@skep/testing/harness/processes.ts'
+import { logTail, type Program } from '@skep/testing/harness/processes.ts'
 import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { percentEncode, strictAnnounceReply, strictScrapeReply } from '@skep/wire/tracker/http-tracker.ts'
 import { ClientGroup } from './drivers/group.ts'
 import { hasContent } from './drivers/pairs.ts'
@@ -49,7 +50,7 @@ export async function playPasskeys(options: PasskeyOptions): Promise<Outcome[]> 
   const outcomes: Outcome[] = []
   try {
     replicas.begin(REPLICAS)
-    await until('the cluster serves', BOOTSTRAP_MS, async () => (await serving(replicas)) || undefined)
+    await replicas.waitUntilServing(BOOTSTRAP_MS)
     for (const [name, play] of [
       [NAMES[0], () => run.clients()],
       [NAMES[1], () => run.revoked()],

@@ -18,7 +18,7 @@ import {
   serving,
 } from '@skep/testing/harness/cluster/replicas.ts'
 import { Users } from '@skep/testing/harness/cluster/users.ts'
-import { until } from '@skep/testing/harness/processes.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 
 const KEEPALIVE_MS = 500
@@ -67,7 +67,7 @@ test('switches replicas to certificates, to another CA and back to the network k
   const roll = async (what: string, options: readonly string[], expected: string): Promise<void> => {
     const startMs = performance.now()
     users.mark()
-    replicas.optionsOf = () => options
+    replicas.flagsOf = (_, defaults) => [...defaults, ...options]
     const leader = await until('a leader', TIMEOUT_MS, () => replicas.leader())
     for (const replica of [...replicas.all.filter((each) => each !== leader), leader]) {
       draining.add(replica)

@@ -4,7 +4,7 @@
 
 import type { ClusterClient } from '@skep/testing/harness/cluster/client.ts'
 import type { Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
-import { until } from '@skep/testing/harness/processes.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 
 export type FaultContext = {
@@ -210,20 +210,7 @@ function transfer(context: FaultContext, pick: TargetPicker): Fault | undefined 
   return {
     text: `leadership moved from ${leader.name} to ${to.name} and back by itself`,
     holdMs: 2000,
-    begin: async () => {
-      let lastError = ''
-      // Under load the target may need several attempts to catch up.
-      await until(`leadership moves to ${to.name}`, TIMEOUT_MS, async () => {
-        const now = await replicas.leader()
-        if (now === undefined || now === to) return now && true
-        await replicas.control(now, 'TransferLeadership', { member: to.name }).catch((error: Error) => {
-          lastError = error.message
-        })
-        return undefined
-      }).catch((error: Error) => {
-        throw new Error(`${error.message}; ${lastError}`)
-      })
-    },
+    begin: () => replicas.transferTo(to),
     end: async () => {},
   }
 }

@@ -18,7 +18,8 @@ import {
   serving,
 } from '@skep/testing/harness/cluster/replicas.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
-import { logTail, until } from '@skep/testing/harness/processes.ts'
+import { logTail } from '@skep/testing/harness/processes.ts'
+import { forEachConcurrent, until } from '@skep/testing/harness/wait.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { EVENT_NONE } from '@skep/wire/tracker/udp-tracker.ts'
 import { drawFaults, type Fault, type FaultContext } from './faults.ts'
@@ -29,7 +30,6 @@ const TORRENTS = 250
  * to lose.
  */
 const ACKS_BETWEEN_ROUNDS = 400
-const BOOTSTRAP_MS = 180_000
 // Generous, because processes start slowly on a busy machine and a stuck cluster fails with any timeout.
 const HEAL_MS = 180_000
 const SCRAPE_HASHES = 70
@@ -96,21 +96,16 @@ export async function runCluster(options: ClusterRunOptions): Promise<ClusterRun
   const random = new Random(seed)
   const context: FaultContext = { replicas, client, random, leaseMs, healed: () => healed(replicas, client) }
   const load = new Load(client, random.fork(), {
-    ...{
-      boundMs: leaseMs + 100,
-      perSecond: (targets) => options.rate * targets,
-      targets: () => replicas.targets(),
-    },
+    boundMs: leaseMs + 100,
+    perSecond: (targets) => options.rate * targets,
+    targets: () => replicas.targets(),
   })
   const rounds: Round[] = []
   const faults: string[] = []
   try {
     replicas.begin(options.replicas)
     await client.open(options.sources)
-    await until('the cluster is born', BOOTSTRAP_MS, async () => {
-      assertNoneExited(replicas)
-      return (await serving(replicas)) || undefined
-    })
+    await replicas.waitUntilServing()
     load.start()
     await client.acknowledged(ACKS_BETWEEN_ROUNDS, HEAL_MS)
     while (rounds.length < options.rounds && performance.now() < options.untilMs) {
@@ -228,8 +223,8 @@ async function check(client: ClusterClient, replicas: Replicas): Promise<void> {
   for (const target of replicas.targets()) {
     const groups: number[][] = []
     for (let i = 0; i < torrents.length; i += SCRAPE_HASHES) groups.push(torrents.slice(i, i + SCRAPE_HASHES))
-    await forEachConcurrent(groups, (group) => scrape(client, target, group))
-    await forEachConcurrent(torrents, (torrent) => listAllPeers(client, target, torrent))
+    await forEachConcurrent(groups, CONCURRENCY, (group) => scrape(client, target, group))
+    await forEachConcurrent(torrents, CONCURRENCY, (torrent) => listAllPeers(client, target, torrent))
   }
 }
 
@@ -256,12 +251,4 @@ async function listAllPeers(client: ClusterClient, target: ReplicaEndpoint, torr
     if ((await client.ask(makeRequest, target, peer.address)) !== undefined) return
   }
   history.fail(`${target.name} does not answer announces though all is well`)
-}
-
-async function forEachConcurrent<T>(items: readonly T[], each: (item: T) => Promise<unknown>): Promise<void> {
-  let next = 0
-  const work = async (): Promise<void> => {
-    while (next < items.length) await each(items[next++]!)
-  }
-  await Promise.all(Array.from({ length: Math.min(CONCURRENCY, items.length) }, work))
 }

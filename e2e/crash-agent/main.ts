@@ -2,28 +2,18 @@
 // final file must be correct, and almost nothing may be downloaded twice. A TCP proxy between the agents
 // counts the bytes, so the test does not rely on their own statistics.
 
-import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { parseArgs } from 'node:util'
-import { Remote } from '@skep/testing/harness/agent-client.ts'
-import { freePorts, logTail, type Program, startProgram, until } from '@skep/testing/harness/processes.ts'
+import { wholeNumber } from '@skep/cli/command.ts'
+import { median } from '@skep/load/stats/statistics.ts'
+import { type RunningAgent, startAgent } from '@skep/testing/harness/agent.ts'
+import { freePorts } from '@skep/testing/harness/ports.ts'
+import { logTail } from '@skep/testing/harness/processes.ts'
+import { runSuite, seedOption, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { makeContent, sha256Of, writeTorrent } from '@skep/testing/harness/torrent.ts'
-import { environment } from '@skep/testing/harness/tracker.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { CountingProxy } from './counting-proxy.ts'
 import { runModel } from './ownership/run.ts'
-
-const HELP = `npm run crash:agent -- [--rounds 100] [--megabytes 512] [--seed N] [--folder PATH] [--model N]
-
-  --rounds N     kill -9 at a random moment of the download, so many times
-  --megabytes N  size of what is downloaded
-  --seed N       the bytes and the moments follow from it (the speed of a machine does not)
-  --folder PATH  where the agents' folders are made: a real disk
-  --model N      run the file ownership test instead: N random sequences of commands, file changes
-                 and kill -9, in which no byte that the agent did not download may be changed or lost
-
-Exit codes: 0 equal bytes, next to nothing fetched twice (--model: no sequence failed); 1 not so; 64 usage.`
 
 const HOST = '127.0.0.1'
 /**
@@ -43,74 +33,45 @@ const END_MS = 300_000
 /** Data counts as flowing after this many bytes. The handshakes are smaller. */
 const FIRST_BYTES = 4096
 
-type Settings = {
-  readonly rounds: number
-  readonly bytes: number
-  readonly seed: number
-  readonly folder: string
-  /** Sequences of the file ownership test; null: run the download test. */
-  readonly model: number | null
-}
+type Options = { rounds: number; megabytes: number; seed: number; folder: string; model?: number }
 
-type Agent = { readonly program: Program; readonly remote: Remote }
-
-type AgentSetup = {
-  readonly name: string
-  readonly host: string
-  readonly folder: string
-  readonly ports: readonly [listen: number, control: number]
-  readonly more: readonly string[]
-}
-
-async function startAgent({ name, host, folder, ports, more }: AgentSetup): Promise<Agent> {
-  const [listen, control] = ports
-  const dataDir = join(folder, 'data')
-  const program = startProgram(
-    [
-      ...[process.execPath, join(import.meta.dirname, '../../skep.ts'), 'agent', '--name', name],
-      ...['--data-dir', dataDir, '--download-dir', join(folder, 'files')],
-      ...['--listen-host', host, '--listen-port', String(listen), '--control-port', String(control)],
-      ...['--dht', 'off', '--lsd', 'off', '--log-format', 'json', ...more],
-    ],
-    { log: join(folder, 'log'), env: environment() },
+const count = wholeNumber(1, 1_000_000)
+const command = suiteCommand(
+  'crash-agent',
+  'Test that a killed agent resumes its download. --folder should be on a real disk.',
+)
+  .option('--rounds <n>', 'Number of kills during the download.', count, 100)
+  .option('--megabytes <n>', 'Size of the download.', count, 512)
+  .option(
+    '--model <n>',
+    'Run the file ownership test instead: n random sequences of commands, file changes and kills.',
+    count,
   )
-  return { program, remote: await Remote.open(HOST, control, dataDir) }
-}
+  .addOption(seedOption())
 
-const isSeeding = async ({ remote }: Agent): Promise<true | undefined> =>
-  (await remote.list()).torrents[0]!.state === 'seeding' || undefined
+const isSeeding = async ({ remote }: RunningAgent): Promise<boolean> =>
+  (await remote.list()).torrents[0]!.state === 'seeding'
 
-type Outcome = {
-  readonly kills: number
-  readonly twiceBytes: number
-  readonly lostBytes: number
-  readonly restartMs: readonly number[]
-}
-
-/** Runs all rounds and returns the measurements. Throws if the download stalls or is corrupt. */
-async function run({ rounds, bytes, seed }: Settings, folder: string): Promise<Outcome> {
+/** Runs all rounds and returns a summary. Throws if the download stalls, is corrupt or repeats too much. */
+async function download({ rounds, megabytes, seed }: Options, folder: string): Promise<string> {
+  const bytes = megabytes * 1e6
   const random = new Random(seed)
-  const ports = await freePorts(4)
-  const [from, to] = ['sender', 'killed'].map((name, i): AgentSetup => {
-    const home = join(folder, name)
-    mkdirSync(join(home, 'files'), { recursive: true })
-    // Limit the rate so that every round gets a share of the download. The downloader listens on an address
-    // that the seeder does not know, so all traffic passes through the counting proxy.
-    const more = i === 0 ? [] : ['--max-down', String(Math.min(MAX_RATE, Math.ceil((bytes / rounds) * 2)))]
-    const host = i === 0 ? HOST : '127.0.0.2'
-    return { name, host, folder: home, ports: [ports[2 * i]!, ports[2 * i + 1]!], more }
-  }) as [AgentSetup, AgentSetup]
-  const content = await makeContent(join(from.folder, 'files/content'), 'content', bytes, seed)
+  const [senderPort, downloaderPort] = (await freePorts(2)) as [number, number]
+  const sender = await startAgent({ home: join(folder, 'sender'), flags: { 'listen-port': senderPort } })
+  // Limit the rate so that every round gets a share of the download. The downloader listens on an address
+  // that the seeder does not know, so all traffic passes through the counting proxy.
+  const rate = Math.min(MAX_RATE, Math.ceil((bytes / rounds) * 2))
+  const flags = { 'listen-host': '127.0.0.2', 'listen-port': downloaderPort, 'max-down': rate }
+  const content = await makeContent(join(sender.downloads, 'content'), 'content', bytes, seed)
   const torrent = join(folder, 'content.torrent')
   writeTorrent(torrent, content, ['http://nobody.invalid/announce'])
-  const sender = await startAgent(from)
   const infoHash = await sender.remote.add(torrent)
   await until('the sender has it all', FLOW_MS, () => isSeeding(sender))
-  const tap = await CountingProxy.open(HOST, from.ports[0])
+  const tap = await CountingProxy.open(HOST, senderPort)
 
   const restartMs: number[] = []
-  const start = async (): Promise<Agent> => {
-    const agent = await startAgent(to)
+  const start = async (): Promise<RunningAgent> => {
+    const agent = await startAgent({ home: join(folder, 'killed'), flags })
     await agent.remote.add(torrent)
     await agent.remote.ask({ command: 'add-peers', torrent: infoHash, peers: [`${HOST}:${tap.port}`] })
     return agent
@@ -142,75 +103,26 @@ async function run({ rounds, bytes, seed }: Settings, folder: string): Promise<O
   await agent.remote.ask({ command: 'settings', down: null })
   await until('the download ends', END_MS, () => isSeeding(agent))
   tap.close()
-  if ((await sha256Of(join(to.folder, 'files/content'))) !== content.sha256) throw new Error('other bytes')
+  if ((await sha256Of(join(agent.downloads, 'content'))) !== content.sha256) throw new Error('other bytes')
   for (const one of [agent, sender]) await one.program.stop()
-  return { kills, twiceBytes: tap.bytes - bytes - lostBytes, lostBytes, restartMs }
+  const twiceBytes = tap.bytes - bytes - lostBytes
+  const maxBytes = bytes * MAX_DUPLICATE_FRACTION + kills * IN_FLIGHT_BYTES
+  const mb = (n: number): string => `${(n / 1e6).toFixed(1)} MB`
+  if (twiceBytes > maxBytes)
+    throw new Error(`${mb(twiceBytes)} were downloaded twice; the limit is ${mb(maxBytes)}`)
+  return (
+    `${kills} kills in ${megabytes} MB: equal bytes, ${mb(twiceBytes)} downloaded twice, ${mb(lostBytes)} never read, ` +
+    `data flows ${median(restartMs).toFixed(0)} ms after a start`
+  )
 }
 
-function parseSettings(): Settings | number {
-  try {
-    const { values } = parseArgs({
-      options: {
-        rounds: { type: 'string', default: '100' },
-        megabytes: { type: 'string', default: '512' },
-        seed: { type: 'string', default: String(Date.now() % 1_000_000) },
-        folder: { type: 'string', default: tmpdir() },
-        model: { type: 'string' },
-        help: { type: 'boolean' },
-      },
-    })
-    if (values.help === true) {
-      process.stdout.write(`${HELP}\n`)
-      return 0
-    }
-    const positiveInteger = (name: 'rounds' | 'megabytes' | 'seed' | 'model'): number => {
-      const value = Number(values[name])
-      if (Number.isInteger(value) && value > 0 && value <= 1_000_000) return value
-      throw new Error(`--${name}: a whole number above 0`)
-    }
-    const { folder } = values
-    const model = values.model === undefined ? null : positiveInteger('model')
-    return {
-      rounds: positiveInteger('rounds'),
-      bytes: positiveInteger('megabytes') * 1e6,
-      seed: positiveInteger('seed'),
-      folder,
-      model,
-    }
-  } catch (error) {
-    process.stderr.write(`${(error as Error).message}\n${HELP}\n`)
-    return 64
-  }
-}
-
-async function main(): Promise<number> {
-  const settings = parseSettings()
-  if (typeof settings === 'number') return settings
-  const { bytes, rounds, seed, model } = settings
-  if (model !== null) return runModel(model, seed, settings.folder)
-  const folder = mkdtempSync(join(settings.folder, 'skep-crash-agent-'))
-  try {
-    const { kills, twiceBytes, lostBytes, restartMs } = await run(settings, folder)
-    const maxDuplicateBytes = bytes * MAX_DUPLICATE_FRACTION + kills * IN_FLIGHT_BYTES
-    const median = [...restartMs].sort((a, b) => a - b)[restartMs.length >> 1]!
-    process.stdout.write(
-      `${kills} kills in ${bytes / 1e6} MB: equal bytes, ${(twiceBytes / 1e6).toFixed(1)} MB fetched twice ` +
-        `(${((100 * twiceBytes) / bytes).toFixed(2)} %, ${(twiceBytes / 1e3 / kills).toFixed(0)} kB a kill), ` +
-        `${(lostBytes / 1e6).toFixed(1)} MB never read, data flows ${median.toFixed(0)} ms after a start\n`,
-    )
-    if (twiceBytes <= maxDuplicateBytes) return 0
-    throw new Error(`more than ${(maxDuplicateBytes / 1e6).toFixed(0)} MB fetched twice`)
-  } catch (error) {
-    process.stdout.write(`FAILED  ${(error as Error).message}\n`)
-    for (const log of ['killed/log', 'sender/log'])
-      process.stdout.write(`${log}:\n${logTail(join(folder, log))}\n`)
-    process.stdout.write(
-      `again: npm run crash:agent -- --rounds ${rounds} --megabytes ${bytes / 1e6} --seed ${seed}\n`,
-    )
-    return 1
-  } finally {
-    rmSync(folder, { recursive: true, force: true })
-  }
-}
-
-process.exit(await main())
+await runSuite<Options>(command, {
+  run(suite, options) {
+    const { folder } = suite
+    const { model, seed } = options
+    if (model !== undefined) return suite.scenario('file ownership', () => runModel(model, seed, folder))
+    const logs = () =>
+      ['killed', 'sender'].map((name) => `${name}:\n${logTail(join(folder, name, 'log'))}`).join('\n')
+    return suite.scenario('download', () => download(options, folder), logs)
+  },
+})

@@ -16,9 +16,10 @@ import {
 } from 'node:fs'
 import { join, relative } from 'node:path'
 import type { JoinRecorder } from '@skep/testing/harness/join-recorder.ts'
-import { logTail, until } from '@skep/testing/harness/processes.ts'
-import { TrackerEnded, trackerReady } from '@skep/testing/harness/tracker.ts'
-import { openUdpClient } from '@skep/testing/harness/udp-client.ts'
+import { logTail, ProgramEnded } from '@skep/testing/harness/processes.ts'
+import { trackerReady } from '@skep/testing/harness/tracker.ts'
+import { UdpClient } from '@skep/testing/harness/udp-client.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { leaveTail, type Random, SOURCE, startAt, type TrackerSetup } from './rounds.ts'
 
 /** sysexits.h EX_IOERR: the log is damaged or cannot be read. */
@@ -139,12 +140,12 @@ async function checkStart(setup: TrackerSetup, witness: JoinRecorder): Promise<'
   const tracker = startAt(setup)
   try {
     await trackerReady(tracker)
-    const client = await openUdpClient(SOURCE, SOURCE, setup.udpPort)
+    const client = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
     const faults = await witness.check(client)
     client.close()
     return faults.length === 0 ? 'whole' : `served with ${faults.length} faults: ${faults[0]!.what}`
   } catch (error) {
-    if (!(error instanceof TrackerEnded)) return (error as Error).message
+    if (!(error instanceof ProgramEnded)) return (error as Error).message
     await until('the tracker ends', EXIT_TIMEOUT_MS, () => tracker.program.ended())
     const lastLines = logTail(tracker.program.log, 3)
     if (tracker.program.ended() !== IO_ERROR) return `ended with ${tracker.program.ended()}: ${lastLines}`

@@ -5,9 +5,9 @@ import { spawnSync } from 'node:child_process'
 import { mkdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { JoinRecorder } from '@skep/testing/harness/join-recorder.ts'
-import { until } from '@skep/testing/harness/processes.ts'
 import { trackerReady } from '@skep/testing/harness/tracker.ts'
-import { openUdpClient } from '@skep/testing/harness/udp-client.ts'
+import { UdpClient } from '@skep/testing/harness/udp-client.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { EVENT_NONE } from '@skep/wire/tracker/udp-tracker.ts'
 import { SOURCE, startAt, type TrackerSetup } from './rounds.ts'
 
@@ -34,7 +34,7 @@ export async function fullDisk(setup: TrackerSetup, mounted: string): Promise<st
   const ballast = join(mounted, 'ballast')
   try {
     await trackerReady(tracker)
-    const client = await openUdpClient(SOURCE, SOURCE, setup.udpPort)
+    const client = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
     const joinOne = (): Promise<unknown> =>
       witness.join(client, Math.floor(witness.answeredJoins / 100) % TORRENTS, REQUEST_TIMEOUT_MS)
     for (let i = 0; i < 200; i++) await joinOne()
@@ -67,7 +67,7 @@ export async function fullDisk(setup: TrackerSetup, mounted: string): Promise<st
     const afterwards = startAt(setup)
     try {
       await trackerReady(afterwards)
-      const second = await openUdpClient(SOURCE, SOURCE, setup.udpPort)
+      const second = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
       const faults = await witness.check(second)
       second.close()
       if (faults.length > 0) throw new Error(`after a kill -9: ${faults[0]!.what}`)

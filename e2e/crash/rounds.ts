@@ -3,9 +3,9 @@
 
 import { join } from 'node:path'
 import type { JoinRecorder, Violation } from '@skep/testing/harness/join-recorder.ts'
-import { logTail } from '@skep/testing/harness/processes.ts'
+import { logTail, toFlags } from '@skep/testing/harness/processes.ts'
 import { startTracker, type Tracker, trackerReady } from '@skep/testing/harness/tracker.ts'
-import { openUdpClient, type UdpClient } from '@skep/testing/harness/udp-client.ts'
+import { UdpClient } from '@skep/testing/harness/udp-client.ts'
 
 export const SOURCE = '127.0.0.1'
 /** Number of concurrent joins, as on a busy tracker. */
@@ -37,24 +37,18 @@ export const startAt = (setup: TrackerSetup): Tracker =>
     udpPort: setup.udpPort,
     httpPort: setup.httpPort,
     hosts: [SOURCE],
-    more: [
-      // Disable flood detection, because a join that is treated as a flood may get a response without being
-      // stored.
-      ...['--flood-threshold', '0'],
-      ...[
-        '--allow-private-ips',
-        'on',
-        '--udp-max-response-size',
-        '1472B',
-        '--udp-workers',
-        '1',
-        '--log-level',
-        'info',
-      ],
-      // A small log size forces snapshots and compaction during the run. The memory must hold every join,
-      // because at capacity a join gets a response but is not stored, which would look like data loss.
-      ...['--snapshot-log-size', '1MiB', '--memory', '512MiB', ...(setup.more ?? [])],
-    ],
+    more: toFlags({
+      // A join that is treated as a flood may get a response without being stored.
+      'flood-threshold': 0,
+      'allow-private-ips': 'on',
+      'udp-max-response-size': '1472B',
+      'udp-workers': 1,
+      'log-level': 'info',
+      // A small log size forces snapshots and compaction during the run.
+      'snapshot-log-size': '1MiB',
+      // At capacity a join gets a response but is not stored, which would look like data loss.
+      memory: '512MiB',
+    }).concat(setup.more ?? []),
   })
 
 export type RoundsResult = {
@@ -92,7 +86,7 @@ export async function crashRounds(
       tracker = startAt(setup)
       await trackerReady(tracker)
       result.restartMs.push(performance.now() - begin)
-      client = await openUdpClient(SOURCE, SOURCE, setup.udpPort)
+      client = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
       const faults = await witness.check(client)
       result.faults.push(...faults)
       if (faults.length > 0) {
@@ -127,7 +121,7 @@ export async function leaveTail(setup: TrackerSetup, witness: JoinRecorder, rand
   const tracker = startAt(setup)
   try {
     await trackerReady(tracker)
-    const client = await openUdpClient(SOURCE, SOURCE, setup.udpPort)
+    const client = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
     await killUnderLoad(tracker, client, witness, random)
     client.close()
   } finally {

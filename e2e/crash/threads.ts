@@ -4,8 +4,9 @@
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { logTail, startProgram, until } from '@skep/testing/harness/processes.ts'
+import { logTail, startProgram } from '@skep/testing/harness/processes.ts'
 import { trackerCommand, trackerReady } from '@skep/testing/harness/tracker.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import type { TrackerSetup } from './rounds.ts'
 import { SOURCE } from './rounds.ts'
 

@@ -2,13 +2,19 @@
 // packet handler, and finally a real tracker process over a socket. The run fails on an exception, memory
 // growth, log flooding or bad input that is not counted.
 
-import { mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-import { parseArgs } from 'node:util'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { freePorts } from '@skep/testing/harness/processes.ts'
+import { wholeNumber } from '@skep/cli/command.ts'
+import { freePorts } from '@skep/testing/harness/ports.ts'
+import {
+  numberIn,
+  print,
+  runSuite,
+  type Suite,
+  seedOption,
+  suiteCommand,
+  textIn,
+} from '@skep/testing/harness/suite.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { fuzzSocket } from './socket.ts'
 import { credentialTargets } from './targets/credentials.ts'
@@ -30,16 +36,6 @@ import { torrentTargets } from './targets/torrents.ts'
 import { trackerTargets } from './targets/trackers.ts'
 import { webTarget } from './targets/webtorrent.ts'
 
-const HELP = `npm run fuzz -- [--minutes 5] [--each N] [--datagrams 10000000] [--seed N] [--only TEXT]...
-
-  --minutes N     all of it ends about then; 600 with --each
-  --each N        cases for each parser (20000 for each minute)
-  --datagrams N   at most so many through the packet code, in the time that parsers leave
-  --seed N        the same cases again
-  --only TEXT     only targets whose name contains it ("socket" is the real process); may be said again
-
-Exit codes: 0 nothing found, 1 something found, 64 usage.`
-
 const CASES_PER_MINUTE = 20_000
 const MAX_MINUTES = 600
 /** Maximum heap growth during a run. It allows for caches and compiled code, but not for a leak per case. */
@@ -50,6 +46,8 @@ const MAX_HEAP_GROWTH_BYTES = 32 << 20
  */
 const PARSER_SHARE = 0.65
 const PACKET_SHARE = 0.85
+/** Minimum time for the packet handler and for the socket test. */
+const MIN_PHASE_MS = 5000
 /** Number of cases that a target runs before the next target's turn. */
 const SLICE = 512
 /** Number of warm-up rounds before the baseline heap size is taken. */
@@ -57,8 +55,6 @@ const WARM_TURNS = 32
 const PROGRESS_INTERVAL_MS = 60_000
 /** Short stack traces, so that parsers that reject input by throwing stay fast. */
 const STACK_FRAMES = 4
-
-type Finding = { readonly name: string; readonly what: string }
 
 setFlagsFromString('--expose-gc')
 // Silence the warnings that parsers emit for malformed input.
@@ -76,7 +72,8 @@ class TargetRunner {
   private readonly random: Random
   cases = 0
   milliseconds = 0
-  found: Finding | null = null
+  /** The first failure, with its input. */
+  found: string | null = null
 
   constructor(target: FuzzTarget, seed: number) {
     this.target = target
@@ -93,18 +90,14 @@ class TargetRunner {
     } catch (error) {
       const { last } = target
       const shown = typeof last === 'string' ? JSON.stringify(last) : Buffer.from(last).toString('hex')
-      const what = `case ${this.cases}: ${(error as Error).stack}\nby ${shown}`
-      this.found = { name: target.name, what }
+      this.found = `case ${this.cases}: ${(error as Error).stack}\nby ${shown}`
     }
     this.milliseconds += performance.now() - begin
   }
 }
 
-/**
- * Runs the targets round-robin until each has run `maxCases` cases or `endMs` is reached. Returns the
- * failures.
- */
-function play(name: string, runners: readonly TargetRunner[], maxCases: number, endMs: number): Finding[] {
+/** Runs the targets round-robin until each has run `maxCases` cases or `endMs` is reached. */
+function play(suite: Suite, runners: readonly TargetRunner[], maxCases: number, endMs: number): void {
   let [turns, warm, lastProgressMs] = [0, 0, performance.now()]
   const isActive = (one: TargetRunner): boolean => one.found === null && one.cases < maxCases
   while (runners.some(isActive) && performance.now() < endMs) {
@@ -117,15 +110,15 @@ function play(name: string, runners: readonly TargetRunner[], maxCases: number, 
   const grown = warm === 0 ? 0 : heap() - warm
   for (const { target, cases, milliseconds, found } of runners) {
     const rate = ((cases / Math.max(1, milliseconds)) * 1000).toFixed(0)
-    process.stdout.write(`${target.name}: ${cases} cases, ${rate}/s${found === null ? '' : ', FOUND'}\n`)
+    if (found === null && cases > 0) suite.pass(target.name, `: ${cases} cases, ${rate}/s`)
+    else suite.fail(target.name, found ?? 'the time was up before its first case')
   }
-  if (runners.some(isActive)) process.stdout.write(`  the time was up before ${maxCases} cases\n`)
-  const found = runners.flatMap((one) => one.found ?? [])
-  if (grown > MAX_HEAP_GROWTH_BYTES) found.push({ name, what: `the heap grew by ${grown} bytes` })
-  return found
+  if (runners.some(isActive)) print(`  the time was up before ${maxCases} cases`)
+  if (grown > MAX_HEAP_GROWTH_BYTES) suite.fail('memory', `the heap grew by ${grown} bytes`)
 }
 
-const parsers = (): FuzzTarget[] => [
+const PACKETS = packetTarget()
+const PARSERS: FuzzTarget[] = [
   ...parserTargets(),
   headerTarget(),
   metainfoTarget(),
@@ -138,89 +131,57 @@ const parsers = (): FuzzTarget[] => [
   ...[...torrentTargets(), ...trackerTargets()],
 ]
 
-function inProcess({ seed, wanted, each, datagrams, milliseconds }: Settings): Finding[] {
-  const begin = performance.now()
-  const runners = (targets: readonly FuzzTarget[]): TargetRunner[] =>
-    targets.map((target, i) => new TargetRunner(target, seed + i)).filter(({ target }) => wanted(target.name))
-  const [packets, others] = [runners([packetTarget()]), runners(parsers())]
-  // The parsers get all the time if the packet target is not selected.
-  const share = packets.length > 0 ? PARSER_SHARE : 1
-  return [
-    ...play('parsers', others, each, begin + milliseconds * share),
-    ...play('packets', packets, datagrams, begin + milliseconds * PACKET_SHARE),
-  ]
-}
+type Options = { minutes?: number; each?: number; datagrams: number; seed: number; only?: string[] }
 
-async function overSocket(settings: Settings): Promise<Finding[]> {
-  const folder = mkdtempSync(join(tmpdir(), 'skep-fuzz-'))
-  try {
-    const [udp, http] = await freePorts(2)
-    const random = new Random(settings.seed + 1000)
-    const share = Math.max(5000, settings.milliseconds * (1 - PACKET_SHARE))
-    const result = await fuzzSocket(folder, { udp: udp!, http: http! }, random, share)
-    process.stdout.write(`socket: ${result.sent} datagrams to a real process\n`)
-    for (const line of result.seen) process.stdout.write(`  ${line}\n`)
-    return result.faults.map((what) => ({ name: 'socket', what }))
-  } catch (error) {
-    return [{ name: 'socket', what: (error as Error).message }]
-  } finally {
-    rmSync(folder, { recursive: true, force: true })
-  }
-}
+const parseName = textIn([...PARSERS.map(({ name }) => name), PACKETS.name, 'socket'])
+const command = suiteCommand('fuzz', 'Fuzz every parser, the UDP packet handler and a real tracker process.')
+  .option(
+    '--minutes <n>',
+    `Time limit (default: 5, or ${MAX_MINUTES} with --each).`,
+    numberIn(0.01, MAX_MINUTES),
+  )
+  .option('--each <n>', `Cases per parser (default: ${CASES_PER_MINUTE} per minute).`, wholeNumber(1))
+  .option('--datagrams <n>', 'Maximum number of cases for the packet handler.', wholeNumber(1), 10_000_000)
+  .option(
+    '--only <text>',
+    'Run only the targets whose name contains this text. "socket" is the real process. Repeatable.',
+    (text, earlier: string[] = []) => [...earlier, parseName(text)],
+  )
+  .addOption(seedOption())
 
-type Settings = {
-  readonly milliseconds: number
-  readonly each: number
-  readonly datagrams: number
-  readonly seed: number
-  readonly wanted: (name: string) => boolean
-}
-
-function parseSettings(): Settings | number {
-  try {
-    const { values } = parseArgs({
-      options: {
-        minutes: { type: 'string' },
-        each: { type: 'string' },
-        datagrams: { type: 'string', default: '10000000' },
-        seed: { type: 'string', default: String(Date.now() % 1_000_000) },
-        only: { type: 'string', multiple: true, default: [''] },
-        help: { type: 'boolean' },
-      },
-    })
-    if (values.help === true) {
-      process.stdout.write(`${HELP}\n`)
-      return 0
-    }
-    const minutes = Number(values.minutes ?? (values.each === undefined ? 5 : MAX_MINUTES))
-    const each = Number(values.each ?? Math.ceil(minutes * CASES_PER_MINUTE))
-    const [datagrams, seed] = [Number(values.datagrams), Number(values.seed)]
-    if (!(minutes > 0 && minutes <= MAX_MINUTES)) throw new Error(`--minutes: from 0 to ${MAX_MINUTES}`)
-    for (const [name, value] of Object.entries({ each, datagrams }))
-      if (!Number.isInteger(value) || value < 1) throw new Error(`--${name}: a whole number above 0`)
-    if (!Number.isInteger(seed)) throw new Error('--seed: a whole number')
-    const wanted = (name: string): boolean => values.only.some((text) => name.includes(text))
-    return { milliseconds: minutes * 60_000, each, datagrams, seed, wanted }
-  } catch (error) {
-    process.stderr.write(`${(error as Error).message}\n${HELP}\n`)
-    return 64
-  }
-}
-
-async function main(): Promise<number> {
-  const settings = parseSettings()
-  if (typeof settings === 'number') return settings
-  process.stdout.write(`seed ${settings.seed}\n`)
-  Error.stackTraceLimit = STACK_FRAMES
-  const found = inProcess(settings)
-  if (settings.wanted('socket')) found.push(...(await overSocket(settings)))
-  for (const { name, what } of found) process.stdout.write(`FOUND  ${name}: ${what}\n`)
-  for (const name of new Set(found.map((one) => one.name)))
-    process.stdout.write(
-      `again: npm run fuzz -- --seed ${settings.seed} --each ${settings.each} --only '${name}'\n`,
+await runSuite<Options>(command, {
+  async run(suite, { seed, datagrams, only = [''], ...options }) {
+    Error.stackTraceLimit = STACK_FRAMES
+    const minutes = options.minutes ?? (options.each === undefined ? 5 : MAX_MINUTES)
+    const [begin, totalMs] = [performance.now(), minutes * 60_000]
+    const wanted = (name: string): boolean => only.some((text) => name.includes(text))
+    const runners = (targets: readonly FuzzTarget[]): TargetRunner[] =>
+      targets
+        .map((target, i) => new TargetRunner(target, seed + i))
+        .filter(({ target }) => wanted(target.name))
+    // The parsers get all the time if the packet target is not selected.
+    const share = wanted(PACKETS.name) ? PARSER_SHARE : 1
+    play(
+      suite,
+      runners(PARSERS),
+      options.each ?? Math.ceil(minutes * CASES_PER_MINUTE),
+      begin + totalMs * share,
     )
-  process.stdout.write(`fuzz: ${found.length} found\n`)
-  return found.length === 0 ? 0 : 1
-}
-
-process.exit(await main())
+    const packetEndMs = Math.max(begin + totalMs * PACKET_SHARE, performance.now() + MIN_PHASE_MS)
+    play(suite, runners([PACKETS]), datagrams, packetEndMs)
+    if (!wanted('socket')) return
+    await suite.scenario('socket', async () => {
+      const [udp, http] = (await freePorts(2)) as [number, number]
+      const socketMs = Math.max(MIN_PHASE_MS, totalMs * (1 - PACKET_SHARE))
+      const { sent, seen, faults } = await fuzzSocket(
+        suite.folder,
+        { udp, http },
+        new Random(seed + 1000),
+        socketMs,
+      )
+      for (const line of seen) print(`  ${line}`)
+      if (faults.length > 0) throw new Error(faults.join('\n'))
+      return `${sent} datagrams to a real process`
+    })
+  },
+})

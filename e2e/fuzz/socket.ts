@@ -10,7 +10,7 @@ import { setImmediate as turn } from 'node:timers/promises'
 import { JoinRecorder } from '@skep/testing/harness/join-recorder.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
 import { startTracker, trackerReady } from '@skep/testing/harness/tracker.ts'
-import { openUdpClient } from '@skep/testing/harness/udp-client.ts'
+import { UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { decodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { mutateBytes, randomBytes, validRequests } from './targets/mutate.ts'
@@ -136,7 +136,7 @@ function sendOne(sources: Source[], random: Random, port: number): void {
 }
 
 async function checkValidClient(port: number, result: SocketResult): Promise<void> {
-  const client = await openUdpClient('127.0.0.3', HOST, port)
+  const client = await UdpClient.open(HOST, port, '127.0.0.3')
   const witness = new JoinRecorder(4, 4242, '127.0.0.3')
   // Allow extra attempts, because the tracker's receive buffer may still be full and drop a datagram.
   for (let i = 0; i < 24 && witness.answeredJoins < 8; i++) await witness.join(client, i % 4, 1000)

@@ -2,17 +2,15 @@
 // honest peer is present, and then against lying peers alone. It runs only inside an isolated network
 // namespace.
 
-import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { fileURLToPath } from 'node:url'
-import { newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { parseOr } from '@skep/cli/errors.ts'
+import { wholeNumber } from '@skep/cli/command.ts'
 import { findContenders, OURS } from '@skep/load/bench/agent/clients.ts'
 import { makeContent } from '@skep/load/bench/agent/content.ts'
 import { BENCH_ADDRESS, makeNetwork } from '@skep/load/bench/agent/network.ts'
 import { openTracker } from '@skep/load/bench/agent/tracker.ts'
 import { fixed, table } from '@skep/load/stats/table.ts'
-import { canNamespace, runInNamespaces } from '@skep/testing/harness/namespaces.ts'
+import { print, runSuite, type Suite, someOf, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { NAMES, pathTraversalTrial } from './path-traversal.ts'
 import { HOSTILE_BEHAVIORS, type Trial, trialWithHonestPeer, trialWithoutHonestPeer } from './trials.ts'
 
@@ -26,20 +24,21 @@ const LIARS = ['garbage', 'garbage-64', 'unasked'] as const
 
 const ALL = [...HOSTILE_BEHAVIORS, NAMES]
 
-type Options = { only?: readonly string[]; quick?: boolean; size: number; folder: string; inside?: boolean }
+type Options = { only?: readonly string[]; quick?: true; size: number }
 
-const command = newCommand(
-  'npm run hostile --',
-  'Bad peers against an agent of ours, in a network of its own.',
+const command = suiteCommand(
+  'hostile',
+  'Test the agent against malicious peers. Needs Linux and root.',
+  TMPFS_DIR,
 )
-  .option('--only <ways>', `only these: ${ALL.join(',')}`, (text) => text.split(','))
-  .option('--quick', `only ${QUICK.join(', ')}`)
-  .option('--size <MiB>', 'of the file that is downloaded', wholeNumber(16, 16_384), 128)
-  .option('--folder <path>', 'where the files lie; needs three times their size', TMPFS_DIR)
-  .option('--inside', 'internal: already in its own network')
-  .addHelpText('after', '\nNeeds Linux and root. Exit codes: 0 it withstood all, 1 it did not, 64 usage.')
-
-const print = (line: string): void => void process.stdout.write(`${line}\n`)
+  .option('--only <behaviors>', `Test only these: ${ALL.join(', ')}.`, someOf(ALL))
+  .option('--quick', `Test only ${QUICK.join(', ')}.`)
+  .option(
+    '--size <MiB>',
+    'Size of the download. --folder needs three times as much.',
+    wholeNumber(16, 16_384),
+    128,
+  )
 
 const rowOf = ({ way, moved, wasted, banned, left, failed, does }: Trial): string[] => [
   way,
@@ -53,12 +52,12 @@ const rowOf = ({ way, moved, wasted, banned, left, failed, does }: Trial): strin
 ]
 const HEAD = ['peers', 'MB/s', '% wasted', 'banned', 'still there', 'MB of memory', '', 'what they do']
 
-async function run({ only, quick, size, folder: root }: Options): Promise<number> {
+async function run(suite: Suite, { only, quick, size }: Options): Promise<void> {
   makeNetwork()
   const { contenders, missing } = await findContenders([OURS])
   const ours = contenders[0]
   if (ours === undefined) throw new Error(missing.join(', '))
-  const folder = mkdtempSync(join(root, 'skep-hostile-'))
+  const folder = suite.folder
   const trials: Trial[] = []
   const tracker = await openTracker(BENCH_ADDRESS)
   try {
@@ -67,9 +66,8 @@ async function run({ only, quick, size, folder: root }: Options): Promise<number
     mkdirSync(join(folder, 'content'))
     const content = makeContent(join(folder, 'content'), 'file.bin', size * 2 ** 20, PIECE_BYTES, tracker.url)
     const note = (trial: Trial): Trial => {
-      print(
-        `${trial.failed === undefined ? 'ok    ' : 'FAILED'}  ${trial.way}: ${trial.failed ?? trial.does}`,
-      )
+      if (trial.failed === undefined) suite.pass(trial.way, `: ${trial.does}`)
+      else suite.fail(trial.way, trial.failed)
       trials.push(trial)
       return trial
     }
@@ -85,26 +83,16 @@ async function run({ only, quick, size, folder: root }: Options): Promise<number
       note(await trialWithoutHonestPeer(world, ours, content, way))
   } finally {
     tracker.close()
-    rmSync(folder, { recursive: true, force: true })
+    // The content is in memory by default, so do not keep it after a failure.
+    rmSync(join(folder, 'content'), { recursive: true, force: true })
   }
   print(
-    `\n${table(HEAD, trials.map(rowOf), [...HEAD.slice(0, 6).map((_, i) => (i === 0 ? 'left' : 'right') as 'left' | 'right'), 'left', 'left'])}`,
+    `\n${table(
+      HEAD,
+      trials.map(rowOf),
+      HEAD.map((_, i) => (i > 0 && i < 6 ? 'right' : 'left')),
+    )}\n`,
   )
-  const failed = trials.filter((trial) => trial.failed !== undefined).length
-  print(`\nhostile: ${trials.length - failed} withstood, ${failed} not`)
-  return failed === 0 ? 0 : 1
 }
 
-async function main(args: string[]): Promise<number> {
-  const exitCode = parseOr(command, args)
-  if (exitCode !== null) return exitCode
-  const options = command.opts<Options>()
-  if (options.inside === true) return run(options)
-  if (!canNamespace()) {
-    print('not run: this needs Linux and root, for a network of its own')
-    return 0
-  }
-  return runInNamespaces(fileURLToPath(import.meta.url), [...args, '--inside'])
-}
-
-process.exit(await main(process.argv.slice(2)))
+await runSuite<Options>(command, { namespaces: 'required', run })

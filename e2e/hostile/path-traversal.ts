@@ -77,7 +77,7 @@ export async function pathTraversalTrial(world: TransferContext, ours: Contender
     remote.close()
     const timeout = new Promise<string>((done) => setTimeout(done, TIMEOUT_MS, 'it did not finish').unref())
     const hash = Buffer.from(content.infoHash).toString('hex')
-    const ended = await Promise.race([world.tracker.complete(port, hash), server.ended, timeout])
+    const ended = await Promise.race([world.tracker.complete(port, hash), server.exited, timeout])
     if (typeof ended === 'string') return { ...result, failed: ended }
     const written = readdirSync(world.folder, { recursive: true, encoding: 'utf8' })
       .filter((path) => path.includes(MARK))

@@ -133,7 +133,7 @@ export async function trialWithoutHonestPeer(
   const { server, place } = await startClient(world, ours, [content], { number: LEECHER, port })
   try {
     await sleep(ALONE_MS)
-    if (!server.alive()) return { ...result, failed: await server.ended }
+    if (!server.alive()) return { ...result, failed: await server.exited }
     const remote = await remoteOf(place)
     const torrent = Buffer.from(content.infoHash).toString('hex')
     const { pieces } = await remote.ask({ command: 'show', torrent, parts: ['pieces'] })

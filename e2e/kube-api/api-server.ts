@@ -2,17 +2,19 @@
 // nodes or controllers, so created objects are stored but never acted on. The binaries come from the tool
 // cache, which `npm run e2e -- kube-api` fills.
 
-import { execFile, spawn } from 'node:child_process'
+import { execFile } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import type { IncomingMessage } from 'node:http'
 import { request } from 'node:https'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { freePorts, until } from '@skep/testing/harness/processes.ts'
+import { freePorts } from '@skep/testing/harness/ports.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { type KubeTools, needKubeTools } from '@skep/testing/tools/kube.ts'
 import { serversFolder } from '../kube/cluster/servers.ts'
+import { logTail, type Program, runProgram, startProgram } from '@skep/testing/harness/processes.ts'
 
 const run = promisify(execFile)
 const START_MS = 180_000
@@ -74,15 +76,7 @@ export async function startApiServer(): Promise<ApiServer> {
   }
   const kubeconfig = writeConfig(folder, secure)
   const kubectl: ApiServer['kubectl'] = async (args, input) => {
-    const child = run(tools.kubectl, ['--kubeconfig', kubeconfig, ...args], { maxBuffer: 1 << 24 })
-    child.child.stdin!.end(input ?? '')
-    try {
-      const { stdout, stderr } = await child
-      return { code: 0, out: stdout, err: stderr }
-    } catch (error) {
-      const { code, stdout, stderr } = error as { code: number; stdout: string; stderr: string }
-      return { code, out: stdout, err: stderr }
-    }
+    return runProgram([tools.kubectl, '--kubeconfig', kubeconfig, ...args], { input: input ?? '' })
   }
   const credentials = {
     cert: readFileSync(join(folder, 'admin.crt')),
@@ -99,9 +93,7 @@ export async function startApiServer(): Promise<ApiServer> {
   }
   try {
     await until('the API server is ready', START_MS, async () => {
-      const ended = programs.find((p) => p.exitCode !== null)
-      if (ended !== undefined)
-        throw new Error(`it ended: ${readFileSync(join(folder, 'log'), 'utf8').slice(-2000)}`)
+      for (const program of programs) if (!program.alive()) throw new Error(logTail(program.log, 20))
       return (await kubectl(['get', '--raw', '/readyz'])).code === 0 ? true : undefined
     })
   } catch (error) {
@@ -111,12 +103,8 @@ export async function startApiServer(): Promise<ApiServer> {
   return { kubeconfig, tools, ask, kubectl, stop }
 }
 
-function start(folder: string, program: string, args: readonly string[]) {
-  const log = openSync(join(folder, 'log'), 'a')
-  const child = spawn(program, args, { stdio: ['ignore', log, log] })
-  child.unref()
-  return child
-}
+const start = (folder: string, program: string, args: readonly string[]): Program =>
+  startProgram([program, ...args], { log: join(folder, 'log') })
 
 async function certificates(folder: string): Promise<void> {
   const openssl = (...args: string[]): Promise<unknown> => run('openssl', args, { cwd: folder })

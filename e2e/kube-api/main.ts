@@ -4,6 +4,8 @@
 import { spawnSync } from 'node:child_process'
 import { globSync } from 'node:fs'
 import { resolve } from 'node:path'
+import { print } from '@skep/testing/harness/suite.ts'
+import { missing } from '@skep/testing/prerequisites.ts'
 import { buildServers } from '../kube/cluster/servers.ts'
 
 const ROOT = resolve(import.meta.dirname, '../..')
@@ -14,8 +16,6 @@ micromamba, which fetches the servers once.
 
 Exit codes: 0 all passed or nothing could be run here (said so), 1 something failed.`
 
-const print = (line: string): void => void process.stdout.write(`${line}\n`)
-
 async function main(chosen: readonly string[]): Promise<number> {
   if (chosen.includes('--help')) {
     print(HELP)
@@ -23,11 +23,13 @@ async function main(chosen: readonly string[]): Promise<number> {
   }
   const built = await buildServers(print)
   if (built.kind === 'missing') {
-    print(`kube tests: not run here: ${built.reason}`)
+    missing('kubernetes', built.reason)
     return 0
   }
   const files = chosen.length > 0 ? chosen : globSync('e2e/kube-api/*.kube.ts', { cwd: ROOT })
-  return spawnSync(process.execPath, ['--test', ...files], { cwd: ROOT, stdio: 'inherit' }).status ?? 1
+  return (
+    spawnSync(process.execPath, ['testing/run.ts', ...files], { cwd: ROOT, stdio: 'inherit' }).status ?? 1
+  )
 }
 
 process.exitCode = await main(process.argv.slice(2))

@@ -2,10 +2,22 @@
 // External clients keep announcing while the scenarios take away pods, nodes, networks, disks and the
 // operator.
 
-import { mkdtempSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { parseArgs } from 'node:util'
+import { wholeNumber } from '@skep/cli/command.ts'
+import { table } from '@skep/load/stats/table.ts'
+import { LATEST_RELEASE } from '@skep/testing/harness/release.ts'
+import {
+  numberIn,
+  print,
+  runSuite,
+  type Suite,
+  seedOption,
+  someOf,
+  suiteCommand,
+} from '@skep/testing/harness/suite.ts'
+import { withTimeout } from '@skep/testing/harness/wait.ts'
+import { missing } from '@skep/testing/prerequisites.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { openTarget, type Target } from './cluster/target.ts'
 import { dump } from './diagnostics.ts'
@@ -34,113 +46,73 @@ import { xdp } from './scenarios/xdp.ts'
  * `uninstall` is last. After `operator`, the running image differs from the one in the Helm release.
  */
 const SCENARIOS: readonly Scenario[] = [
-  ...[
-    upgrade,
-    rollback,
-    create,
-    page,
-    denied,
-    lint,
-    test,
-    k6,
-    agents,
-    wrong,
-    pods,
-    crashes,
-    scale,
-    rollout,
-    multicast,
-    xdp,
-    release,
-    disk,
-    two,
-    operator,
-    autoscale,
-  ],
-  ...[power, addresses, cut, key, certificates, deletion, backup, quorum, uninstall],
+  upgrade,
+  rollback,
+  create,
+  page,
+  denied,
+  lint,
+  test,
+  k6,
+  agents,
+  wrong,
+  pods,
+  crashes,
+  scale,
+  rollout,
+  multicast,
+  xdp,
+  release,
+  disk,
+  two,
+  operator,
+  autoscale,
+  power,
+  addresses,
+  cut,
+  key,
+  certificates,
+  deletion,
+  backup,
+  quorum,
+  uninstall,
 ]
 
 /** Scenarios that start from a released version. */
 const UPGRADE_SCENARIOS: readonly Scenario[] = [upgrade, rollback]
 
-const HELP = `npm run e2e:kube -- [--full] [--only NAME,...] [--seed N] [--nodes 3] [--keep] [--json FILE]
+const EVENT_HEAD = ['scenario', 'event', 'seconds', 'longest gap ms', 'max latency ms', 'unanswered', '']
 
-Runs on a test cluster of its own (Linux, root, micromamba), or on the cluster that KUBECONFIG names: kind gets the
-image by itself, others need --image REPOSITORY:TAG and, for upgrades, --next-image REPOSITORY:TAG.
-
-  --full          everything; without it what takes long or repeats is left out
-  --only LIST     some of: ${SCENARIOS.map(({ name }) => name).join(', ')}
-  --seed N        which pods, and when the operator is killed
-  --nodes N       nodes of the test cluster
-  --from NAME     the released version that upgrade begins with: a tag or a commit; v0.3.0 if not given
-  --keep          leave the test cluster running, and say how to use it
-  --state FOLDER  use the test cluster that --keep has left there; it stays, too
-  --patience N    all bounds N times as long, on a machine that is busy with other things
-  --json FILE     the table of events as JSON
-
-Exit codes: 0 all passed or nothing could be run here (said so), 1 something failed, 64 usage.`
-
-const USAGE = 64
-
-type Settings = {
-  readonly scenarios: readonly Scenario[]
-  readonly seed: number
-  readonly nodes: number
-  readonly keep: boolean
-  readonly state: string | undefined
-  readonly json: string | undefined
-  readonly image: string | undefined
-  readonly nextImage: string | undefined
-  readonly from: string | undefined
+type Options = {
+  full?: true
+  only?: string[]
+  seed: number
+  nodes: number
+  from: string
+  patience: number
+  keep?: true
+  state?: string
+  json?: string
+  image?: string
+  nextImage?: string
 }
-type Result = { scenario: string; outcome: 'passed' | 'failed' | 'skipped'; minutes: number; why: string }
+type Result = { scenario: string; outcome: 'passed' | 'failed' | 'skipped' }
 
-const print = (line: string): void => void process.stdout.write(`${line}\n`)
-
-function parseSettings(): Settings | number {
-  try {
-    const { values } = parseArgs({
-      options: {
-        full: { type: 'boolean' },
-        only: { type: 'string' },
-        seed: { type: 'string', default: String(Date.now() % 1_000_000) },
-        nodes: { type: 'string', default: '3' },
-        keep: { type: 'boolean', default: false },
-        state: { type: 'string' },
-        json: { type: 'string' },
-        image: { type: 'string' },
-        patience: { type: 'string', default: '1' },
-        'next-image': { type: 'string' },
-        from: { type: 'string', default: 'v0.3.0' },
-        help: { type: 'boolean' },
-      },
-    })
-    if (values.help === true) {
-      print(HELP)
-      return 0
-    }
-    const [seed, nodes] = [Number(values.seed), Number(values.nodes)]
-    if (!Number.isInteger(seed) || seed < 0) throw new Error('--seed: a whole number')
-    if (!Number.isInteger(nodes) || nodes < 1 || nodes > 9) throw new Error('--nodes: 1 to 9')
-    const patience = Number(values.patience)
-    if (!(patience >= 1 && patience <= 20)) throw new Error('--patience: 1 to 20')
-    setTimeoutFactor(patience)
-    const only = values.only?.split(',')
-    for (const name of only ?? [])
-      if (!SCENARIOS.some((one) => one.name === name)) throw new Error(`--only: no such scenario: ${name}`)
-    const chosen = SCENARIOS.filter(({ name, usual }) =>
-      only === undefined ? values.full === true || usual : only.includes(name),
-    )
-    const { json, image, state, 'next-image': nextImage } = values
-    const keep = values.keep || state !== undefined
-    const scenarios = withCluster(chosen)
-    const from = chosen.some((one) => UPGRADE_SCENARIOS.includes(one)) ? values.from : undefined
-    return { scenarios, seed, nodes, keep, state, json, image, nextImage, from }
-  } catch (error) {
-    process.stderr.write(`${(error as Error).message}\n${HELP}\n`)
-    return USAGE
-  }
-}
+const NAMES = SCENARIOS.map(({ name }) => name)
+const command = suiteCommand(
+  'kube',
+  'Test the operator, chart and image on a local test cluster (needs Linux, root and micromamba), or on the cluster in KUBECONFIG. --keep leaves the test cluster running.',
+)
+  .option('--full', 'Also run the long and repetitive scenarios.')
+  .option('--only <names>', `Run only these scenarios: ${NAMES.join(', ')}.`, someOf(NAMES))
+  .option('--nodes <n>', 'Number of nodes in the test cluster.', wholeNumber(1, 9), 3)
+  .option('--from <version>', 'Release, tag or commit that the upgrade scenarios start from.', LATEST_RELEASE)
+  .option('--state <directory>', 'Use the test cluster that --keep left, and leave it running.')
+  .option('--patience <factor>', 'Multiply all timeouts, for a busy machine.', numberIn(1, 20), 1)
+  .option('--image <repository:tag>', 'Image that an external cluster can pull. kind does not need it.')
+  .option('--next-image <repository:tag>', 'Second image for rollouts on an external cluster.')
+  .option('--json <file>', 'Write the results and events to this file.')
+  .addOption(seedOption())
 
 /** Adds `create` to the selection unless every selected scenario installs its own cluster (`alone`). */
 const withCluster = (chosen: readonly Scenario[]): readonly Scenario[] => {
@@ -148,124 +120,92 @@ const withCluster = (chosen: readonly Scenario[]): readonly Scenario[] => {
   return SCENARIOS.filter((one) => chosen.includes(one) || (one === create && needed))
 }
 
-const runWithTimeout = async (scenario: Scenario, world: ScenarioContext): Promise<void> => {
-  let timer: NodeJS.Timeout | undefined
-  const timeout = new Promise<never>((_, failed) => {
-    const minutes = scaledTimeout(scenario.minutes)
-    timer = setTimeout(() => failed(new Error(`not over after ${minutes} minutes`)), minutes * 60_000)
-  })
-  await Promise.race([scenario.run(world), timeout]).finally(() => clearTimeout(timer))
-}
-
 /** Runs one scenario. On failure it dumps diagnostics and gives the cluster time to recover. */
-async function runOne(scenario: Scenario, world: ScenarioContext, folder: () => string): Promise<Result> {
+async function runOne(suite: Suite, scenario: Scenario, world: ScenarioContext): Promise<boolean> {
   const { name } = scenario
   world.scenario = name
-  const begin = performance.now()
-  const result = (outcome: Result['outcome'], why = ''): Result => ({
-    ...{ scenario: name, outcome, why },
-    minutes: (performance.now() - begin) / 60_000,
-  })
   print(`--- ${name}: ${scenario.what}`)
-  try {
-    await runWithTimeout(scenario, world)
+  const run = async (): Promise<void> => {
+    await withTimeout('the scenario', scaledTimeout(scenario.minutes) * 60_000, scenario.run(world))
     await scenario.end?.(world)
-    return result('passed')
-  } catch (error) {
-    const why = (error as Error).message
-    print(`FAILED  ${name}: ${why}`)
-    const report = await world.outside?.report().catch(() => undefined)
-    print(
-      `        see ${await dump(world.target, join(folder(), name), (error as Error).stack ?? why, report)}`,
-    )
-    const failed = result('failed', why)
-    if (scenario.end !== undefined) await scenario.end(world).catch((fault: Error) => print(fault.message))
-    else if (world.outside !== undefined) await waitUntilHealthy(world, 3, 60).catch(() => {})
-    return failed
   }
+  const passed = await suite.scenario(name, run, async (error) => {
+    const report = await world.outside?.report().catch(() => undefined)
+    return `see ${await dump(world.target, join(suite.folder, name), error.stack ?? error.message, report)}`
+  })
+  if (passed) return true
+  if (scenario.end !== undefined) await scenario.end(world).catch((error: Error) => print(error.message))
+  else if (world.outside !== undefined) await waitUntilHealthy(world, 3, 60).catch(() => {})
+  return false
 }
 
-async function runAll(settings: Settings, target: Target): Promise<{ results: Result[]; rows: EventRow[] }> {
-  let dumpDir: string | undefined
-  const folder = (): string => (dumpDir ??= mkdtempSync(join(tmpdir(), 'skep-kube-failed-')))
+/** Returns true, and prints the reason, if the scenario cannot run. */
+function skip(suite: Suite, scenario: Scenario, target: Target, keep: boolean): boolean {
+  const { name } = scenario
+  if (suite.failed.includes(create.name)) print(`skipped ${name}: the cluster could not be created`)
+  else if (scenario === uninstall && keep) print(`skipped ${name}: the cluster is kept`)
+  else if (scenario.lab && target.lab === undefined)
+    missing('test-cluster', `${name} needs control of the nodes`)
+  else return false
+  return true
+}
+
+async function run(suite: Suite, options: Options): Promise<'skipped' | undefined> {
+  const { only, full, seed, nodes, state, image, nextImage } = options
+  setTimeoutFactor(options.patience)
+  const keep = options.keep === true || state !== undefined
+  let chosen = SCENARIOS.filter(({ name, usual }) => only?.includes(name) ?? (full || usual))
+  const upgrades = chosen.some((one) => UPGRADE_SCENARIOS.includes(one))
+  if (upgrades && image !== undefined) {
+    missing('release-image', 'upgrades from a release run only on the test cluster and on kind')
+    chosen = chosen.filter((one) => !UPGRADE_SCENARIOS.includes(one))
+  }
+  const from = upgrades ? options.from : undefined
+  const target = await openTarget({ nodes, keep, state, image, nextImage, from, say: print })
+  if ('missing' in target) {
+    missing('kubernetes', target.missing)
+    return 'skipped'
+  }
   const rows: EventRow[] = []
-  const random = new Random(settings.seed)
-  const world: ScenarioContext = { target, random, say: print, rows, outside: undefined, scenario: '' }
+  const world: ScenarioContext = {
+    target,
+    random: new Random(seed),
+    say: print,
+    rows,
+    outside: undefined,
+    scenario: '',
+  }
   const results: Result[] = []
-  for (const scenario of settings.scenarios) {
-    const failed = results.some((one) => one.scenario === create.name && one.outcome === 'failed')
-    const why = failed
-      ? 'there is no cluster'
-      : scenario.lab === true && target.lab === undefined
-        ? 'needs nodes that can be broken'
-        : UPGRADE_SCENARIOS.includes(scenario) && settings.image !== undefined
-          ? 'needs images of two versions, which are packed for the test cluster and for kind'
-          : scenario === uninstall && settings.keep
-            ? '--keep'
-            : ''
-    if (why !== '') results.push({ scenario: scenario.name, outcome: 'skipped', minutes: 0, why })
-    else results.push(await runOne(scenario, world, folder))
+  for (const scenario of withCluster(chosen)) {
+    const passed = skip(suite, scenario, target, keep) ? undefined : await runOne(suite, scenario, world)
+    results.push({
+      scenario: scenario.name,
+      outcome: passed === undefined ? 'skipped' : passed ? 'passed' : 'failed',
+    })
   }
   world.outside?.stop()
-  return { results, rows }
-}
-
-function table(rows: readonly EventRow[]): string {
-  const cells = rows.map((row) => [
-    row.scenario,
-    row.event,
-    (row.tookMs / 1000).toFixed(1),
-    row.silenceMs.toFixed(0),
-    row.worstMs.toFixed(0),
-    String(row.unanswered),
-    row.note,
-  ])
-  const all = [['scenario', 'event', 'over after s', 'silence ms', 'slowest ms', 'unanswered', ''], ...cells]
-  const widths = all[0]!.map((_, i) => Math.max(...all.map((line) => line[i]!.length)))
-  const number = (i: number): boolean => i >= 2 && i <= 5
-  return all
-    .map((line) =>
-      line
-        .map((cell, i) => (number(i) ? cell.padStart(widths[i]!) : cell.padEnd(widths[i]!)))
-        .join('  ')
-        .trimEnd(),
-    )
-    .join('\n')
-}
-
-async function main(): Promise<number> {
-  const settings = parseSettings()
-  if (typeof settings === 'number') return settings
-  print(`seed ${settings.seed}`)
-  const target = await openTarget({ ...settings, say: print })
-  if ('missing' in target) {
-    print(`kube: not run here: ${target.missing}`)
-    print(`kube: 0 passed, 0 failed, ${settings.scenarios.length} skipped`)
-    return 0
-  }
-  const { results, rows } = await runAll(settings, target)
-  print('')
-  if (rows.length > 0) print(`${table(rows)}\n`)
-  for (const { scenario, outcome, minutes, why } of results)
-    print(
-      `${outcome.padEnd(7)}  ${minutes.toFixed(1)} min  ${scenario}${why === '' ? '' : `: ${why.slice(0, 200)}`}`,
-    )
-  if (settings.json !== undefined)
-    writeFileSync(settings.json, JSON.stringify({ seed: settings.seed, results, rows }, null, 2))
-  const count = (outcome: Result['outcome']): number =>
-    results.filter((one) => one.outcome === outcome).length
-  if (settings.keep && target.lab !== undefined) {
+  printEvents(rows)
+  if (options.json !== undefined)
+    writeFileSync(options.json, JSON.stringify({ seed, results, rows }, null, 2))
+  if (keep && target.lab !== undefined) {
     const [script] = target.lab.inside
     print(
       `left running: export BIN=${target.lab.env.BIN} STATE=${target.lab.state}; ${script} exec kubectl get tc -A; ${script} down`,
     )
   } else await target.lab?.down()
-  const failed = results.filter((one) => one.outcome === 'failed').map((one) => one.scenario)
-  if (failed.length > 0)
-    print(`again: npm run e2e:kube -- --seed ${settings.seed} --only ${failed.join(',')}`)
-  print(`kube: ${count('passed')} passed, ${count('failed')} failed, ${count('skipped')} skipped`)
-  return failed.length === 0 ? 0 : 1
+  return undefined
 }
 
-for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => process.exit(130))
-process.exit(await main())
+function printEvents(rows: readonly EventRow[]): void {
+  const cells = rows.map(({ scenario, event, tookMs, silenceMs, worstMs, unanswered, note }) => [
+    scenario,
+    event,
+    (tookMs / 1000).toFixed(1),
+    ...[silenceMs, worstMs, unanswered].map((n) => n.toFixed(0)),
+    note,
+  ])
+  const align = EVENT_HEAD.map((_, i) => (i >= 2 && i <= 5 ? 'right' : 'left'))
+  if (rows.length > 0) print(`\n${table(EVENT_HEAD, cells, align)}\n`)
+}
+
+await runSuite<Options>(command, { run })

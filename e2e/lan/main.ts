@@ -3,29 +3,20 @@
 // No request may get two responses, whichever process or link fails. Requires root for network namespaces.
 
 import { spawnSync } from 'node:child_process'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fileURLToPath } from 'node:url'
 import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
-import { canNamespace, runInNamespaces } from '@skep/testing/harness/namespaces.ts'
 import { buildNetwork, type Host, plug, unplug } from '@skep/testing/harness/network.ts'
-import { type Program, startProgram, until } from '@skep/testing/harness/processes.ts'
+import { type Program, startProgram } from '@skep/testing/harness/processes.ts'
+import { skepCommand } from '@skep/testing/harness/skep.ts'
+import { runSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { startTracker } from '@skep/testing/harness/tracker.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { type GroupClientProcess, type GroupReport, startGroupClient } from './multicast-client.ts'
 
-const HELP = `npm run e2e:lan -- [--keep]
-
-  --keep   logs also when all went well
-
-Exit codes: 0 all well, or not run for want of root; 1 something failed; 64 usage.`
-
-const SKEP = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 const GROUP_4 = '239.192.69.69:5556'
 const GROUP_6 = '[ff15::efc0:4545]:5556'
-/** Exit code of a run that was interrupted by a signal. */
-const STOPPED = 130
 const TIMEOUT_MS = 90_000
 /** Delay between a replica becoming leader and starting to respond. */
 const LEADER_WARMUP_MS = 200
@@ -39,7 +30,6 @@ type Cluster = {
   readonly announceList: readonly (readonly string[])[]
 }
 
-const print = (line: string): void => void process.stdout.write(`${line}\n`)
 const ensure = (holds: boolean, what: string): void => {
   if (!holds) throw new Error(what)
 }
@@ -77,7 +67,7 @@ class Lan {
   startSidecar(name: string, host: Host, keyFile: string, control = host.address4): void {
     const command = ['multicast', '--network-key-file', keyFile, '--control', `${control}:8169`]
     const program = startProgram(
-      [...host.enter, process.execPath, SKEP, ...command, '--health-host', '0.0.0.0'],
+      skepCommand([...command, '--health-host', '0.0.0.0'], { before: host.enter }),
       { log: join(this.folder, `sidecar-${name}.log`) },
     )
     this.sidecars.set(name, program)
@@ -121,7 +111,7 @@ class Lan {
 
   /** Runs `skep` with these arguments on the client host. */
   command(...words: readonly string[]): { readonly status: number | null; readonly stdout: string } {
-    const [first = '', ...args] = [...this.client.enter, process.execPath, SKEP, ...words]
+    const [first = '', ...args] = skepCommand(words, { before: this.client.enter })
     return spawnSync(first, args, { encoding: 'utf8' })
   }
 
@@ -321,48 +311,21 @@ const isNotFrom =
   (by: string): boolean =>
     by !== seat.host.address4 && by !== seat.host.address6
 
-async function run(folder: string): Promise<number> {
-  const names = ['client', 'stranger', 'host 0', 'host 1', 'host 2']
-  const lan = new Lan(folder, await buildNetwork(names))
-  let passed = 0
-  const from = performance.now()
-  try {
+const command = suiteCommand(
+  'lan',
+  'Test multicast discovery and failover on a local network. Needs Linux and root.',
+)
+
+await runSuite(command, {
+  namespaces: 'required',
+  async run(suite) {
+    const lan = new Lan(
+      suite.folder,
+      await buildNetwork(['client', 'stranger', 'host 0', 'host 1', 'host 2']),
+    )
     lan.begin()
-    for (const [name, check] of CHECKS) {
-      const measurement = await check(lan)
-      passed++
-      const atSeconds = ((performance.now() - from) / 1000).toFixed(0)
-      print(`ok      ${name}${measurement === undefined ? '' : `: ${measurement}`} (${atSeconds} s)`)
-    }
-  } catch (error) {
-    print(`FAILED  ${CHECKS[passed]![0]}: ${(error as Error).message}`)
-    print(`logs: ${folder}`)
-  }
-  await lan.end()
-  print(`${((performance.now() - from) / 1000).toFixed(0)} s`)
-  const failed = passed < CHECKS.length ? 1 : 0
-  print(`lan: ${passed} passed, ${failed} failed`)
-  return failed
-}
-
-async function main(): Promise<number> {
-  const [first, folder = ''] = process.argv.slice(2)
-  if (first === '--inside') return await run(folder)
-  if (first === '--help') print(HELP)
-  if (first === '--help') return 0
-  if (first !== undefined && first !== '--keep') {
-    process.stderr.write(`${HELP}\n`)
-    return 64
-  }
-  if (!canNamespace()) {
-    print('not run: it needs Linux and root, for hosts of their own')
-    return 0
-  }
-  const runDir = mkdtempSync(join(tmpdir(), 'skep-lan-'))
-  const code = await runInNamespaces(fileURLToPath(import.meta.url), ['--inside', runDir])
-  if (code === STOPPED || (code === 0 && first !== '--keep')) rmSync(runDir, { recursive: true, force: true })
-  else print(`logs: ${runDir}`)
-  return code
-}
-
-process.exit(await main())
+    // Each check needs the healthy cluster that the previous one leaves.
+    for (const [name, check] of CHECKS) if (!(await suite.scenario(name, () => check(lan)))) break
+    await lan.end()
+  },
+})

@@ -3,13 +3,12 @@
 // separate process, so that it can be placed in a network namespace. Each line on stdin requests a report for
 // the period since the previous one.
 
-import { spawn } from 'node:child_process'
 import { createSocket, type Socket } from 'node:dgram'
-import { once } from 'node:events'
 import { networkInterfaces } from 'node:os'
 import { createInterface } from 'node:readline'
-import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
+import { startJsonProcess } from '@skep/testing/harness/processes.ts'
+import { announceRequest, hash20 } from '@skep/testing/harness/udp-client.ts'
 import { decodeUdpResponse, EVENT_NONE, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 
 const GROUP = '239.192.69.69:5556'
@@ -66,22 +65,14 @@ class Client {
     const old = this.id === null || nowMs - this.id.atMs > ID_MS
     const request = old
       ? encodeRequest({ kind: 'connect', transactionId })
-      : encodeRequest({
-          kind: 'announce',
-          transactionId,
-          connectionId: this.id!.value,
-          infoHash: new Uint8Array(20).fill(0x67),
-          peerId: new TextEncoder().encode('-XX0001-by-the-group'),
-          downloaded: 0n,
-          left: 1n,
-          uploaded: 0n,
-          event: EVENT_NONE,
-          ip: 0,
-          key: 7,
-          numWant: -1,
-          port: 6881,
-          urlData: new Uint8Array(0),
-        })
+      : encodeRequest(
+          announceRequest({
+            transactionId,
+            connectionId: this.id!.value,
+            infoHash: hash20(1),
+            event: EVENT_NONE,
+          }),
+        )
     this.requests.set(transactionId, { atMs: nowMs, answers: 0 })
     this.socket.send(request, this.port, this.group)
   }
@@ -140,19 +131,9 @@ export function startGroupClient(
   from: string,
   { group = GROUP, env = process.env } = {},
 ): GroupClientProcess {
-  const program = fileURLToPath(import.meta.url)
-  const [first = '', ...more] = [...enter, process.execPath, program, '--from', from, '--group', group]
-  const child = spawn(first, more, { env, stdio: ['pipe', 'pipe', 'inherit'] })
-  child.stdin.on('error', () => {})
-  const lines = createInterface({ input: child.stdout })
-  return {
-    async report(excused = undefined) {
-      child.stdin.write(`${excused ?? ''}\n`)
-      const [line] = (await once(lines, 'line', { signal: AbortSignal.timeout(10_000) })) as [string]
-      return JSON.parse(line) as GroupReport
-    },
-    stop: () => void child.stdin.end(),
-  }
+  const command = [...enter, process.execPath, import.meta.filename, '--from', from, '--group', group]
+  const { request, stop } = startJsonProcess<GroupReport>(command, env)
+  return { report: request, stop }
 }
 
 /** Returns the name of the interface that has this address. */

@@ -28,11 +28,7 @@ export async function testClusterApi(_: RunningTracker, folder: string): Promise
   const endpoints = [first, second, third].map(({ http }) => `127.0.0.1:${http}`).join(',')
   const publication = { infoHash: HASH, name: 'of three', sizeBytes: 7n, peerId: HASH, port: 5001 }
   const watcher = skep('swarms', 'list', '--watch', '--json', '--http', endpoints, '--data-dir', dataDir)
-  const next = async () => {
-    const { value, done } = await watcher.lines.next()
-    if (done) throw new Error(`the watcher has ended: ${(await watcher.ended).err}`)
-    return JSON.parse(value)
-  }
+  const next = async () => JSON.parse(await watcher.nextLine())
   try {
     await step('what is published at one replica is seen at another', async () => {
       const { known } = await clientOf(second.http).publish(publication)

@@ -1,29 +1,18 @@
 // Tests `skep publish` and `skep swarms` against a real tracker. Their unit tests cover the behavior that
 // needs no tracker.
 
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
+import { spawnProgram, type WatchedProcess } from '@skep/testing/harness/processes.ts'
+import { skepCommand } from '@skep/testing/harness/skep.ts'
 import { runStep, type Step } from './conformance.ts'
-import { type RunningTracker, skepCommand } from './trackers.ts'
+import type { RunningTracker } from './trackers.ts'
 
 const TORRENT = join(import.meta.dirname, '../../wire/testdata/metainfo/hybrid.torrent')
 const HASHES = ['da73a8f4d48a0715d53ee350e3fa3e15bb2113f9', '21bb7626714f8633cc25413e9ec37450789536ad']
 
-type CommandResult = { readonly code: number | null; readonly out: string; readonly err: string }
-
-export function skep(...args: readonly string[]) {
-  const [program, ...words] = skepCommand(...args)
-  const child = spawn(program!, words, { env: bareEnvironment(), stdio: ['ignore', 'pipe', 'pipe'] })
-  const output = { out: '', err: '' }
-  const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]()
-  child.stdout.on('data', (part) => (output.out += part))
-  child.stderr.on('data', (part) => (output.err += part))
-  const ended = once(child, 'close').then(([code]): CommandResult => ({ code, ...output }))
-  return { child, lines, ended }
-}
+export const skep = (...args: readonly string[]): WatchedProcess =>
+  spawnProgram(skepCommand(args), { env: bareEnvironment() })
 
 export function ensure(condition: boolean, what: unknown): void {
   if (!condition) throw new Error(typeof what === 'string' ? what : JSON.stringify(what))
@@ -60,7 +49,7 @@ const shows: TestStep = async (served) => {
 const watches: TestStep = async (served) => {
   const where = connectionFlags(served)
   const watcher = skep('swarms', 'list', '--watch', '--json', '--filter', HASHES[1]!, ...where)
-  const next = async () => JSON.parse((await watcher.lines.next()).value ?? 'null')
+  const next = async () => JSON.parse(await watcher.nextLine())
   ensure((await next())?.change === 'reset', 'no beginning')
   ensure((await next())?.seeders === 1, 'no swarm')
   await skep('publish', TORRENT, ...where, '--port', '4101').ended

@@ -7,6 +7,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { cached, keyOf } from '@skep/testing/tools/cache.ts'
+import { installPackages } from '../clients/drivers/install.ts'
 
 const NPM = ['@connectrpc/connect-web@2.2.0', 'playwright-core@1.64.1']
 const PYPI = ['grpcio==1.86.0', 'grpcio-status==1.86.0', 'grpcio-tools==1.86.0']
@@ -43,14 +44,7 @@ export async function python(): Promise<string> {
 export function chromium(): string {
   const named = process.env.SKEP_E2E_CHROMIUM
   if (named !== undefined) return named
-  if (!hasProgram('chromium') && process.getuid?.() === 0 && hasProgram('apt-get')) {
-    const env = { ...process.env, DEBIAN_FRONTEND: 'noninteractive' }
-    spawnSync('apt-get', ['update', '-qq'], { stdio: 'ignore' })
-    spawnSync('apt-get', ['install', '-y', '-qq', '--no-install-recommends', 'chromium'], {
-      env,
-      stdio: 'ignore',
-    })
-  }
+  if (!hasProgram('chromium')) installPackages(['chromium'], console.log)
   if (!hasProgram('chromium')) throw new Error('no chromium here: SKEP_E2E_CHROMIUM may name one')
   return run('sh', '-c', 'command -v chromium')
 }

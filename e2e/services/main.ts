@@ -3,10 +3,10 @@
 // be installed is a failure.
 
 import { execFile } from 'node:child_process'
-import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { parseArgs, promisify } from 'node:util'
+import { promisify } from 'node:util'
+import { runSuite, suiteCommand, textIn } from '@skep/testing/harness/suite.ts'
 import { openBrowser, testApiInBrowser, testCrossOrigin, testStartPage } from './browser.ts'
 import { testClusterApi } from './cluster.ts'
 import { testCommands } from './commands.ts'
@@ -14,12 +14,6 @@ import { runStep, type Step } from './conformance.ts'
 import { chromium, npmPackages, python } from './install.ts'
 import { testApiInNode } from './node.ts'
 import { type RunningTracker, serve } from './trackers.ts'
-
-const HELP = `usage: npm run e2e:services -- [options]
-  --only TEXT   only parts whose name contains it: node, browser, python, commands, cluster
-  --keep        keeps the folder with data and logs
-
-Exit codes: 0 all passed, 1 something failed, 64 usage.`
 
 const PYTHON_MS = 60_000
 
@@ -82,51 +76,32 @@ const PREREQUISITES: readonly (readonly [string, () => unknown])[] = [
 /** This part changes who may publish, so it runs after the others. */
 const LAST = ['commands', testCommands] as const
 
-async function runAll(only: string, keep: boolean): Promise<number> {
-  const startMs = performance.now()
-  const folder = mkdtempSync(join(tmpdir(), 'skep-services-'))
-  const print = (line: string): void => void process.stdout.write(`${line}\n`)
-  let [passed, failed] = [0, 0]
-  for (const [part, get] of PREREQUISITES) if (part.includes(only)) await Promise.try(get).catch(() => {})
-  const served = await serve(join(folder, 'tracker'))
-  const runPart = async ([part, run]: readonly [string, Part]): Promise<void> => {
-    if (!part.includes(only)) return
-    const steps = await run(served, folder).catch((error: Error): Step[] => [
-      { name: 'runs', failure: error.stack ?? error.message },
-    ])
-    for (const { name, failure } of steps) {
-      if (failure === null) passed++
-      else failed++
-      print(failure === null ? `ok      ${part}: ${name}` : `FAILED  ${part}: ${name}\n        ${failure}`)
+const command = suiteCommand(
+  'services',
+  'Test the gRPC/Connect API from Node.js, Chromium, Python and the command line.',
+).option(
+  '--only <text>',
+  'Run only the parts whose name contains this text.',
+  textIn([...PARTS, LAST].map(([name]) => name)),
+)
+
+await runSuite<{ only?: string }>(command, {
+  async prepare({ only = '' }) {
+    for (const [part, get] of PREREQUISITES) if (part.includes(only)) await Promise.try(get).catch(() => {})
+  },
+  async run(suite, { only = '' }) {
+    const served = await serve(join(suite.folder, 'tracker'))
+    const runPart = async ([part, run]: readonly [string, Part]): Promise<void> => {
+      if (!part.includes(only)) return
+      const steps = await run(served, suite.folder).catch((error: Error): Step[] => [
+        { name: 'setup', failure: error.stack ?? error.message },
+      ])
+      for (const { name, failure } of steps)
+        if (failure === null) suite.pass(`${part}: ${name}`)
+        else suite.fail(`${part}: ${name}`, failure)
     }
-  }
-  try {
     await Promise.all(PARTS.map(runPart))
     await runPart(LAST)
-  } finally {
     await served.stop()
-    if (keep) print(`kept: ${folder}`)
-    else rmSync(folder, { recursive: true, force: true })
-  }
-  print(
-    `services: ${passed} passed, ${failed} failed, ${((performance.now() - startMs) / 1000).toFixed(0)} s`,
-  )
-  return failed === 0 && passed > 0 ? 0 : 1
-}
-
-async function main(): Promise<number> {
-  try {
-    const { values } = parseArgs({
-      options: { only: { type: 'string' }, keep: { type: 'boolean' }, help: { type: 'boolean' } },
-    })
-    if (values.help !== true) return await runAll(values.only ?? '', values.keep === true)
-    process.stdout.write(`${HELP}\n`)
-    return 0
-  } catch (error) {
-    if (!String((error as NodeJS.ErrnoException).code).startsWith('ERR_PARSE_ARGS')) throw error
-    process.stderr.write(`${(error as Error).message}\n${HELP}\n`)
-    return 64
-  }
-}
-
-process.exit(await main())
+  },
+})

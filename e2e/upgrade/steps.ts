@@ -2,25 +2,18 @@
 // restarted on the other version with the same data and flags. After each step, every swarm is checked at
 // every replica. The test stops at the first failure.
 
-import { execFile } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { promisify } from 'node:util'
 import { ClusterClient, type ReplicaEndpoint } from '@skep/testing/harness/cluster/client.ts'
 import { History } from '@skep/testing/harness/cluster/history.ts'
-import {
-  assertNoneExited,
-  leaseOf,
-  type Replica,
-  Replicas,
-  type Status,
-  serving,
-} from '@skep/testing/harness/cluster/replicas.ts'
+import { leaseOf, type Replica, Replicas, type Status } from '@skep/testing/harness/cluster/replicas.ts'
 import { BOUND_MS, Users } from '@skep/testing/harness/cluster/users.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
-import { logTail, until } from '@skep/testing/harness/processes.ts'
-import { THIS_TREE, type Tree } from '@skep/testing/harness/release.ts'
+import { logTail } from '@skep/testing/harness/processes.ts'
+import { deprecatedFlags, THIS_TREE, type Tree } from '@skep/testing/harness/release.ts'
+import { runSkep } from '@skep/testing/harness/skep.ts'
 import { startTracker, trackerReady, trackerStats } from '@skep/testing/harness/tracker.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { MAX_CLUSTER_VERSION } from '@skep/tracker/swarm/table/cluster-version.ts'
 import { memberReady, remove } from '../cluster/faults.ts'
@@ -28,7 +21,6 @@ import { memberReady, remove } from '../cluster/faults.ts'
 const TORRENTS = 200
 /** Number of announces acknowledged before each step, so that the step has new data to lose. */
 const ACKS_BETWEEN_STEPS = 150
-const BOOTSTRAP_MS = 180_000
 // Generous, because processes start slowly on a busy machine and a stuck cluster fails with any timeout.
 const HEAL_MS = 180_000
 const STOP_MS = 60_000
@@ -42,7 +34,6 @@ const RAISE_VERSION_AFTER = '5s'
 
 export type UpgradeOptions = {
   readonly older: Tree
-  readonly from: string
   readonly seed: number
   readonly rate: number
   readonly folder: string
@@ -124,8 +115,10 @@ class Upgrade {
     const { replicas } = this
     await this.client.open(this.options.sources)
     replicas.tree = older
+    // Both versions get the same command line, with the flag names of the older one.
+    replicas.flagsOf = (_, flags) => deprecatedFlags(flags)
     replicas.begin(3)
-    await this.waitUntilServing(BOOTSTRAP_MS)
+    await replicas.waitUntilServing()
     this.users.start()
     await this.step('three replicas of the older version', async () => {})
     const originalVersion = clusterVersionOf(await replicas.status(replicas.all[0]!)) ?? FIRST_CLUSTER_VERSION
@@ -135,6 +128,7 @@ class Upgrade {
     await this.restore(THIS_TREE, saved, 'a table saved by the older version is restored by this one')
     const [first, second] = await this.followers()
     await this.move(first!, THIS_TREE)
+    await first!.program.waitForLog(/--allow-private is deprecated/, HEAL_MS)
     await this.join(THIS_TREE, 'a newcomer of this version is brought up by an older leader')
     await this.move(second!, THIS_TREE, 'killed')
     const last = (await this.leader())!
@@ -160,9 +154,9 @@ class Upgrade {
     )
     await this.move(returns, older)
 
-    // For good: all agree to the new level, and who does not know it stays out.
-    // The deprecated flag is used on purpose: old command lines must keep working.
-    replicas.optionsOf = (tree) => (tree === THIS_TREE ? ['--raise-level-after', RAISE_VERSION_AFTER] : [])
+    // Finish the upgrade. The cluster version rises, and the older version can no longer start.
+    const raise = ['--raise-cluster-version-after', RAISE_VERSION_AFTER]
+    replicas.flagsOf = (tree, flags) => deprecatedFlags(tree === THIS_TREE ? [...flags, ...raise] : flags)
     await this.move(returns, THIS_TREE)
     for (const replica of replicas.all.filter((each) => each !== returns)) await this.move(replica, THIS_TREE)
     await this.step('the level rises', () => this.waitForClusterVersion(MAX_CLUSTER_VERSION))
@@ -241,7 +235,7 @@ class Upgrade {
     const startMs = performance.now()
     try {
       await act()
-      await this.waitUntilServing(HEAL_MS)
+      await this.replicas.waitUntilServing()
     } catch (error) {
       throw new StepFailure(`${what}: ${(error as Error).message}`, { cause: error })
     }
@@ -256,13 +250,6 @@ class Upgrade {
     if (unanswered > 0 && !allowUnanswered)
       throw new StepFailure(`${what}: ${unanswered} requests were never answered`)
     this.rows.push(row)
-  }
-
-  private waitUntilServing(timeoutMs: number): Promise<unknown> {
-    return until('all replicas serve one leader', timeoutMs, async () => {
-      assertNoneExited(this.replicas)
-      return (await serving(this.replicas)) || undefined
-    })
   }
 
   private leader(): Promise<Replica> {
@@ -305,22 +292,10 @@ class Upgrade {
     if (end !== 'exit code 0') throw new Error(`${name}, told to stop, ended: ${end}`)
   }
 
-  private async transfer(to: Replica): Promise<void> {
-    const { replicas } = this
-    await this.step(`leadership moves to ${to.name}, ${this.versionOf(to.tree)}`, async () => {
-      let lastError = ''
-      await until(`leadership moves to ${to.name}`, HEAL_MS, async () => {
-        const now = await replicas.leader()
-        if (now === to) return true
-        if (now === undefined) return undefined
-        await replicas.control(now, 'TransferLeadership', { member: to.name }).catch((error: Error) => {
-          lastError = error.message
-        })
-        return undefined
-      }).catch((error: Error) => {
-        throw new Error(`${error.message}; ${lastError}`)
-      })
-    })
+  private transfer(to: Replica): Promise<void> {
+    return this.step(`leadership moves to ${to.name}, ${this.versionOf(to.tree)}`, () =>
+      this.replicas.transferTo(to),
+    )
   }
 
   private async join(tree: Tree, what: string): Promise<void> {
@@ -352,13 +327,6 @@ class Upgrade {
     await this.step(what, act, true)
   }
 
-  private async ctl(tree: Tree, args: readonly string[]): Promise<void> {
-    const command = [join(tree.root, 'skep.ts'), 'ctl', ...args]
-    await promisify(execFile)(tree.node, command).catch(({ stdout, stderr }) => {
-      throw new StepFailure(`skep ctl ${args.join(' ')}: ${stdout}${stderr}`)
-    })
-  }
-
   /** Saves a backup from the leader. Returns the file and the numbers of torrents and peers in it. */
   private async save(tree: Tree, name: string): Promise<{ file: string; torrents: number; peers: number }> {
     const file = join(this.options.folder, name)
@@ -366,8 +334,8 @@ class Upgrade {
     return await this.users.quietly(async () => {
       const { address } = leader.seat
       const connectionFlags = ['--control-host', address, '--network-key-file', this.replicas.keyFile]
-      await this.ctl(tree, ['snapshot', 'save', file, ...connectionFlags])
-      const stats = await trackerStats({ program: leader.program, udpPort: 6969, httpPort: 8168 }, address)
+      await runSkep(['ctl', 'snapshot', 'save', file, ...connectionFlags], { tree })
+      const stats = await trackerStats({ httpPort: 8168 }, address)
       return { file, torrents: stats!.torrents, peers: stats!.peers }
     })
   }
@@ -381,7 +349,9 @@ class Upgrade {
     const dataDir = `${saved.file}.data`
     const host = this.spare!
     await this.step(what, async () => {
-      await this.ctl(tree, ['snapshot', 'restore', saved.file, '--data-dir', dataDir, '--name', 's0'])
+      await runSkep(['ctl', 'snapshot', 'restore', saved.file, '--data-dir', dataDir, '--name', 's0'], {
+        tree,
+      })
       const tracker = startTracker({
         ...{ tree, dataDir, log: `${saved.file}.log`, udpPort: 6969, httpPort: 8168, hosts: [host.address4] },
         before: host.enter,

@@ -8,6 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { levelDisk } from '@skep/tracker/replica/log/leveldb.ts'
 import { openLog } from '@skep/tracker/replica/log/store.ts'
+import { median } from '../stats/statistics.ts'
 
 const SIZES = [4, 16, 64].map((kib) => kib * 1024)
 const ROUND_MS = 400
@@ -39,8 +40,6 @@ const bareFile = (path: string): Contender => {
     close: async () => closeSync(fd),
   }
 }
-
-const median = (values: number[]): number => values.sort((a, b) => a - b)[values.length >> 1]!
 
 const round = async (c: Contender, data: Uint8Array): Promise<{ rate: number; cpuUs: number }> => {
   const cpu = process.cpuUsage()

@@ -10,6 +10,7 @@ import { pskRing } from '@skep/tracker/replica/transport/auth/psk.ts'
 import type { Security } from '@skep/tracker/replica/transport/auth/security.ts'
 import { TcpTransport } from '@skep/tracker/replica/transport/tcp.ts'
 import type { Address, Receiver } from '@skep/tracker/replica/transport/frames/types.ts'
+import { median } from '../stats/statistics.ts'
 
 const PAIRS = 10_000
 const ROUNDS = 5
@@ -216,8 +217,6 @@ const bytesEach = async (
   line.close()
   return bytes / CYCLES / count
 }
-
-const median = (values: number[]): number => values.sort((x, y) => x - y)[values.length >> 1]!
 
 const main = async (): Promise<void> => {
   const keys = pskRing('only for measuring, thirty-two characters')

@@ -2,14 +2,16 @@
 // statistics.
 
 import assert from 'node:assert/strict'
+import { isIPv4 } from 'node:net'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { fit } from '../bench/growth/linear-fit.ts'
 import { Latency } from '../stats/latency.ts'
-import { median, quantile, short, table } from '../stats/table.ts'
+import { median, quantile } from '../stats/statistics.ts'
+import { short, table } from '../stats/table.ts'
 import { benchUdp } from './command.ts'
 import { InFlight, REFRESHING } from './in-flight.ts'
-import { isLocal, readTarget } from './target.ts'
+import { defaultSources, isLocal, readTarget } from './target.ts'
 
 test('the linear fit recovers the fixed and per-peer cost, and finds the outlier', () => {
   const sizes = [1e4, 1e5, 1e6, 1e7].map((peers) => ({ peers, bytes: 5e6 + 25 * peers }))
@@ -62,6 +64,11 @@ test('histogram quantiles are within one bucket of the exact values', () => {
       }
     }),
   )
+})
+
+test('default source addresses on loopback are valid and distinct', async () => {
+  const sources = await defaultSources({ address: '127.0.0.1', port: 6969, family: 4 }, 1024)
+  assert.equal(new Set(sources.filter((source) => isIPv4(source))).size, 1024)
 })
 
 test('parses targets given as a URL, host and port, or port alone', async () => {

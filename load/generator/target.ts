@@ -52,7 +52,7 @@ export function isLocal(target: Target): boolean {
  */
 export async function defaultSources(target: Target, count: number): Promise<string[]> {
   if (target.address.startsWith('127.'))
-    return Array.from({ length: count }, (_, i) => `127.0.${i >> 8}.${(i & 255) + 1}`)
+    return Array.from({ length: count }, (_, i) => `127.0.${Math.floor(i / 254)}.${(i % 254) + 1}`)
   const socket = createSocket(target.family === 4 ? 'udp4' : 'udp6')
   try {
     await new Promise<void>((done, fail) => {

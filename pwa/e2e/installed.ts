@@ -4,7 +4,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type BrowserContext, chromium, type Page } from 'playwright-core'
 import { chromium as installed } from '../../e2e/services/install.ts'
-import { until } from '../../testing/harness/processes.ts'
+import { until } from '../../testing/harness/wait.ts'
 import { type Agent, DESKTOP, PHONE, published, type Scenario, type World } from './world.ts'
 
 /** Opens the web UI in a persistent browser profile, which installing an app requires. */

@@ -4,7 +4,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { BrowserContext, Page } from 'playwright-core'
-import { until } from '../../testing/harness/processes.ts'
+import { until } from '../../testing/harness/wait.ts'
 import { pushService } from './push-service.ts'
 import { PHONE, published, type Scenario, type World } from './world.ts'
 

@@ -3,7 +3,7 @@
 
 import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { until } from '../../testing/harness/processes.ts'
+import { until } from '../../testing/harness/wait.ts'
 import { leaderKilled, trackerPage } from './cluster.ts'
 import { assertNoOverflow, checkAccessibility } from './heard.ts'
 import { launched, mediaPlayedAndSaved, shared } from './installed.ts'

@@ -4,7 +4,7 @@
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import type { Page } from 'playwright-core'
-import { freePorts } from '../../testing/harness/processes.ts'
+import { freePorts } from '../../testing/harness/ports.ts'
 import { startCluster } from './cluster.ts'
 import { checkAccessibility } from './heard.ts'
 import { PHONE, type Scenario } from './world.ts'

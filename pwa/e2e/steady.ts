@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import type { FromAgent } from '@skep/wire/agent/control.ts'
 import { CONTROL_PATH } from '@skep/wire/agent/control-socket.ts'
 import type { Page, WebSocketRoute } from 'playwright-core'
-import { until } from '../../testing/harness/processes.ts'
+import { until } from '../../testing/harness/wait.ts'
 import { UiProxy } from './door.ts'
 import { type Agent, DESKTOP, PHONE, published, type Scenario, type World } from './world.ts'
 

@@ -6,8 +6,10 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { type Browser, type BrowserContext, chromium, type Page } from 'playwright-core'
 import { chromium as installed } from '../../e2e/services/install.ts'
-import { freePorts, type Program, startProgram, until } from '../../testing/harness/processes.ts'
-import { environment } from '../../testing/harness/tracker.ts'
+import { environment } from '../../testing/harness/environment.ts'
+import { freePorts } from '../../testing/harness/ports.ts'
+import { type Program, startProgram } from '../../testing/harness/processes.ts'
+import { until } from '../../testing/harness/wait.ts'
 
 const SKEP = resolve(import.meta.dirname, '../../skep.ts')
 const READY_MS = 60_000

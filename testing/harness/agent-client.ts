@@ -3,9 +3,9 @@
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
 import type { CommandInput, FromAgent, Listed, Results } from '@skep/wire/agent/control.ts'
 import { CONTROL_PATH, PROTOCOL, tokenProtocol } from '@skep/wire/agent/control-socket.ts'
+import { until } from './wait.ts'
 
 const OPEN_MS = 60_000
 const RETRY_MS = 50
@@ -37,17 +37,13 @@ export class Remote {
   }
 
   /** Connects to an agent, retrying while it starts up. */
-  static async open(host: string, port: number, dataDir: string): Promise<Remote> {
-    const end = performance.now() + OPEN_MS
-    for (;;) {
-      const remote = await Remote.#try(host, port, dataDir).catch((error: Error) => error)
-      if (remote instanceof Remote) return remote
-      if (performance.now() > end) throw new Error(`the agent at ${host}:${port}: ${remote.message}`)
-      await sleep(RETRY_MS)
-    }
+  static open(host: string, port: number, dataDir: string): Promise<Remote> {
+    const connect = () => Remote.connect(host, port, dataDir).catch(() => undefined)
+    return until(`connecting to the agent at ${host}:${port}`, OPEN_MS, connect, RETRY_MS)
   }
 
-  static async #try(host: string, port: number, dataDir: string): Promise<Remote> {
+  /** Connects to an agent. Rejects if it does not accept the connection. */
+  static async connect(host: string, port: number, dataDir: string): Promise<Remote> {
     const token = readFileSync(join(dataDir, 'control-token'), 'utf8').trim()
     const socket = new WebSocket(`ws://${host}:${port}${CONTROL_PATH}`, [PROTOCOL, tokenProtocol(token)])
     await new Promise<void>((done, fail) => {

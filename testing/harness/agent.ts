@@ -1,72 +1,51 @@
-// Starts agents as child processes on loopback and drives them through their control ports. The DHT and local
-// service discovery are off, so the agents find each other only through trackers.
+// Starts an agent as a child process and connects to its control port.
 
-import assert from 'node:assert/strict'
-import { mkdirSync, readFileSync } from 'node:fs'
+import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { fileURLToPath } from 'node:url'
-import { Link } from '@skep/agent/commands/connection.ts'
-import type { TrackerRow } from '@skep/wire/agent/control.ts'
-import { freePorts, type Program, startProgram, until } from './processes.ts'
-import { environment } from './tracker.ts'
+import { Remote } from './agent-client.ts'
+import { freePort } from './ports.ts'
+import { type Flags, type Program, startProgram, toFlags } from './processes.ts'
+import { type SkepOptions, skepCommand } from './skep.ts'
 
-const SKEP = fileURLToPath(new URL('../../skep.ts', import.meta.url))
-const HOST = '127.0.0.1'
-export const AGENT_TIMEOUT_MS = 45_000
+const START_MS = 60_000
 
-export type Agent = {
+export type AgentOptions = SkepOptions & {
+  /** Directory for the log file `log`, and by default for `data` and `downloads`. */
+  readonly home: string
+  /** They override the defaults: free loopback ports, and no DHT or local service discovery. */
+  readonly flags?: Flags
+  readonly more?: readonly string[]
+  readonly env?: NodeJS.ProcessEnv
+}
+
+export type RunningAgent = {
   readonly program: Program
-  readonly link: Link
+  readonly remote: Remote
   readonly dataDir: string
   readonly downloads: string
+  readonly controlPort: number
 }
 
-/**
- * Starts an agent with `extraArgs` as additional flags and connects to its control port. The agent contacts a
- * loopback tracker only if `--tracker` lists it.
- */
-export async function startAgent(folder: string, name: string, extraArgs: readonly string[]): Promise<Agent> {
-  const [control, listen] = await freePorts(2)
-  const [dataDir, downloads] = [join(folder, name), join(folder, `${name}-downloads`)]
-  mkdirSync(downloads)
-  const args = [
-    ...['--name', name, '--data-dir', dataDir, '--download-dir', downloads, '--dht', 'off', '--lsd', 'off'],
-    ...[
-      '--control-port',
-      String(control),
-      '--listen-host',
-      HOST,
-      '--listen-port',
-      String(listen),
-      ...extraArgs,
-    ],
-  ]
-  const log = join(folder, `${name}.log`)
-  const program = startProgram([process.execPath, SKEP, 'agent', ...args], { log, env: environment() })
-  const link = await until(`${name} runs`, AGENT_TIMEOUT_MS, async () => {
-    assert.equal(program.ended(), undefined, readFileSync(log, 'utf8'))
-    try {
-      const token = readFileSync(join(dataDir, 'control-token'), 'utf8').trim()
-      return await Link.open(`${HOST}:${control}`, token)
-    } catch {
-      return undefined
-    }
-  })
-  return { program, link, dataDir, downloads }
-}
-
-/** Adds the .torrent file at `path` and returns its info hash. */
-export const addTorrent = async ({ link }: Agent, path: string): Promise<string> =>
-  (await link.ask({ command: 'add', source: { kind: 'torrent', torrent: readFileSync(path, 'base64') } }))
-    .infoHash
-
-export const waitUntilSeeding = ({ link }: Agent): Promise<true> =>
-  until('a download', AGENT_TIMEOUT_MS, async () =>
-    (await link.ask({ command: 'list' })).torrents.every(({ state }) => state === 'seeding')
-      ? true
-      : undefined,
+export async function startAgent(options: AgentOptions): Promise<RunningAgent> {
+  const { home, more = [], env } = options
+  const flags = {
+    'data-dir': join(home, 'data'),
+    'download-dir': join(home, 'downloads'),
+    'control-host': '127.0.0.1',
+    'control-port': await freePort(),
+    'listen-host': '127.0.0.1',
+    'listen-port': 0,
+    dht: 'off',
+    lsd: 'off',
+    'log-format': 'json',
+    ...options.flags,
+  }
+  const { 'data-dir': dataDir, 'download-dir': downloads, 'control-port': controlPort } = flags
+  for (const path of [home, downloads]) mkdirSync(path, { recursive: true })
+  const command = skepCommand(['agent', ...toFlags(flags), ...more], options)
+  const program = startProgram(command, { log: join(home, 'log'), env })
+  const remote = await program.until('the agent accepts a connection', START_MS, () =>
+    Remote.connect(flags['control-host'], controlPort, dataDir).catch(() => undefined),
   )
-
-export async function trackersOf({ link }: Agent, torrent: string): Promise<readonly TrackerRow[]> {
-  return (await link.ask({ command: 'show', torrent, parts: ['trackers'] })).trackers!
+  return { program, remote, dataDir, downloads, controlPort }
 }

@@ -1,5 +1,4 @@
-// A minimal environment for the processes that tests start, so that the caller's variables cannot affect a
-// test.
+// Environments for the processes that tests start, so that the variables of the caller cannot affect a test.
 
 const { NODE_COMPILE_CACHE } = process.env
 
@@ -15,3 +14,7 @@ export const bareEnvironment = (
   ...(NODE_COMPILE_CACHE === undefined ? {} : { NODE_COMPILE_CACHE }),
   ...overrides,
 })
+
+/** Returns this process's environment without the SKEP_* variables, which would configure a child. */
+export const environment = (): NodeJS.ProcessEnv =>
+  Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('SKEP_')))

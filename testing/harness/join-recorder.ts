@@ -3,6 +3,7 @@
 
 import { EVENT_NONE, EVENT_STARTED, type UdpAnnounceResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import type { UdpClient } from './udp-client.ts'
+import { forEachConcurrent } from './wait.ts'
 
 /** Maximum swarm size, small enough for one response of 1,472 bytes to list every peer. */
 export const MAX_SWARM_SIZE = 200
@@ -74,25 +75,9 @@ export class JoinRecorder {
     const peerId = Buffer.alloc(20, 0x2d)
     peerId.writeUInt32BE(torrent, 8)
     peerId.writeUInt32BE(port, 12)
-    const response = await client.ask(
-      (connectionId, transactionId) => ({
-        kind: 'announce',
-        connectionId,
-        transactionId,
-        infoHash: this.infoHash(torrent),
-        peerId: new Uint8Array(peerId),
-        downloaded: 0n,
-        left: port % 4 === 0 ? 0n : 1000n,
-        uploaded: 0n,
-        event,
-        ip: 0,
-        key: torrent * 65536 + port,
-        numWant,
-        port,
-        urlData: new Uint8Array(0),
-      }),
-      timeoutMs,
-    )
+    const [left, key] = [port % 4 === 0 ? 0n : 1000n, torrent * 65536 + port]
+    const fields = { infoHash: this.infoHash(torrent), peerId, left, event, key, numWant, port }
+    const response = await client.tryAnnounce(fields, timeoutMs)
     if (response?.kind === 'announce') return response
     return response?.kind === 'error' ? response.message : undefined
   }
@@ -104,10 +89,10 @@ export class JoinRecorder {
     const groups: number[][] = []
     for (let i = 0; i < known.length; i += MAX_SCRAPE_HASHES)
       groups.push(known.slice(i, i + MAX_SCRAPE_HASHES))
-    await forEachConcurrent(groups, async (torrents) =>
+    await forEachConcurrent(groups, CONCURRENCY, async (torrents) =>
       faults.push(...(await this.checkCounts(client, torrents))),
     )
-    await forEachConcurrent(known, async (torrent) =>
+    await forEachConcurrent(known, CONCURRENCY, async (torrent) =>
       faults.push(...(await this.checkPeers(client, torrent))),
     )
     return faults
@@ -115,12 +100,7 @@ export class JoinRecorder {
 
   private async checkCounts(client: UdpClient, torrents: readonly number[]): Promise<Violation[]> {
     const infoHashes = torrents.map((torrent) => this.infoHash(torrent))
-    const response = await withRetries(() =>
-      client.ask(
-        (connectionId, transactionId) => ({ kind: 'scrape', connectionId, transactionId, infoHashes }),
-        RESPONSE_TIMEOUT_MS,
-      ),
-    )
+    const response = await withRetries(() => client.tryScrape(infoHashes, RESPONSE_TIMEOUT_MS))
     if (response?.kind !== 'scrape') return [{ torrent: torrents[0]!, what: `no scrape: ${response?.kind}` }]
     const faults: Violation[] = []
     for (const [i, torrent] of torrents.entries()) {
@@ -177,12 +157,4 @@ async function withRetries<T>(attempt: () => Promise<T | undefined>): Promise<T 
     if (response !== undefined) return response
   }
   return undefined
-}
-
-async function forEachConcurrent<T>(items: readonly T[], each: (item: T) => Promise<unknown>): Promise<void> {
-  let next = 0
-  const work = async (): Promise<void> => {
-    while (next < items.length) await each(items[next++]!)
-  }
-  await Promise.all(Array.from({ length: Math.min(CONCURRENCY, items.length) }, work))
 }

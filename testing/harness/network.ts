@@ -32,7 +32,7 @@ process.on('exit', () => {
   for (const holder of holders) holder.kill('SIGKILL')
 })
 
-function ip(...args: string[]): void {
+export function ip(...args: string[]): void {
   const done = spawnSync('ip', args, { encoding: 'utf8' })
   if (done.status !== 0) throw new Error(`ip ${args.join(' ')}: ${done.stderr.trim()}`)
 }
@@ -83,8 +83,25 @@ export function plug(host: Host): void {
   inside('-6', 'route', 'add', 'default', 'via', HUB_6)
 }
 
+/**
+ * Returns `count` hosts, and `clients` source addresses for this process. They are on a new bridge if
+ * `isolated` is true, and otherwise in 127.0.87.0/24 on loopback.
+ */
+export async function testNetwork(
+  isolated: boolean,
+  count: number,
+  clients = 0,
+): Promise<{ hosts: Host[]; sources: string[] }> {
+  const names = Array.from({ length: count }, (_, i) => `host ${i}`)
+  if (isolated) return { hosts: await buildNetwork(names), sources: hubAddresses(clients) }
+  return {
+    hosts: names.map((name, i) => ({ ...loopback, name, address4: `127.0.87.${i + 1}` })),
+    sources: Array.from({ length: clients }, (_, i) => `127.0.87.${200 + i}`),
+  }
+}
+
 /** Adds `count` addresses to the bridge and returns them, for clients that need distinct source addresses. */
-export function hubAddresses(count: number): string[] {
+function hubAddresses(count: number): string[] {
   const addresses = Array.from({ length: count }, (_, i) => `10.87.0.${200 + i}`)
   for (const address of addresses) ip('addr', 'add', `${address}/24`, 'dev', 'hub')
   return addresses

@@ -13,8 +13,10 @@ const RELEASED: Readonly<Record<string, string>> = {
   'v0.1.0': '40f876f3e8cc691ae08811d5ce4290bfad7e02ef',
   'v0.2.0': 'd5fe8356d922db07ab8dbf2b88f9519f2f7d70c4',
   'v0.3.0': '4ff9748431c38522417971ce64dbb5f728f64f6a',
-  'v0.4.0': '92976bba905a1ccf1c2dfa913e7407d901685204',
+  'v0.4.0': 'dc3dd29e7796f6d0839c8a5da19e41f5ab01f53f',
 }
+/** The version that upgrade tests start from by default. */
+export const LATEST_RELEASE = 'v0.4.0'
 const MAX_OUTPUT_BYTES = 1 << 26
 
 export type Tree = {
@@ -26,13 +28,9 @@ export type Tree = {
 
 export const THIS_TREE: Tree = { root: ROOT, node: process.execPath, version: versionOf(ROOT) }
 
-/** Returns tracker arguments that `tree` accepts: an older release knows only the deprecated flag names. */
-export const flagsFor = (tree: Tree, args: readonly string[]): readonly string[] =>
-  tree.root === ROOT
-    ? args
-    : args.map((arg) =>
-        arg.replace(/(?<=^--)[\w-]+/, (flag) => deprecatedName(ALIASES.tracker.options, flag)),
-      )
+/** Replaces tracker flags with their deprecated names, which are the only ones that older releases know. */
+export const deprecatedFlags = (args: readonly string[]): string[] =>
+  args.map((arg) => arg.replace(/(?<=^--)[\w-]+/, (flag) => deprecatedName(ALIASES.tracker.options, flag)))
 
 export function versionOf(root: string): string {
   return (JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as { version: string }).version

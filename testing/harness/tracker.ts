@@ -1,80 +1,117 @@
-// Starts a tracker as a child process through its normal command line, and queries it through its HTTP port.
+// Starts a tracker as a child process through its normal command line, and queries it over HTTP.
 
-import { join } from 'node:path'
-import { type Program, startProgram, until } from './processes.ts'
-import { flagsFor, THIS_TREE, type Tree } from './release.ts'
+import { hkdfSync, randomBytes } from 'node:crypto'
+import { writeFileSync } from 'node:fs'
+import { type Program, type ProgramOptions, startProgram, toFlags } from './processes.ts'
+import { deprecatedFlags, THIS_TREE } from './release.ts'
+import { type SkepOptions, skepCommand } from './skep.ts'
 
 const READY_MS = 60_000
+const REQUEST_MS = 10_000
 
-export type TrackerOptions = {
-  readonly dataDir: string
-  readonly log: string
-  readonly udpPort: number
-  readonly httpPort: number
-  readonly hosts: readonly string[]
-  readonly more?: readonly string[]
-  /** Command prefix, such as taskset or prlimit. */
-  readonly before?: readonly string[]
-  /** Source tree and Node.js binary of another version. Defaults to this tree. */
-  readonly tree?: Tree
-}
+/** Flags for a small tracker on loopback that picks its own free ports. */
+export const LOCAL_FLAGS = [
+  '--host=127.0.0.1',
+  '--udp-port=0',
+  '--http-port=0',
+  '--control-port=0',
+  '--health-port=0',
+  '--proxied-udp-port=0',
+  '--memory=16MiB',
+  '--udp-workers=1',
+]
+
+export type TrackerOptions = SkepOptions &
+  ProgramOptions & {
+    readonly dataDir: string
+    readonly udpPort: number
+    readonly httpPort: number
+    readonly hosts: readonly string[]
+    /** More flags. They get their deprecated names if `tree` is another version. */
+    readonly more?: readonly string[]
+  }
 
 export type Tracker = { readonly program: Program; readonly udpPort: number; readonly httpPort: number }
 
-/**
- * Returns the environment without SKEP_* variables, which could change the configuration or be rejected as
- * unknown.
- */
-export const environment = (): NodeJS.ProcessEnv =>
-  Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('SKEP_')))
-
-export const trackerCommand = ({ tree = THIS_TREE, ...options }: TrackerOptions): string[] => [
-  ...(options.before ?? []),
-  tree.node,
-  ...[
-    join(tree.root, 'skep.ts'),
-    'tracker',
-    '--data-dir',
-    options.dataDir,
-    '--host',
-    options.hosts.join(','),
-  ],
-  ...['--udp-port', String(options.udpPort), '--http-port', String(options.httpPort)],
-  ...['--control-port', '0', '--log-format', 'json', ...flagsFor(tree, options.more ?? [])],
-]
+export function trackerCommand(options: TrackerOptions): string[] {
+  const { more = [], tree = THIS_TREE } = options
+  const flags = toFlags({
+    'data-dir': options.dataDir,
+    host: options.hosts.join(','),
+    'udp-port': options.udpPort,
+    'http-port': options.httpPort,
+    'control-port': 0,
+    'log-format': 'json',
+  })
+  return skepCommand(['tracker', ...flags, ...(tree === THIS_TREE ? more : deprecatedFlags(more))], options)
+}
 
 export const startTracker = (options: TrackerOptions): Tracker => ({
-  program: startProgram(trackerCommand(options), { log: options.log, env: environment() }),
+  program: startProgram(trackerCommand(options), options),
   udpPort: options.udpPort,
   httpPort: options.httpPort,
 })
 
-/** Waits until /readyz succeeds. Rejects with `TrackerEnded` if the process exits first. */
-export async function trackerReady(tracker: Tracker, host = '127.0.0.1'): Promise<void> {
-  await until('the tracker is ready', READY_MS, async () => {
-    const end = tracker.program.ended()
-    if (end !== undefined) throw new TrackerEnded(end)
-    const response = await fetch(`http://${host}:${tracker.httpPort}/readyz`).catch(() => undefined)
-    await response?.arrayBuffer().catch(() => undefined)
-    return response?.ok === true ? true : undefined
-  })
-}
-
-/** Thrown when the tracker exits before it becomes ready. */
-export class TrackerEnded extends Error {
-  constructor(how: string) {
-    super(`the tracker ended: ${how}`)
+/** Returns the body of a successful GET request, or undefined for any failure. */
+export async function httpGet(url: string): Promise<string | undefined> {
+  try {
+    const response = await fetch(url, { signal: AbortSignal.timeout(REQUEST_MS) })
+    const text = await response.text()
+    return response.ok ? text : undefined
+  } catch {
+    return undefined
   }
 }
 
-export type Stats = {
-  readonly role?: string
-  readonly torrents: number
-  readonly peers: number
-  readonly answers: number
+/** Waits until /readyz succeeds. Rejects with `ProgramEnded` if the process exits first. */
+export async function trackerReady({ program, httpPort }: Tracker, host = '127.0.0.1'): Promise<void> {
+  await program.until('the tracker is ready', READY_MS, () => httpGet(`http://${host}:${httpPort}/readyz`))
 }
 
-export async function trackerStats(tracker: Tracker, host = '127.0.0.1'): Promise<Stats | undefined> {
-  const response = await fetch(`http://${host}:${tracker.httpPort}/stats`).catch(() => undefined)
-  return response?.ok === true ? ((await response.json()) as Stats) : undefined
+/** The parts of /stats that tests and benchmarks use. */
+export type Stats = {
+  readonly role: string
+  readonly serving: boolean
+  readonly torrents: number
+  readonly peers: number
+  readonly seeders: number
+  readonly leechers: number
+  readonly answers: number
+  readonly log: { readonly bytes: number; readonly applied: number; readonly commit: number }
+  readonly events: Record<string, number>
+  readonly udp: Record<string, number>
+  readonly webSocket: Record<string, number>
+}
+
+export async function trackerStats(
+  { httpPort }: { readonly httpPort: number },
+  host = '127.0.0.1',
+): Promise<Stats | undefined> {
+  const text = await httpGet(`http://${host}:${httpPort}/stats`)
+  return text === undefined ? undefined : (JSON.parse(text) as Stats)
+}
+
+/** Writes a new network key to `path`. Returns the control API token that is derived from it. */
+export function writeNetworkKey(path: string): string {
+  const key = randomBytes(32).toString('hex')
+  writeFileSync(path, `${key}\n`, { mode: 0o600 })
+  return Buffer.from(hkdfSync('sha256', key, '', 'skep control api v1', 32)).toString('base64url')
+}
+
+/** Calls a control API method at `HOST:PORT`. Throws with the response body if the call fails. */
+export async function callControl<T>(
+  endpoint: string,
+  token: string,
+  method: string,
+  request: object,
+): Promise<T> {
+  const response = await fetch(`http://${endpoint}/skep.cluster.v1.Cluster/${method}`, {
+    method: 'POST',
+    headers: { authorization: `Bearer ${token}`, 'content-type': 'application/json' },
+    body: JSON.stringify(request),
+    signal: AbortSignal.timeout(REQUEST_MS),
+  })
+  const text = await response.text()
+  if (!response.ok) throw new Error(`${method} at ${endpoint}: ${text.slice(0, 300)}`)
+  return JSON.parse(text) as T
 }

@@ -1,98 +1,195 @@
-// A BEP 15 client for tests, built on node:dgram. It supports many concurrent requests with timeouts and does
-// not retransmit. For high request rates, use the generator in load/.
+// The BEP 15 client for tests, with one socket and requests matched by transaction ID. It never retransmits,
+// so a test notices every lost datagram. For high request rates, use load/generator/.
 
-import { createSocket, type Socket } from 'node:dgram'
-import { once } from 'node:events'
-import { decodeUdpResponse, encodeRequest, type Request, type UdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
+import { createSocket, type RemoteInfo, type Socket } from 'node:dgram'
+import { on, once } from 'node:events'
+import {
+  type AnnounceRequest,
+  type Counts,
+  decodeUdpResponse,
+  EVENT_STARTED,
+  encodeRequest,
+  type UdpResponse,
+} from '@skep/wire/tracker/udp-tracker.ts'
+import { withTimeout } from './wait.ts'
 
-/** Age at which the connection ID is renewed. BEP 15 lets a client use one for a minute. */
+/** Age at which the `try` methods renew the connection ID. BEP 15 lets a client use one for a minute. */
 const ID_RENEW_MS = 45_000
-/** Maximum number of requests in flight. */
-const MAX_IN_FLIGHT = 4096
 const BUFFER_BYTES = 4 << 20
+const SCRAPE_TIMEOUT_MS = 500
 
-type Waiting = { done: (response: UdpResponse | undefined) => void; timer: NodeJS.Timeout }
+export type AnnounceFields = Partial<Omit<AnnounceRequest, 'kind'>> & { readonly infoHash: Uint8Array }
 
-export type UdpClient = {
+/** Returns a deterministic info_hash or peer_id for a number. */
+export const hash20 = (n: number): Uint8Array =>
+  new Uint8Array(20).map((_, i) => (i < 4 ? n >>> (8 * i) : n * 31 + i * 7))
+
+const DEFAULT_ANNOUNCE = {
+  kind: 'announce',
+  connectionId: 0n,
+  transactionId: 0,
+  peerId: hash20(0),
+  downloaded: 0n,
+  left: 1n,
+  uploaded: 0n,
+  event: EVENT_STARTED,
+  ip: 0,
+  key: 0,
+  numWant: -1,
+  port: 6881,
+  urlData: new Uint8Array(0),
+} as const
+
+/** Returns the announce of a new leecher, with `fields` replacing the defaults. */
+export const announceRequest = (fields: AnnounceFields): AnnounceRequest => ({
+  ...DEFAULT_ANNOUNCE,
+  ...fields,
+})
+
+export class UdpClient {
+  readonly family: 4 | 6
+  connectionId = 0n
+  /** Received datagrams that matched no pending request. */
+  readonly strays: Uint8Array[] = []
+  private readonly socket: Socket
+  private readonly host: string
+  private readonly port: number
+  private transaction = Math.floor(Math.random() * 2 ** 31)
+  private readonly waiting = new Map<number, (response: UdpResponse) => void>()
+  private connectedMs = Number.NEGATIVE_INFINITY
+  private renewing: Promise<unknown> | undefined
+
+  private constructor(host: string, port: number) {
+    this.host = host
+    this.port = port
+    this.family = host.includes(':') ? 6 : 4
+    // The socket stays unconnected, because a connected one reports ICMP errors while the tracker is down.
+    this.socket = createSocket({ type: `udp${this.family}`, recvBufferSize: BUFFER_BYTES })
+    this.socket.on('message', (data, from) => this.receive(data, from))
+  }
+
   /**
-   * Sends a request. Returns the response, or undefined on timeout or if no connection ID could be obtained.
+   * Opens a client for the tracker at the IP address `host`, optionally bound to the local address `from`.
+   * Datagrams from any other address or port are ignored.
    */
-  ask(
-    make: (connectionId: bigint, transactionId: number) => Request,
+  static async open(host: string, port: number, from?: string): Promise<UdpClient> {
+    const client = new UdpClient(host, port)
+    await once(client.socket.bind(0, from), 'listening')
+    return client
+  }
+
+  private receive(data: Uint8Array, from: RemoteInfo): void {
+    if (from.address !== this.host || from.port !== this.port) return
+    const response = decodeUdpResponse(data, this.family)
+    if (response.kind === 'refused' || !this.waiting.has(response.transactionId))
+      return void this.strays.push(data)
+    this.waiting.get(response.transactionId)!(response)
+    this.waiting.delete(response.transactionId)
+  }
+
+  get localPort(): number {
+    return this.socket.address().port
+  }
+
+  sendRaw(bytes: Uint8Array): void {
+    this.socket.send(bytes, this.port, this.host)
+  }
+
+  /** Resolves with the response to this transaction. */
+  expect(transactionId: number): Promise<UdpResponse> {
+    return new Promise((resolve) => this.waiting.set(transactionId, resolve))
+  }
+
+  nextTransaction(): number {
+    this.transaction = (this.transaction + 1) >>> 0
+    return this.transaction
+  }
+
+  ask(bytes: Uint8Array, transactionId: number): Promise<UdpResponse> {
+    const response = this.expect(transactionId)
+    this.sendRaw(bytes)
+    return response
+  }
+
+  async connect(): Promise<this> {
+    const transactionId = this.nextTransaction()
+    const response = await this.ask(encodeRequest({ kind: 'connect', transactionId }), transactionId)
+    if (response.kind !== 'connect') throw new Error(`connect got a response of type ${response.kind}`)
+    this.connectionId = response.connectionId
+    this.connectedMs = performance.now()
+    return this
+  }
+
+  /** Encodes an announce. Its IP address field is not 0, so that tests notice a tracker that trusts it. */
+  announceBytes(fields: AnnounceFields, transactionId: number): Uint8Array {
+    const { connectionId } = this
+    const peerId = fields.peerId ?? hash20(this.localPort)
+    return encodeRequest(announceRequest({ ip: 0x01020304, ...fields, peerId, connectionId, transactionId }))
+  }
+
+  announce(fields: AnnounceFields): Promise<UdpResponse> {
+    const transactionId = this.nextTransaction()
+    return this.ask(this.announceBytes(fields, transactionId), transactionId)
+  }
+
+  scrape(infoHashes: readonly Uint8Array[]): Promise<UdpResponse> {
+    const [connectionId, transactionId] = [this.connectionId, this.nextTransaction()]
+    return this.ask(encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes }), transactionId)
+  }
+
+  /** Like `announce`, but connects when necessary, and returns undefined if a request times out. */
+  tryAnnounce(fields: AnnounceFields, timeoutMs: number): Promise<UdpResponse | undefined> {
+    return this.attempt(() => this.announce(fields), timeoutMs)
+  }
+
+  /** Like `scrape`, but connects when necessary, and returns undefined if a request times out. */
+  tryScrape(infoHashes: readonly Uint8Array[], timeoutMs: number): Promise<UdpResponse | undefined> {
+    return this.attempt(() => this.scrape(infoHashes), timeoutMs)
+  }
+
+  private async attempt(
+    send: () => Promise<UdpResponse>,
     timeoutMs: number,
-  ): Promise<UdpResponse | undefined>
-  waiting(): number
-  /** Resolves once all datagrams received so far have been processed. */
-  drained(): Promise<void>
-  /** Discards the connection ID, for example after a tracker restart. */
-  forgetId(): void
-  close(): void
+  ): Promise<UdpResponse | undefined> {
+    if (performance.now() - this.connectedMs > ID_RENEW_MS) {
+      this.renewing ??= orUndefined(this.connect(), timeoutMs).finally(() => (this.renewing = undefined))
+      await this.renewing
+    }
+    return Number.isFinite(this.connectedMs) ? orUndefined(send(), timeoutMs) : undefined
+  }
+
+  /**
+   * True if no earlier request gets a response. It sends a connect and waits for that response, relying on
+   * datagrams of one socket staying in order.
+   */
+  async silence(): Promise<boolean> {
+    const [strays, unanswered] = [this.strays.length, this.waiting.size]
+    await this.connect()
+    return this.strays.length === strays && this.waiting.size === unanswered
+  }
+
+  /**
+   * Resolves once all datagrams received so far have been processed. The client must have a `from` address.
+   */
+  async drained(): Promise<void> {
+    const { address, port } = this.socket.address()
+    // A datagram to this socket itself is delivered after everything that is already queued.
+    this.socket.send(new Uint8Array(0), port, address)
+    for await (const [, from] of on(this.socket, 'message')) if (from.port === port) return
+  }
+
+  close(): void {
+    this.socket.close()
+  }
 }
 
-export async function openUdpClient(source: string, address: string, port: number): Promise<UdpClient> {
-  const family = address.includes(':') ? 6 : 4
-  const socket: Socket = createSocket(family === 6 ? 'udp6' : 'udp4')
-  socket.bind(0, source)
-  await once(socket, 'listening')
-  socket.setRecvBufferSize(BUFFER_BYTES)
-  // The socket stays unconnected, because a connected one reports ICMP errors when the tracker is down.
-  socket.on('error', () => {})
-  const waiting = new Map<number, Waiting>()
-  let transaction = Math.floor(Math.random() * 2 ** 31)
-  let id: { value: bigint; at: number } | undefined
-  let renewing: Promise<void> | undefined
-  const own = socket.address().port
-  let marks: (() => void)[] = []
-  socket.on('message', (message, from) => {
-    if (from.port === own && from.address === source) {
-      for (const passed of marks) passed()
-      marks = []
-      return
-    }
-    const response = decodeUdpResponse(message, family)
-    if (response.kind === 'refused') return
-    const entry = waiting.get(response.transactionId >>> 0)
-    if (entry === undefined) return
-    waiting.delete(response.transactionId >>> 0)
-    clearTimeout(entry.timer)
-    entry.done(response)
-  })
-  const send = (request: Request, timeoutMs: number): Promise<UdpResponse | undefined> =>
-    new Promise((done) => {
-      const key = request.transactionId >>> 0
-      const timer = setTimeout(() => {
-        waiting.delete(key)
-        done(undefined)
-      }, timeoutMs)
-      waiting.set(key, { done, timer })
-      socket.send(encodeRequest(request), port, address)
-    })
-  const next = (): number => (transaction = (transaction + 1) & 0x7fffffff)
-  const renew = async (timeoutMs: number): Promise<void> => {
-    const response = await send({ kind: 'connect', transactionId: next() }, timeoutMs)
-    if (response?.kind === 'connect') id = { value: response.connectionId, at: performance.now() }
-  }
-  return {
-    async ask(make, timeoutMs) {
-      if (waiting.size >= MAX_IN_FLIGHT) return undefined
-      if (id === undefined || performance.now() - id.at > ID_RENEW_MS) {
-        renewing ??= renew(timeoutMs).finally(() => {
-          renewing = undefined
-        })
-        await renewing
-      }
-      return id === undefined ? undefined : send(make(id.value, next()), timeoutMs)
-    },
-    waiting: () => waiting.size,
-    // Send a marker datagram to this socket. It is delivered after everything that is already queued.
-    drained: () =>
-      new Promise((done) => {
-        marks.push(done)
-        socket.send(new Uint8Array(0), own, source)
-      }),
-    forgetId: () => {
-      id = undefined
-    },
-    close: () => socket.close(),
-  }
+const orUndefined = <T>(promise: Promise<T>, timeoutMs: number): Promise<T | undefined> =>
+  withTimeout('UDP request', timeoutMs, promise).catch(() => undefined)
+
+/** Returns the counts of one swarm, or undefined if the tracker does not respond with them. */
+export async function scrape(host: string, port: number, infoHash: Uint8Array): Promise<Counts | undefined> {
+  const client = await UdpClient.open(host, port)
+  const response = await client.tryScrape([infoHash], SCRAPE_TIMEOUT_MS)
+  client.close()
+  return response?.kind === 'scrape' ? response.counts[0] : undefined
 }

@@ -4,26 +4,18 @@ import assert from 'node:assert/strict'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { type TestContext, test } from 'node:test'
+import { freePort } from '@skep/testing/harness/ports.ts'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import { encodeLocalAnnounce, LSD_GROUP_4 } from '@skep/wire/bittorrent/lsd.ts'
 import { type LocalPeers, openLocal } from './local.ts'
-import { LsdSchedule } from './schedule.ts'
 import { currentLinks, type Link } from './multicast-sockets.ts'
+import { LsdSchedule } from './schedule.ts'
 
 const HASH = new Uint8Array(20).fill(0xab)
 const OTHER = new Uint8Array(20).fill(0xcd)
 const LOOPBACK: Link = { name: 'lo', family: 4, address: '127.0.0.1' }
 /** Linux has no IPv6 multicast route on loopback, so another interface is needed. */
 const EXTERNAL_LINK = currentLinks().find(({ name, family }) => family === 6 && name !== 'lo')
-
-/** Returns an unused port, to isolate the test from other LSD traffic. */
-async function freePort(): Promise<number> {
-  const socket = createSocket('udp4').bind(0)
-  await once(socket, 'listening')
-  const { port } = socket.address()
-  socket.close()
-  return port
-}
 
 function agent(t: TestContext, groupPort: number, port: number, link = LOOPBACK): LocalPeers {
   const local = openLocal({ port: () => port, groupPort, links: () => [link] })

@@ -3,7 +3,8 @@
 
 import { spawnSync } from 'node:child_process'
 import type { Host } from '@skep/testing/harness/network.ts'
-import { hasProgram, type Program, startProgram, until } from '@skep/testing/harness/processes.ts'
+import { hasProgram, type Program, startProgram } from '@skep/testing/harness/processes.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 
 const READY_MS = 20_000
 /** Mounts a private /run, then starts D-Bus and Avahi in one process group. */

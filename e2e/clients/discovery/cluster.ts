@@ -1,18 +1,20 @@
 // Starts a cluster for the LAN tests. Each replica runs on its own host with a multicast sidecar, as
 // described in docs/operations/lan-discovery.md.
 
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Host } from '@skep/testing/harness/network.ts'
-import { logTail, type Program, startProgram, until } from '@skep/testing/harness/processes.ts'
-import { THIS_TREE } from '@skep/testing/harness/release.ts'
+import { type Program, startProgram } from '@skep/testing/harness/processes.ts'
+import { skepCommand } from '@skep/testing/harness/skep.ts'
 import {
-  environment,
+  httpGet,
   startTracker,
   type Tracker,
   trackerReady,
   trackerStats,
+  writeNetworkKey,
 } from '@skep/testing/harness/tracker.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 
 const READY_MS = 60_000
 const UDP_PORT = 6969
@@ -28,12 +30,8 @@ export type LanReplica = {
 }
 
 /** Returns the command line that runs `skep` on a host. */
-export const skep = (host: Host, ...args: readonly string[]): string[] => [
-  ...host.enter,
-  THIS_TREE.node,
-  join(THIS_TREE.root, 'skep.ts'),
-  ...args,
-]
+export const skep = (host: Host, ...args: readonly string[]): string[] =>
+  skepCommand(args, { before: host.enter })
 
 /** Starts `skep multicast --listen`, which gives clients on the host a local tracker address. */
 export async function startListening(
@@ -43,11 +41,8 @@ export async function startListening(
   ...extraArgs: readonly string[]
 ): Promise<Program> {
   const command = skep(host, 'multicast', '--interface', 'eth0', '--listen', listen, ...extraArgs)
-  const program = startProgram(command, { log, env: environment() })
-  await until('clients on the host can ask', READY_MS, () => {
-    if (program.ended() !== undefined) throw new Error(`skep multicast --listen: ${logTail(log)}`)
-    return logTail(log).includes(`udp://${listen.split(',').at(-1)}/announce`) || undefined
-  })
+  const program = startProgram(command, { log })
+  await program.waitForLog(new RegExp(RegExp.escape(`udp://${listen.split(',').at(-1)}/announce`)), READY_MS)
   return program
 }
 
@@ -69,9 +64,7 @@ export function startLanCluster(
 ): LanCluster {
   mkdirSync(folder, { recursive: true })
   const keyFile = join(folder, 'network.key')
-  writeFileSync(keyFile, `${Buffer.from(`a local network, ${folder}`.padEnd(40, '.')).toString('hex')}\n`, {
-    mode: 0o600,
-  })
+  writeNetworkKey(keyFile)
   const members = hosts.map(({ address4 }, i) => `r${i}=${address4}:${REPLICA_PORT}`).join(',')
   const sidecar = (name: string, host: Host): Program =>
     startProgram(
@@ -80,7 +73,7 @@ export function startLanCluster(
         ...['multicast', '--interface', 'eth0', '--network-key-file', keyFile, '--log-format', 'json'],
         ...['--health-host', host.address4, '--health-port', String(HEALTH_PORT)],
       ),
-      { log: join(folder, `${name}-sidecar.log`), env: environment() },
+      { log: join(folder, `${name}-sidecar.log`) },
     )
   const replicas = hosts.map((host, i): LanReplica => {
     const name = `r${i}`
@@ -116,10 +109,9 @@ export function startLanCluster(
     async ready() {
       await Promise.all(replicas.map(({ tracker, host }) => trackerReady(tracker, host.address4)))
       for (const { name, host } of replicas)
-        await until(`the sidecar of ${name} is ready`, READY_MS, async () => {
-          const response = await fetch(`http://${host.address4}:${HEALTH_PORT}/readyz`).catch(() => undefined)
-          return response?.ok === true ? true : undefined
-        })
+        await until(`the sidecar of ${name} is ready`, READY_MS, () =>
+          httpGet(`http://${host.address4}:${HEALTH_PORT}/readyz`),
+        )
     },
     async stop() {
       await Promise.all(replicas.map(async ({ sidecar: one }) => one.stop()))

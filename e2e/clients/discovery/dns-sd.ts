@@ -4,9 +4,10 @@
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
+import { environment } from '@skep/testing/harness/environment.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
-import { startProgram, until } from '@skep/testing/harness/processes.ts'
-import { environment } from '@skep/testing/harness/tracker.ts'
+import { startProgram } from '@skep/testing/harness/processes.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { startAvahi } from './avahi.ts'
 import { type LanCluster, skep } from './cluster.ts'
 

@@ -1,12 +1,10 @@
 // Tests `skep multicast --listen` over IPv4 and IPv6. One instance uses the cluster's multicast groups. The
 // other cannot reach them and must find the replicas by DNS-SD while the client waits.
 
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { join } from 'node:path'
 import type { Host } from '@skep/testing/harness/network.ts'
-import { environment } from '@skep/testing/harness/tracker.ts'
-import { skep, startListening } from './cluster.ts'
+import { runSkep } from '@skep/testing/harness/skep.ts'
+import { startListening } from './cluster.ts'
 
 const WRONG_GROUPS = ['--group', '239.255.255.1:9', '--group6', '[ff15::9]:9']
 
@@ -29,14 +27,5 @@ export async function testListenMode(host: Host, folder: string): Promise<void> 
 }
 
 /** Announces one peer per URL. Each must be returned to the other. */
-async function announce(host: Host, ...urls: readonly string[]): Promise<void> {
-  const [command, ...args] = skep(host, 'announce', '--patience', '30', ...urls)
-  const child = spawn(command!, args, { env: environment(), stdio: ['ignore', 'pipe', 'pipe'] })
-  let output = ''
-  for (const stream of [child.stdout, child.stderr])
-    stream.on('data', (text: Buffer) => {
-      output += text.toString()
-    })
-  const [code] = (await once(child, 'close')) as [number | null]
-  if (code !== 0) throw new Error(`skep announce ended with ${code}\n${output}`)
-}
+const announce = (host: Host, ...urls: readonly string[]): Promise<string> =>
+  runSkep(['announce', '--patience', '30', ...urls], { before: host.enter })

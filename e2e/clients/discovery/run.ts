@@ -4,6 +4,7 @@
 import { mkdirSync } from 'node:fs'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
+import { missing } from '@skep/testing/prerequisites.ts'
 import type { Client } from '../drivers/programs.ts'
 import { hasAvahi } from './avahi.ts'
 import { PAIR_HOSTS, planLanPairs } from './clients.ts'
@@ -38,7 +39,7 @@ export async function runLanTests({ clients, only, say, hosts, folder }: LanTest
   const parts = planLanPairs(lan, clients, others, folder)
   parts.push({ name: 'asking for clients', play: () => testListenMode(hosts[REPLICAS + 1]!, folder) })
   if (hasAvahi()) parts.push({ name: 'avahi', play: () => testDnsSd(lan, avahiHost, folder) })
-  else say('not run: near: avahi (no avahi-daemon, avahi-utils or dbus here)')
+  else missing('avahi', 'the DNS-SD test needs avahi-daemon, avahi-utils and dbus')
   try {
     await lan.ready()
     return await Promise.all(

@@ -4,9 +4,11 @@
 import { existsSync, mkdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Host, HUB_4, HUB_6, loopback } from '@skep/testing/harness/network.ts'
-import { logTail, type Program, startProgram, until } from '@skep/testing/harness/processes.ts'
-import { scrape } from '@skep/testing/harness/scrape.ts'
+import { logTail, type Program, startProgram } from '@skep/testing/harness/processes.ts'
 import { type Content, makeContent, sha256Of, writeTorrent } from '@skep/testing/harness/torrent.ts'
+import { startTracker, trackerReady } from '@skep/testing/harness/tracker.ts'
+import { scrape } from '@skep/testing/harness/udp-client.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import type { Client, Transport } from './programs.ts'
 
 export const UDP_PORT = 6969
@@ -143,4 +145,18 @@ export async function runPair(
   } finally {
     await Promise.all(programs.map((program) => program.stop()))
   }
+}
+
+/** Starts a tracker on all addresses with short announce intervals, and waits until it is ready. */
+export async function startClientTracker(folder: string): Promise<Program> {
+  const tracker = startTracker({
+    dataDir: join(folder, 'tracker'),
+    log: join(folder, 'tracker.log'),
+    udpPort: UDP_PORT,
+    httpPort: HTTP_PORT,
+    hosts: ['0.0.0.0', '::'],
+    more: ['--allow-private-ips', 'on', '--interval', '30s', '--interval-max', '60s', '--interval-min', '5s'],
+  })
+  await trackerReady(tracker)
+  return tracker.program
 }

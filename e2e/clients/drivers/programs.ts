@@ -6,6 +6,7 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
+import { missing } from '@skep/testing/prerequisites.ts'
 
 export type Task = {
   readonly host: Host
@@ -161,7 +162,7 @@ const libtorrent: Client = {
   ],
 }
 
-const ALL: readonly Client[] = [aria2, transmission, rtorrent, qbittorrent, libtorrent]
+export const CLIENTS: readonly Client[] = [aria2, transmission, rtorrent, qbittorrent, libtorrent]
 
 /** Returns the installed clients, and the missing ones with the reason. */
 export function detectClients(): { here: Client[]; missing: { client: Client; why: string }[] } {
@@ -170,9 +171,16 @@ export function detectClients(): { here: Client[]; missing: { client: Client; wh
     if (client === libtorrent && !process.env[LIBTORRENT]) return 'PyPI did not give it'
     return undefined
   }
-  const missing = ALL.flatMap((client) => {
+  const absent = CLIENTS.flatMap((client) => {
     const reason = why(client)
     return reason === undefined ? [] : [{ client, why: reason }]
   })
-  return { here: ALL.filter((client) => why(client) === undefined), missing }
+  return { here: CLIENTS.filter((client) => why(client) === undefined), missing: absent }
+}
+
+/** Returns the installed clients, and reports the others as missing prerequisites. */
+export function availableClients(): Client[] {
+  const detected = detectClients()
+  for (const { client, why } of detected.missing) missing(client.name, why)
+  return detected.here
 }

@@ -2,8 +2,8 @@
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { until } from '@skep/testing/harness/processes.ts'
 import { writeTorrent } from '@skep/testing/harness/torrent.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import type { ClientDriver, ClientInstance } from './driver.ts'
 import { transmissionCommand } from './programs.ts'
 

@@ -1,11 +1,12 @@
 // One real agent process that serves many sequences of the ownership model at once. A single SIGKILL
 // therefore interrupts each of them at a different point, and they share the cost of the restart.
 
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { startAgent } from '@skep/testing/harness/agent.ts'
 import { Remote } from '@skep/testing/harness/agent-client.ts'
-import { freePorts, logTail, type Program, startProgram } from '@skep/testing/harness/processes.ts'
-import { environment } from '@skep/testing/harness/tracker.ts'
+import { environment } from '@skep/testing/harness/environment.ts'
+import { logTail, type Program } from '@skep/testing/harness/processes.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 
 const COMPILE_CACHE = join(import.meta.dirname, '../../../node_modules/.cache/compiled')
@@ -50,7 +51,7 @@ export class Host {
 
   constructor(directories: Directories, sequences: number) {
     this.directories = directories
-    this.log = `${directories.data}.log`
+    this.log = join(dirname(directories.data), 'log')
     this.connections = Math.ceil(sequences / SEQUENCES_PER_CONNECTION)
     this.listIntervalMs = 10 + sequences * LIST_MS_PER_SEQUENCE
     this.started = this.start()
@@ -58,19 +59,15 @@ export class Host {
 
   private async start(): Promise<void> {
     const { data, downloads, shared } = this.directories
-    const [port] = await freePorts(1)
     this.down = false
-    this.program = startProgram(
-      [
-        ...[process.execPath, join(import.meta.dirname, '../../../skep.ts'), 'agent', '--data-dir', data],
-        ...['--download-dir', downloads, '--share-dir', shared, '--control-port', String(port)],
-        ...['--listen-host', '127.0.0.1', '--listen-port', '0', '--dht', 'off', '--lsd', 'off'],
-        ...['--log-level', 'error', '--log-format', 'json'],
-      ],
-      { log: this.log, env: { NODE_COMPILE_CACHE: COMPILE_CACHE, ...environment() } },
-    )
-    const connect = (): Promise<Remote> => Remote.open('127.0.0.1', port!, data)
-    this.remotes = await Promise.all(Array.from({ length: this.connections }, connect))
+    const { program, remote, controlPort } = await startAgent({
+      home: dirname(data),
+      flags: { 'data-dir': data, 'download-dir': downloads, 'share-dir': shared, 'log-level': 'error' },
+      env: { NODE_COMPILE_CACHE: COMPILE_CACHE, ...environment() },
+    })
+    this.program = program
+    const connect = (): Promise<Remote> => Remote.connect('127.0.0.1', controlPort, data)
+    this.remotes = [remote, ...(await Promise.all(Array.from({ length: this.connections - 1 }, connect)))]
     this.exited = null
   }
 

@@ -5,6 +5,7 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, realpathSync, rmSync 
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Seeder } from '@skep/agent/seeder.case.ts'
+import { print } from '@skep/testing/harness/suite.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { Host } from './host.ts'
 import { Sequence, STEPS } from './sequence.ts'
@@ -81,9 +82,8 @@ function describe(sequence: Sequence, error: Error, batch: string): string {
     .replaceAll(`_${sequence.seed}`, '')
 }
 
-/** Prints progress and a summary. Stops after the first batch with a failure. Returns the exit code. */
-export async function runModel(sequences: number, seed: number, folder: string): Promise<number> {
-  const print = (line: string): void => void process.stdout.write(`${line}\n`)
+/** Prints progress and a summary. Stops after the first batch with a failure. Rejects if one fails. */
+export async function runModel(sequences: number, seed: number, folder: string): Promise<void> {
   const counts: Counts = new Map()
   const seconds = (): string => (performance.now() / 1000).toFixed(0)
   let [done, failures] = [0, [] as string[]]
@@ -103,5 +103,5 @@ export async function runModel(sequences: number, seed: number, folder: string):
   failures.sort((a, b) => a.length - b.length)
   for (const [i, report] of failures.entries())
     print(i < MAX_REPORTED_FAILURES ? `${report}\n` : report.split('\n')[0]!)
-  return failures.length === 0 ? 0 : 1
+  if (failures.length > 0) throw new Error(`${failures.length} sequences failed`)
 }

@@ -2,70 +2,22 @@
 // node faults and tears it down. All operations have timeouts. `node e2e/kube/cluster/lab.ts up` leaves a
 // cluster running for manual work.
 
-import { spawn, spawnSync } from 'node:child_process'
+import { spawnSync } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { buildImage } from '../../../tools/image/image.ts'
 import { buildServers } from './servers.ts'
+import { runProgram } from '@skep/testing/harness/processes.ts'
 
 const SCRIPT = join(import.meta.dirname, 'lab.sh')
 const UP_MS = 240_000
 const DOWN_MS = 60_000
 const LOAD_MS = 180_000
-const COMMAND_MS = 60_000
 
 /** Prefix of a cluster's state directory. The directory name is also the name of its cgroup. */
 const PREFIX = 'skep-kube-'
-
-export type CommandResult = { readonly code: number; readonly out: string; readonly err: string }
-
-/**
- * Runs a program to completion or until the timeout. Failures are reported in the result and never thrown.
- */
-export function runProgram(
-  command: readonly string[],
-  options: {
-    env?: NodeJS.ProcessEnv
-    input?: string
-    /** Keeps the program's stdin open until this promise resolves. */
-    inputUntil?: Promise<void>
-    timeoutMs?: number
-  } = {},
-): Promise<CommandResult> {
-  return new Promise((done) => {
-    const child = spawn(command[0]!, command.slice(1), {
-      env: options.env ?? process.env,
-      stdio: ['pipe', 'pipe', 'pipe'],
-    })
-    let out = ''
-    let err = ''
-    let timedOut = false
-    const timeoutMs = options.timeoutMs ?? COMMAND_MS
-    const timer = setTimeout(() => {
-      timedOut = true
-      child.kill('SIGKILL')
-    }, timeoutMs)
-    child.stdout.on('data', (bytes) => {
-      out += bytes
-    })
-    child.stderr.on('data', (bytes) => {
-      err += bytes
-    })
-    child.stdin.on('error', () => {})
-    void (options.inputUntil ?? Promise.resolve()).then(() => child.stdin.end(options.input ?? ''))
-    const end = (code: number): void => {
-      clearTimeout(timer)
-      done({ code, out, err: timedOut ? `${err}not done within ${timeoutMs / 1000} s` : err })
-    }
-    child.once('error', (error) => {
-      err += error.message
-      end(127)
-    })
-    child.once('close', (code) => end(code ?? 137))
-  })
-}
 
 export type Lab = {
   readonly state: string

@@ -6,12 +6,13 @@ import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { olderTree, THIS_TREE } from '@skep/testing/harness/release.ts'
+import { olderTree, THIS_TREE, LATEST_RELEASE } from '@skep/testing/harness/release.ts'
 import { kubeTools } from '@skep/testing/tools/kube.ts'
 import { buildImage } from '../../../tools/image/image.ts'
 import { type Outside, startOutside } from '../clients/external-process.ts'
 import { type Api, openApi } from './api.ts'
-import { type CommandResult, type Lab, labAt, runProgram, startLab } from './lab.ts'
+import { type CommandResult, runProgram } from '@skep/testing/harness/processes.ts'
+import { type Lab, labAt, startLab } from './lab.ts'
 import { buildServers } from './servers.ts'
 
 /** The image repository and the tags under test. Each tag is a version number. */
@@ -50,8 +51,10 @@ export type TargetOptions = {
 }
 
 const REPOSITORY = 'localhost/skep'
-const VERSION = THIS_TREE.version
-const NEXT_VERSION = VERSION.replace(/\d+$/, (patch) => String(Number(patch) + 1))
+const nextPatch = (version: string): string => version.replace(/\d+$/, (patch) => String(Number(patch) + 1))
+/** Between releases this tree has the version number of the latest one, but its image needs its own tag. */
+const VERSION = `v${THIS_TREE.version}` === LATEST_RELEASE ? nextPatch(THIS_TREE.version) : THIS_TREE.version
+const NEXT_VERSION = nextPatch(VERSION)
 const IMPORT_MS = 300_000
 
 export async function openTarget(options: TargetOptions): Promise<Target | { missing: string }> {

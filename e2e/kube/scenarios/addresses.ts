@@ -4,7 +4,8 @@
 // address, which also outlives nodes. The outage duration is reported but not asserted.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type Lab, runProgram } from '../cluster/lab.ts'
+import { startUdpProbe } from '../clients/udp-probe.ts'
+import type { Lab } from '../cluster/lab.ts'
 import {
   CLUSTER,
   leaderOf,
@@ -20,67 +21,20 @@ import {
 import { nodeReady } from './faults.ts'
 
 /**
- * Source of a UDP client that is pinned to one address. It announces five times per second and renews its
- * connection ID when needed. When stdin closes, it prints the longest gap between responses.
- */
-const PINNED_CLIENT_SOURCE = `
-const [address, forMs] = process.argv.slice(1)
-const socket = require('node:dgram').createSocket('udp4')
-let [id, idAt, last, longest, answers] = [null, 0, Date.now(), 0, 0]
-const ask = (bytes) => socket.send(bytes, 6969, address)
-socket.on('message', (m) => {
-  const now = Date.now()
-  if (m.readUInt32BE(0) === 0 && m.length === 16) [id, idAt] = [m.subarray(8, 16), now]
-  else if (m.readUInt32BE(0) === 1) {
-    answers++
-    if (now - last > longest) longest = now - last
-    last = now
-  }
-})
-setInterval(() => {
-  if (id === null || Date.now() - idAt > 60000) ask(Buffer.from('0000041727101980000000005a5a5a5a', 'hex'))
-  if (id === null) return
-  const m = Buffer.alloc(98)
-  id.copy(m, 0)
-  m.writeUInt32BE(1, 8)
-  m.write('an address of a replica', 16, 20, 'latin1')
-  m.write('-XX0001-nailedclient', 36, 20, 'latin1')
-  m.writeBigUInt64BE(1n, 64)
-  m.writeUInt32BE(7, 88)
-  m.writeInt32BE(-1, 92)
-  m.writeUInt16BE(6881, 96)
-  ask(m)
-}, 200)
-process.stdin.resume().on('end', () => {
-  console.log('longest', longest, 'answers', answers, 'last', Date.now() - last)
-  process.exit(0)
-})
-setTimeout(() => process.exit(1), Number(forMs))
-`
-
-/**
  * `stop` returns the longest gap between responses. It rejects if the client got no responses, or none near
  * the end.
  */
 type PinnedClient = { stop(): Promise<number> }
 
 /** Starts a client that announces only to `address`. */
-function startPinnedClient(lab: Lab, address: string): PinnedClient {
-  const enough = Promise.withResolvers<void>()
-  const command = [...lab.outside, process.execPath, '-e', PINNED_CLIENT_SOURCE, address, '300000']
-  const done = runProgram(command, { env: lab.env, inputUntil: enough.promise, timeoutMs: 300_000 })
+async function startPinnedClient(lab: Lab, address: string): Promise<PinnedClient> {
+  const stopProbe = await startUdpProbe(lab.outside, lab.env, address, 'announce')
   return {
     async stop() {
-      enough.resolve()
-      const { out, err } = await done
-      const match = /longest (\d+) answers (\d+) last (\d+)/.exec(out)
-      if (match === null) throw new Error(`the client at ${address} said nothing: ${out} ${err}`)
-      const [longest, responses, last] = match.slice(1).map(Number) as [number, number, number]
-      if (responses === 0 || last > MAX_RESPONSE_AGE_MS)
-        throw new Error(
-          `the client at ${address} was answered ${responses} times, last ${last} ms before its end`,
-        )
-      return longest
+      const times = await stopProbe()
+      const ageMs = Date.now() - times.at(-1)!
+      if (ageMs > MAX_RESPONSE_AGE_MS) throw new Error(`the last response from ${address} is ${ageMs} ms old`)
+      return Math.max(0, ...times.slice(1).map((at, i) => at - times[i]!))
     },
   }
 }
@@ -118,7 +72,7 @@ async function powerOffReplica(world: ScenarioContext, pod: string): Promise<voi
   const ordinal = pod.slice(CLUSTER.length + 1)
   const node = await nodeOf(world, pod)
   const { clusterIP } = await ownService(world, ordinal)
-  const away = startPinnedClient(lab, clusterIP)
+  const away = await startPinnedClient(lab, clusterIP)
   await sleep(SETTLE_MS)
   let silence = ''
   const finish = async (client: PinnedClient): Promise<void> => {
@@ -141,7 +95,7 @@ async function powerOffReplica(world: ScenarioContext, pod: string): Promise<voi
     },
     async () => `${noticed}; ${silence}`,
   ).finally(() => lab.act('start', node))
-  const back = startPinnedClient(lab, clusterIP)
+  const back = await startPinnedClient(lab, clusterIP)
   await measureEvent(
     world,
     `${node} is back, the address leads home`,

@@ -3,12 +3,10 @@
 // fail during a rotation. A second scenario tests denied networks. Rotations are verified from the client
 // side, not from the operator's status.
 
-import { spawn } from 'node:child_process'
 import { X509Certificate } from 'node:crypto'
-import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { runProgram, startJsonProcess } from '@skep/testing/harness/processes.ts'
 import type { HttpsReport } from '../clients/https-users.ts'
-import { runProgram } from '../cluster/lab.ts'
 import {
   CLUSTER,
   condition,
@@ -78,18 +76,11 @@ async function startUsers(world: ScenarioContext, path: string): Promise<HttpsUs
   }
   const flags = Object.entries(options).map(([name, value]) => `--${name}=${value}`)
   const program = new URL('../clients/https-users.ts', import.meta.url).pathname
-  const [command, ...rest] = [...lab!.outside, process.execPath, program, ...flags]
-  const child = spawn(command!, rest, { env, stdio: ['pipe', 'pipe', 'inherit'] })
-  const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]()
-  return {
-    async report() {
-      child.stdin.write('\n')
-      const { value, done } = await lines.next()
-      if (done === true) throw new Error('the users of HTTPS have ended')
-      return JSON.parse(value)
-    },
-    stop: () => void child.stdin.end(),
-  }
+  const { request, stop } = startJsonProcess<HttpsReport>(
+    [...lab!.outside, process.execPath, program, ...flags],
+    env,
+  )
+  return { report: request, stop }
 }
 
 /** Runs a rotation under load, and throws if any HTTPS or UDP announce fails. */

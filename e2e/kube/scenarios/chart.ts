@@ -3,8 +3,8 @@
 
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
+import { runProgram } from '@skep/testing/harness/processes.ts'
 import { fetchK6, findK6 } from '@skep/testing/tools/k6.ts'
-import { runProgram } from '../cluster/lab.ts'
 import { packProgram } from '../cluster/servers.ts'
 import {
   CLUSTER,

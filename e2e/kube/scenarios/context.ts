@@ -3,6 +3,7 @@
 // nothing acknowledged was lost.
 
 import { setTimeout as sleep } from 'node:timers/promises'
+import { until } from '@skep/testing/harness/wait.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import type { Outside } from '../clients/external-process.ts'
 import type { KubeObject } from '../cluster/api.ts'
@@ -11,7 +12,6 @@ import type { Target } from '../cluster/target.ts'
 export const NAMESPACE = 'skep-e2e'
 export const RELEASE = 'skep'
 export const CLUSTER = 'skep'
-const POLL_MS = 100
 /** Extra measurement time after an event, so that requests still in flight count toward it. */
 const TRAILING_MS = 1500
 
@@ -94,14 +94,13 @@ export async function waitFor(
   timeoutSeconds: number,
   check: () => Promise<string | undefined>,
 ): Promise<void> {
-  const seconds = scaledTimeout(timeoutSeconds)
-  const end = performance.now() + seconds * 1000
-  for (;;) {
-    const why = await check().catch((error: Error) => error.message)
-    if (why === undefined) return
-    if (performance.now() > end) throw new Error(`${what}: not within ${seconds} s: ${why}`)
-    await sleep(POLL_MS)
-  }
+  let reason: string | undefined
+  await until(what, scaledTimeout(timeoutSeconds) * 1000, async () => {
+    reason = await check().catch((error: Error) => error.message)
+    return reason === undefined
+  }).catch((error: Error) => {
+    throw new Error(`${error.message}: ${reason}`)
+  })
 }
 
 export async function clusterOf(

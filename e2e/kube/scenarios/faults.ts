@@ -5,7 +5,7 @@
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { runProgram } from '../cluster/lab.ts'
+import { startUdpProbe } from '../clients/udp-probe.ts'
 import {
   CLUSTER,
   followerOf,
@@ -178,29 +178,8 @@ export const power: Scenario = {
   },
 }
 
-/**
- * Source of a client that queries a pod from its own node, which a network partition does not affect. It
- * connects, then scrapes repeatedly, and prints the time of each response.
- */
-const PROBE_CLIENT_SOURCE = `
-const [address, at] = process.argv.slice(1)
-const socket = require('node:dgram').createSocket('udp4')
-let answers = 0
-let ask = Buffer.from('0000041727101980000000005a5a5a5a', 'hex')
-socket.on('message', (m) => {
-  // A connect needs no leader; a scrape, with the ID that came of it, does.
-  if (m.readUInt32BE(0) === 0) {
-    ask = Buffer.alloc(36)
-    m.copy(ask, 0, 8, 16)
-    ask.writeUInt32BE(2, 8)
-  } else {
-    answers++
-    console.log(Date.now(), m.readUInt32BE(0))
-  }
-})
-const timer = setInterval(() => socket.send(ask, 6969, address), 200)
-setTimeout(() => { clearInterval(timer); socket.close(); console.log('end', answers) }, Number(at))
-`
+/** How long the partitioned leader is observed after the cut. */
+const OBSERVE_MS = 12_500
 
 export const cut: Scenario = {
   name: 'cut',
@@ -214,17 +193,14 @@ export const cut: Scenario = {
     const node = await nodeOf(world, leader)
     const pod = await world.target.api.get('pods', NAMESPACE, leader)
     const address = String(pod?.status?.podIP)
-    let stale: Promise<{ out: string }> | undefined
+    // The probe runs on the leader's own node, so the partition does not affect it.
+    const stopProbe = await startUdpProbe(lab.on(node), lab.env, address, 'scrape')
+    let times: number[] = []
     let cutAt = 0
     await measureEvent(
       world,
       `network cut, the leader's node (${node})`,
       async () => {
-        stale = runProgram([...lab.on(node), process.execPath, '-e', PROBE_CLIENT_SOURCE, address, '14000'], {
-          env: lab.env,
-          timeoutMs: 30_000,
-        })
-        await sleep(1500)
         await lab.act('cut', node)
         cutAt = Date.now()
       },
@@ -236,13 +212,10 @@ export const cut: Scenario = {
             : `${status.leader} leads`
         })
         await waitFor(`${node} not ready`, 60, () => nodeReady(world, node, false))
-        await stale
+        await sleep(Math.max(0, cutAt + OBSERVE_MS - Date.now()))
+        times = await stopProbe()
       },
     ).finally(() => lab.act('heal', node))
-    const { out } = await stale!
-    const times = [...out.matchAll(/^(\d{13}) /gm)].map((match) => Number(match[1]))
-    if (!times.some((at) => at < cutAt))
-      throw new Error('the leader did not answer its own node before the cut')
     // A lease lasts at most 0.9 x 19 ticks of 100 ms. Allow some more for responses that were already
     // prepared.
     const late = times.filter((at) => at > cutAt + 2500)

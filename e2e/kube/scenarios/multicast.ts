@@ -5,20 +5,8 @@
 
 import type { Found } from '../../../tracker/multicast/common/discovery-client.ts'
 import { type GroupClientProcess, type GroupReport, startGroupClient } from '../../lan/multicast-client.ts'
-import { runProgram } from '../cluster/lab.ts'
-import {
-  CLUSTER,
-  condition,
-  leaderOf,
-  NAMESPACE,
-  nodeOf,
-  RELEASE,
-  type Scenario,
-  type ScenarioContext,
-  statusOf,
-  unhealthyReason,
-  waitFor,
-} from './context.ts'
+import { runProgram } from '@skep/testing/harness/processes.ts'
+import { CLUSTER, condition, leaderOf, NAMESPACE, nodeOf, RELEASE, type Scenario, type ScenarioContext, statusOf, unhealthyReason, waitFor } from './context.ts'
 import { cut } from './faults.ts'
 import { CHART, values } from './lifecycle.ts'
 import { helm, roll } from './upgrade.ts'

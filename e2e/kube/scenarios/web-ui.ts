@@ -1,8 +1,8 @@
 // Opens the web UI as a user would after `helm install`: in Chromium on an external host, through a node
 // port, with a token created as the chart's notes describe.
 
+import { runProgram } from '@skep/testing/harness/processes.ts'
 import { chromium, npmPackages } from '../../services/install.ts'
-import { runProgram } from '../cluster/lab.ts'
 import { ctl } from './certificates.ts'
 import { leaderOf, nodeOf, type Scenario, type ScenarioContext, scaledTimeout } from './context.ts'
 import { HTTP_PORT } from './lifecycle.ts'

@@ -2,7 +2,7 @@
 // firewall drops announces during the test, so a response proves that the kernel's network stack was
 // bypassed.
 
-import { runProgram } from '../cluster/lab.ts'
+import { runProgram } from '@skep/testing/harness/processes.ts'
 import {
   CLUSTER,
   condition,

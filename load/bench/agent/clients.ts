@@ -4,13 +4,13 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { Remote } from '@skep/testing/harness/agent-client.ts'
+import { hasProgram } from '@skep/testing/harness/processes.ts'
 import {
   anacrolixProgram,
   libtorrentPackage,
   rqbitProgram,
   webTorrentPackages,
 } from '@skep/testing/tools/packages.ts'
-import { hasProgram } from '../common/processes.ts'
 
 export const OURS = 'skep'
 export const LIBTORRENT = 'libtorrent'
@@ -38,12 +38,6 @@ export type Contender = {
 }
 
 const siblingPath = (name: string): string => join(import.meta.dirname, name)
-/**
- * Returns the environment without SKEP_* variables, which could change the configuration or be rejected as
- * unknown.
- */
-const cleanEnvironment = (): NodeJS.ProcessEnv =>
-  Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('SKEP_')))
 /** Offset of an agent's control port from its peer port. */
 export const CONTROL_PORT_OFFSET = 10_000
 
@@ -53,7 +47,6 @@ export const CONTROL_PORT_OFFSET = 10_000
  */
 const skepOf = (name: string, root: string): Contender => ({
   name,
-  environment: cleanEnvironment(),
   command: ({ address, port, home, folder }) => [
     ...[join(root, 'node_modules/.bin/node'), join(root, 'skep.ts'), 'agent', '--name', `bench-${port}`],
     ...['--data-dir', join(home, 'data'), '--download-dir', folder, '--listen-port', String(port)],

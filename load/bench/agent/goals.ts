@@ -1,7 +1,7 @@
 // Performance goals for the agent, mostly relative to libtorrent in the same run. A missed goal is reported
 // but does not fail the benchmark.
 
-import { median } from '../../stats/table.ts'
+import { median } from '../../stats/statistics.ts'
 import { type Goal, goalAtLeast, goalAtMost } from '../rivals/goals.ts'
 import { LIBTORRENT, OURS } from './clients.ts'
 import type { Limit } from './limits.ts'

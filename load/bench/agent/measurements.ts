@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { seeded } from '../../generator/random.ts'
 import { anonymousBytes, processSeconds } from '../../stats/process-cost.ts'
-import { median } from '../../stats/table.ts'
+import { median } from '../../stats/statistics.ts'
 import type { Contender } from './clients.ts'
 import { type Content, makeContent } from './content.ts'
 import { type Shape, startClient, type TransferContext, type TransferResult, transfer } from './transfer.ts'
@@ -138,7 +138,7 @@ export async function idleRow(
     try {
       const end = performance.now() + SEEDED_MS
       while (world.tracker.seeded(place.port) < some.length) {
-        if (!server.alive()) throw new Error(await server.ended)
+        if (!server.alive()) throw new Error(await server.exited)
         if (performance.now() > end) throw new Error(`seeds ${world.tracker.seeded(place.port)} of them only`)
         await sleep(100)
       }

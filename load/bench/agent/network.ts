@@ -1,16 +1,11 @@
 // Sets up the network 10.99.0.0/16 on the loopback device for the benchmarked clients. It must run inside a
 // private network namespace (see testing/harness/namespaces.ts).
 
-import { spawnSync } from 'node:child_process'
+import { ip } from '@skep/testing/harness/network.ts'
 
 const CLIENTS = 9
 /** Address of the tracker and the benchmark process. */
 export const BENCH_ADDRESS = '10.99.0.1'
-
-function ip(...args: string[]): void {
-  const done = spawnSync('ip', args, { encoding: 'utf8' })
-  if (done.status !== 0) throw new Error(`ip ${args.join(' ')}: ${done.stderr.trim()}`)
-}
 
 export function makeNetwork(): void {
   ip('link', 'set', 'lo', 'up')

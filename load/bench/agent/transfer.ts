@@ -6,8 +6,9 @@ import { spawnSync } from 'node:child_process'
 import { mkdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { Program } from '@skep/testing/harness/processes.ts'
 import { anonymousBytes, processSeconds } from '../../stats/process-cost.ts'
-import { type Server, startServer } from '../common/processes.ts'
+import { startServer } from '../common/pin.ts'
 import type { ClientSetup, Contender } from './clients.ts'
 import type { Content } from './content.ts'
 import { Ballast } from './page-reserve.ts'
@@ -57,7 +58,7 @@ export type Shape = {
   readonly played?: readonly SimulatedPeers[]
 }
 type Client = {
-  readonly server: Server
+  readonly server: Program
   readonly place: ClientSetup
   /** Resolves to the time at which the client logged completion. If absent, the tracker's record is used. */
   readonly written?: Promise<number>
@@ -170,7 +171,7 @@ export async function startClient(
   const server = startServer(contender.command(place), {
     log,
     cwd: home,
-    env: contender.environment ?? process.env,
+    env: contender.environment,
   })
   await contender.begin?.(place)
   const { lastWord } = contender
@@ -178,9 +179,9 @@ export async function startClient(
   return { server, place, written: written(log, lastWord, server) }
 }
 
-async function written(log: string, word: string, server: Server): Promise<number> {
+async function written(log: string, word: string, server: Program): Promise<number> {
   while (!readFileSync(log, 'utf8').includes(word)) {
-    // The caller detects the exit through `server.ended`.
+    // The caller detects the exit through `server.exited`.
     if (!server.alive()) return new Promise(() => {})
     await sleep(POLL_MS)
   }
@@ -213,8 +214,7 @@ export async function startSimulatedPeers(
   const log = join(home, 'log')
   const program = join(import.meta.dirname, '../../../testing/harness/peers/main.ts')
   const server = startServer([process.execPath, program, JSON.stringify(config)], { log, cwd: home })
-  while (server.alive() && !readFileSync(log, 'utf8').includes('ready')) await sleep(POLL_MS)
-  if (!server.alive()) throw new Error(`${way}: ${await server.ended}`)
+  await server.waitForLog(/^ready/m, 60_000)
   world.tracker.tell(Buffer.from(content.infoHash).toString('hex'), peers)
   return { server, place: { address, port, home, folder: content.folder, seeding: true, torrents: [] } }
 }
@@ -231,7 +231,7 @@ async function waitForCompletion(
   const timeout = sleep(milliseconds, undefined, { signal: cancel.signal }).catch(() => {})
   const at = await Promise.race([
     written ?? world.tracker.complete(place.port, hash),
-    server.ended,
+    server.exited,
     timeout.then(() => `did not ${what} in ${milliseconds / 1000} s`),
   ])
   cancel.abort()

@@ -3,22 +3,24 @@
 // length, gRPC with a constant node:http2 response, and both with ordinary HTTP announces. It also measures
 // the cost of watching many swarms. Wrong responses fail the run.
 
-import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { type ClientHttp2Session, connect as connectHttp2 } from 'node:http2'
 import { connect } from 'node:net'
-import { cpus, tmpdir } from 'node:os'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { parseArgs } from 'node:util'
+import { newCommand, wholeNumber } from '@skep/cli/command.ts'
+import { parseOr } from '@skep/cli/errors.ts'
+import type { Program } from '@skep/testing/harness/processes.ts'
+import { numberIn } from '@skep/testing/harness/suite.ts'
 import { announceQuery, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import { cpuMicroseconds } from '../../stats/process-cost.ts'
+import { median } from '../../stats/statistics.ts'
 import { table } from '../../stats/table.ts'
-import { hasProgram, type Server } from '../common/processes.ts'
+import { pinInPlace } from '../common/pin.ts'
 import {
   CONNECTIONS,
   constantServer,
   drive,
-  median,
   randomOf,
   scattered,
   start,
@@ -31,15 +33,25 @@ import { CHANGES, type Watching, watching } from './watch.ts'
 /** Maximum CPU cost of one watcher, as a fraction of a core. */
 const WATCHING_GOAL = 0.1
 const NUMWANT = 30
-const HELP = `npm run bench:calls -- [options]
+type Options = {
+  seconds: number
+  rounds: number
+  torrents: number
+  peers: number
+  json: boolean
+  watched: number
+}
 
-  --seconds N    length of a round (2)
-  --rounds N     rounds of each, interleaved (5)
-  --torrents N   torrents in the table (2000)
-  --peers N      peers in the table (20000)
-  --watched N    swarms that a watcher watches, 1000 of which change a second (100000); 0: none
-  --json         print JSON instead of a table
-  --help`
+const command = newCommand(
+  'npm run bench -- calls',
+  'Measure the CPU time per announce through the gRPC/Connect API.',
+)
+  .option('--seconds <n>', 'Length of a round.', numberIn(0.1, 600), 2)
+  .option('--rounds <n>', 'Number of interleaved rounds per server.', wholeNumber(1), 5)
+  .option('--torrents <n>', 'Number of torrents.', wholeNumber(1), 2000)
+  .option('--peers <n>', 'Number of peers.', wholeNumber(1), 20_000)
+  .option('--json', 'Print JSON instead of a table.', false)
+  .option('--watched <n>', 'Number of swarms to watch; 0 skips this part.', wholeNumber(0), 100_000)
 
 type PeerAnnounce = {
   readonly infoHash: Uint8Array
@@ -180,16 +192,14 @@ require('node:http2').createServer().on('stream', (stream) => {
 }).listen(Number(process.argv[1]), '127.0.0.1')`
 
 /** Waits until the port accepts a connection. An HTTP/2-only server cannot be probed with /readyz. */
-async function listening(port: number, server: Server): Promise<void> {
-  for (let tries = 0; server.alive() && tries < 300; tries++) {
-    const taken = await new Promise<boolean>((done) => {
-      const socket = connect(port, '127.0.0.1', () => done(true)).on('error', () => done(false))
-      socket.unref()
-    })
-    if (taken) return
-    await new Promise((done) => setTimeout(done, 100))
-  }
-  throw new Error(`port ${port} is not listened on`)
+async function listening(port: number, server: Program): Promise<void> {
+  const accepts = () =>
+    new Promise<boolean>((done) =>
+      connect(port, '127.0.0.1', () => done(true))
+        .on('error', () => done(false))
+        .unref(),
+    )
+  await server.until(`port ${port} accepts connections`, 30_000, accepts)
 }
 
 type Row = {
@@ -272,23 +282,10 @@ function report(rows: readonly Row[], watched: Watching | null, asJson: boolean)
 }
 
 async function main(args: string[]): Promise<number> {
-  const options = {
-    seconds: { type: 'string', default: '2' },
-    rounds: { type: 'string', default: '5' },
-    torrents: { type: 'string', default: '2000' },
-    peers: { type: 'string', default: '20000' },
-    watched: { type: 'string', default: '100000' },
-    json: { type: 'boolean', default: false },
-    help: { type: 'boolean', default: false },
-  } as const
-  const { values } = parseArgs({ args, options })
-  if (values.help) {
-    process.stdout.write(`${HELP}\n`)
-    return 0
-  }
-  const pinned = process.platform === 'linux' && cpus().length > 1 && hasProgram('taskset')
-  if (pinned) spawnSync('taskset', ['-a', '-c', '-p', '1', String(process.pid)], { stdio: 'ignore' })
-  const core = pinned ? '0' : undefined
+  const usage = parseOr(command, args)
+  if (usage !== null) return usage
+  const values = command.opts<Options>()
+  const core = pinInPlace()
   const folder = mkdtempSync(join(tmpdir(), 'skep-bench-calls-'))
   const targets: Target[] = []
   const begin = async (name: string, code: string, http2: boolean): Promise<Target> => {
@@ -300,20 +297,16 @@ async function main(args: string[]): Promise<number> {
   try {
     const tracker = await startSkep(folder, core, undefined, undefined)
     targets.push(tracker)
-    const rows = await rowsOf(
-      tracker,
-      generateAnnounces(Number(values.torrents), Number(values.peers)),
-      begin,
-    )
+    const rows = await rowsOf(tracker, generateAnnounces(values.torrents, values.peers), begin)
     // The first round is a warm-up.
-    for (let n = 0; n <= Number(values.rounds); n++)
+    for (let n = 0; n <= values.rounds; n++)
       for (const { name, target, drive: load, costs } of rows) {
         const before = cpuMicroseconds([target.pid])
-        const tally = await load(Number(values.seconds))
+        const tally = await load(values.seconds)
         checkedAverageBytes(tally, name)
         if (n > 0) costs.push((cpuMicroseconds([target.pid]) - before) / tally.requests)
       }
-    const [swarms, length] = [Number(values.watched), 5 * Number(values.seconds)]
+    const [swarms, length] = [values.watched, 5 * values.seconds]
     const watched = swarms === 0 ? null : await watching(tracker, folder, swarms, 3, length)
     report(rows, watched, values.json)
     return 0

@@ -6,10 +6,12 @@ import { hkdfSync } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { connect } from 'node:http2'
 import { join } from 'node:path'
-import { announceQuery } from '@skep/wire/tracker/http-tracker.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { listingToken } from '@skep/wire/crypto/network-key.ts'
+import { announceQuery } from '@skep/wire/tracker/http-tracker.ts'
 import { cpuByThread, cpuMicroseconds } from '../../stats/process-cost.ts'
-import { drive, median, type Target } from '../http/servers.ts'
+import { median } from '../../stats/statistics.ts'
+import { drive, type Target } from '../http/servers.ts'
 
 /** Number of swarms that change per second. */
 export const CHANGES = 1000
@@ -100,13 +102,6 @@ function spent(pid: number): Cost {
   return { listing, others: cpuMicroseconds([pid]) - listing }
 }
 
-const until = async (seen: () => boolean): Promise<void> => {
-  for (let tries = 0; !seen(); tries++) {
-    if (tries > 600) throw new Error('the watcher was not told in a minute')
-    await new Promise((done) => setTimeout(done, 100))
-  }
-}
-
 /** Runs the measurement. `folder` contains the tracker's data directory. */
 export async function watching(
   { port, pid }: Target,
@@ -137,10 +132,10 @@ export async function watching(
   for (let round = 0; round < rounds; round++) {
     without.push(await load(seconds))
     const { counter, end } = watch(port, token)
-    await until(() => counter.swarms >= swarms)
+    await until('the watcher is notified', 60_000, () => counter.swarms >= swarms)
     const before = counter.swarms
     withWatcher.push(await load(seconds))
-    await until(() => counter.swarms >= before + seconds * CHANGES)
+    await until('the watcher is notified', 60_000, () => counter.swarms >= before + seconds * CHANGES)
     await end()
   }
   const announces = median(without.map(({ others }) => others))

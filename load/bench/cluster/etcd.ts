@@ -5,10 +5,12 @@
 import { mkdtempSync } from 'node:fs'
 import { type ClientHttp2Session, connect } from 'node:http2'
 import { join } from 'node:path'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { freePort } from '@skep/testing/harness/ports.ts'
+import { hasProgram, type Program } from '@skep/testing/harness/processes.ts'
+import { httpGet } from '@skep/testing/harness/tracker.ts'
 import { cpuMicroseconds } from '../../stats/process-cost.ts'
-import { median } from '../../stats/table.ts'
-import { freePort, hasProgram, type Server, startServer } from '../common/processes.ts'
+import { median, quantile } from '../../stats/statistics.ts'
+import { startServer } from '../common/pin.ts'
 
 const MEMBERS = 3
 const SESSIONS = 8
@@ -91,16 +93,11 @@ export async function etcdRow(
   }
 }
 
-async function healthy(ports: readonly number[], servers: readonly Server[]): Promise<void> {
-  const until = performance.now() + READY_MS
+async function healthy(ports: readonly number[], servers: readonly Program[]): Promise<void> {
   for (const [i, port] of ports.entries())
-    for (;;) {
-      if (!servers[i]!.alive()) throw new Error(await servers[i]!.ended)
-      const response = await fetch(`http://127.0.0.1:${port}/health`).catch(() => undefined)
-      if (response !== undefined && /"true"/.test(await response.text())) break
-      if (performance.now() > until) throw new Error('not healthy in time')
-      await sleep(100)
-    }
+    await servers[i]!.until('etcd is healthy', READY_MS, async () =>
+      (await httpGet(`http://127.0.0.1:${port}/health`))?.includes('"true"'),
+    )
 }
 
 const HEADERS = {
@@ -164,15 +161,13 @@ async function window(
   const seconds = (performance.now() - begin) / 1000
   const spent = cpuMicroseconds(pids) - cpu
   const ownSpent = process.cpuUsage(own)
-  times.sort((a, b) => a - b)
-  const at = (share: number): number => times[Math.floor(share * times.length)] ?? Number.NaN
   return {
     putsPerSecond: times.length / seconds,
     cpuUs: spent / Math.max(1, times.length),
     clusterCores: spent / 1e6 / seconds,
     generatorCores: (ownSpent.user + ownSpent.system) / 1e6 / seconds,
-    p50Ms: at(0.5),
-    p99Ms: at(0.99),
+    p50Ms: quantile(times, 0.5),
+    p99Ms: quantile(times, 0.99),
     failed,
   }
 }

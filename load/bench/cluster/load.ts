@@ -1,6 +1,7 @@
 // Drives UDP load against several replicas from one thread, and measures their cost over a time window. The
 // generator shares cores with the replicas, so it sleeps briefly when idle instead of spinning.
 
+import type { LocalCluster, LocalReplica } from '@skep/testing/harness/cluster/local.ts'
 import { Generator } from '../../generator/generator.ts'
 import { responseCount } from '../../generator/measure.ts'
 import { buildModel, type Shape } from '../../generator/model.ts'
@@ -9,7 +10,6 @@ import { defaultSources, openSources } from '../../generator/target.ts'
 import { faultsOf, newTally } from '../../generator/verify.ts'
 import { Latency } from '../../stats/latency.ts'
 import { cpuByThread, cpuMicroseconds } from '../../stats/process-cost.ts'
-import type { Cluster, Member } from './replicas.ts'
 import { pidsOf } from './replicas.ts'
 
 const SOURCES = 8
@@ -43,13 +43,13 @@ export const clusterWork = (joinsPermille: number, more: Partial<Work> = {}): Wo
  * distinct.
  */
 export async function openLoads(
-  members: readonly Member[],
+  members: readonly LocalReplica[],
   shape: Omit<Shape, 'seed'>,
   seed: number,
 ): Promise<Generator[]> {
   const loads: Generator[] = []
   for (const [i, member] of members.entries()) {
-    const target = { address: '127.0.0.1', port: member.udp, family: 4 as const }
+    const target = { address: '127.0.0.1', port: member.udpPort, family: 4 as const }
     const sources = await defaultSources(target, SOURCES)
     const model = buildModel({ ...shape, seed: seed + i })
     const { io, homes, raw } = await openSources(target, sources, {
@@ -118,7 +118,7 @@ export type ClusterWindow = {
 }
 
 export async function measureCluster(
-  cluster: Cluster,
+  cluster: LocalCluster,
   loads: readonly Generator[],
   work: Work,
   window: { warmMs: number; ms: number },

@@ -2,13 +2,12 @@
 // clients, using real processes. Results are printed with the performance goals and an etcd comparison. A
 // missed goal does not fail the run.
 
-import { spawn } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
 import { parseOr } from '@skep/cli/errors.ts'
+import { rerun } from '../common/pin.ts'
 import { invocationOf, machine, saveResult } from '../common/results.ts'
 import { printGoals } from '../rivals/report.ts'
 import { etcdRow } from './etcd.ts'
@@ -134,24 +133,12 @@ async function run(options: Options): Promise<number> {
   return failed === 0 ? 0 : 1
 }
 
-/**
- * Re-executes this program in a new session with a higher scheduler autogroup priority. The replicas inherit
- * it.
- */
-function runWithPriority(args: readonly string[]): Promise<number> {
-  const script = 'echo -17 > /proc/self/autogroup 2>/dev/null; exec "$@"'
-  const own = [process.execPath, fileURLToPath(import.meta.url), ...args]
-  const child = spawn('setsid', ['-w', 'sh', '-c', script, 'sh', ...own], { stdio: 'inherit' })
-  for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => child.kill(signal))
-  return new Promise((done) => child.once('exit', (code) => done(code ?? 1)))
-}
-
 async function main(args: string[]): Promise<number> {
   const exitCode = parseOr(command, args)
   if (exitCode !== null) return exitCode
   const options = command.opts<Options>()
   if (options.priority !== true) return run(options)
-  return runWithPriority(args.filter((arg) => arg !== '--priority'))
+  return rerun([process.execPath, import.meta.filename, ...args.filter((arg) => arg !== '--priority')], true)
 }
 
 process.exit(await main(process.argv.slice(2)))

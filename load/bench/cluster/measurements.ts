@@ -1,21 +1,14 @@
 // Measures the cost of replication: committed joins, a mixed workload compared with a single replica, and the
 // bytes added to the log and the replica links. The goals are in report.ts.
 
+import type { LocalCluster, LocalReplica } from '@skep/testing/harness/cluster/local.ts'
+import { trackerStats } from '@skep/testing/harness/tracker.ts'
 import type { Generator } from '../../generator/generator.ts'
 import type { Shape } from '../../generator/model.ts'
 import type { Work } from '../../generator/sender.ts'
-import { median } from '../../stats/table.ts'
+import { median } from '../../stats/statistics.ts'
 import { type ClusterWindow, closeLoads, clusterWork, drain, measureCluster, openLoads } from './load.ts'
-import {
-  type Cluster,
-  leaderOf,
-  type Member,
-  metricOf,
-  openCluster,
-  statsOf,
-  stopCluster,
-  untilLeader,
-} from './replicas.ts'
+import { metricOf, openCluster } from './replicas.ts'
 
 export type ClusterSettings = {
   readonly folder: string
@@ -77,7 +70,7 @@ const medianRow = (name: string, rounds: readonly ClusterWindow[]): LoadRow => {
 }
 
 /** Runs an unmeasured window in which every response is verified. Throws if any is wrong. */
-async function verified(cluster: Cluster, loads: readonly Generator[], work: Work): Promise<void> {
+async function verified(cluster: LocalCluster, loads: readonly Generator[], work: Work): Promise<void> {
   const window = await measureCluster(cluster, loads, { ...work, verify: true }, { warmMs: 0, ms: 1000 })
   await drain(loads, work, 2000)
   if (window.faults === 0) return
@@ -86,7 +79,7 @@ async function verified(cluster: Cluster, loads: readonly Generator[], work: Wor
   throw new Error(`wrong answers: ${kinds.map(([kind, n]) => `${kind} ${n}`).join(', ')} ${texts.join('; ')}`)
 }
 
-type Side = { readonly cluster: Cluster; readonly loads: Generator[] }
+type Side = { readonly cluster: LocalCluster; readonly loads: Generator[] }
 
 /**
  * Calls `use` with preloaded clusters of the given sizes, first from this checkout and then from the other
@@ -104,13 +97,13 @@ async function withSides<T>(
       for (const replicas of sizes) {
         const side: Side = { cluster: await openCluster(folder, replicas, [], tree), loads: [] }
         sides.push(side)
-        side.loads.push(...(await openLoads(side.cluster.members, shapeOf(replicas), seed)))
+        side.loads.push(...(await openLoads(side.cluster.replicas, shapeOf(replicas), seed)))
       }
     return await use(sides)
   } finally {
     for (const { cluster, loads } of sides) {
       closeLoads(loads)
-      await stopCluster(cluster)
+      await cluster.stop()
     }
   }
 }
@@ -138,7 +131,7 @@ export const paired = (a: LoadRow, b: LoadRow, what: 'cpuUs' | 'p99Ms'): number 
   median(a.rounds.map((window, i) => window[what] / b.rounds[i]![what]))
 
 async function leaderAlone({ cluster, loads }: Side): Promise<Side> {
-  return { cluster, loads: [loads[cluster.members.indexOf(await untilLeader(cluster))]!] }
+  return { cluster, loads: [loads[cluster.replicas.indexOf(await cluster.leader())]!] }
 }
 
 /**
@@ -208,8 +201,8 @@ export type BytesRow = {
 
 type Counters = { log: number; link: number; joins: number; refreshes: number }
 
-async function readCounters(leader: Member): Promise<Counters> {
-  const stats = await statsOf(leader)
+async function readCounters(leader: LocalReplica): Promise<Counters> {
+  const stats = await trackerStats(leader)
   const sent = await metricOf(leader, 'skep_link_bytes_total', 'direction="sent"')
   const received = await metricOf(leader, 'skep_link_bytes_total', 'direction="received"')
   const { joins = 0, refreshes = 0 } = stats?.events ?? {}
@@ -222,9 +215,9 @@ export async function bytesRows(settings: ClusterSettings): Promise<BytesRow[]> 
   const cluster = await openCluster(settings.folder, settings.replicas, LONG_LOG)
   const loads: Generator[] = []
   try {
-    loads.push(...(await openLoads(cluster.members, LARGE, settings.seed)))
-    const leader = await untilLeader(cluster)
-    const leaderLoads = [loads[cluster.members.indexOf(leader)]!]
+    loads.push(...(await openLoads(cluster.replicas, LARGE, settings.seed)))
+    const leader = await cluster.leader()
+    const leaderLoads = [loads[cluster.replicas.indexOf(leader)]!]
     const paced = (joinsPermille: number): Work =>
       clusterWork(joinsPermille, { rate: BYTES_RATE, window: RATE_WINDOW, burst: RATE_BURST })
     const rows: BytesRow[] = []
@@ -240,7 +233,7 @@ export async function bytesRows(settings: ClusterSettings): Promise<BytesRow[]> 
       await measureCluster(cluster, some, work, { warmMs: 0, ms: settings.windowMs * 2 })
       await drain(some, work, SETTLE_MS)
       const after = await readCounters(leader)
-      if ((await leaderOf(cluster)) !== leader) throw new Error('the leader changed in between')
+      if ((await cluster.leader()) !== leader) throw new Error('the leader changed in between')
       const count = after[what] - before[what]
       const links = settings.replicas - 1
       rows.push({
@@ -254,6 +247,6 @@ export async function bytesRows(settings: ClusterSettings): Promise<BytesRow[]> 
     return rows
   } finally {
     closeLoads(loads)
-    await stopCluster(cluster)
+    await cluster.stop()
   }
 }

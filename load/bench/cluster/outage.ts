@@ -5,20 +5,12 @@
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { decodeUdpResponse, EVENT_STARTED, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
-import { median } from '../../stats/table.ts'
+import type { LocalCluster, LocalReplica } from '@skep/testing/harness/cluster/local.ts'
+import { announceRequest } from '@skep/testing/harness/udp-client.ts'
+import { decodeUdpResponse, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
+import { median } from '../../stats/statistics.ts'
 import type { ClusterSettings } from './measurements.ts'
-import {
-  type Cluster,
-  control,
-  leaderOf,
-  type Member,
-  openCluster,
-  ready,
-  restart,
-  stopCluster,
-  untilLeader,
-} from './replicas.ts'
+import { openCluster } from './replicas.ts'
 
 const HOST = '127.0.0.1'
 /** Interval between requests to one replica. Joins and scrapes alternate. */
@@ -40,7 +32,7 @@ const MOVE_MS = 1500
 
 type ProbeRequest = { readonly join: boolean; readonly sentMs: number; answeredMs: number }
 type MemberProbe = {
-  readonly member: Member
+  readonly member: LocalReplica
   readonly sockets: readonly Socket[]
   readonly asked: Map<number, ProbeRequest>
   all: ProbeRequest[]
@@ -56,7 +48,7 @@ class Probe {
   private timer: NodeJS.Timeout | undefined
   private dueMs = 0
 
-  async start(members: readonly Member[]): Promise<void> {
+  async start(members: readonly LocalReplica[]): Promise<void> {
     for (const member of members) {
       const sockets = Array.from({ length: SOCKETS }, () => createSocket('udp4'))
       const target: MemberProbe = { member, sockets, asked: new Map(), all: [], id: 0n, idAtMs: -Infinity }
@@ -78,7 +70,7 @@ class Probe {
     for (const { sockets } of this.ways) for (const socket of sockets) socket.close()
   }
 
-  way(member: Member): MemberProbe {
+  way(member: LocalReplica): MemberProbe {
     return this.ways.find((target) => target.member === member)!
   }
 
@@ -95,7 +87,7 @@ class Probe {
   private one(target: MemberProbe, now: number): void {
     const transactionId = (this.transaction = (this.transaction + 1) & 0x7fffffff)
     const socket = target.sockets[(transactionId >>> 2) % SOCKETS]!
-    const send = (bytes: Uint8Array): void => socket.send(bytes, target.member.udp, HOST)
+    const send = (bytes: Uint8Array): void => socket.send(bytes, target.member.udpPort, HOST)
     // A connection ID is valid at every replica and these sockets share one address, so one ID serves them
     // all.
     if (now - target.idAtMs > ID_RENEW_MS && transactionId % 16 < this.ways.length)
@@ -115,12 +107,19 @@ class Probe {
     }
     const peerId = Buffer.alloc(20, 0x2d)
     peerId.writeUInt32BE(transactionId, 12)
+    const port = 2000 + (transactionId % 60_000)
     send(
-      encodeRequest({
-        ...{ kind: 'announce', connectionId, transactionId, infoHash, peerId, downloaded: 0n, left: 1n },
-        ...{ uploaded: 0n, event: EVENT_STARTED, ip: 0, key: transactionId, numWant: 10 },
-        ...{ port: 2000 + (transactionId % 60_000), urlData: new Uint8Array(0) },
-      }),
+      encodeRequest(
+        announceRequest({
+          connectionId,
+          transactionId,
+          infoHash,
+          peerId,
+          key: transactionId,
+          numWant: 10,
+          port,
+        }),
+      ),
     )
   }
 
@@ -182,17 +181,17 @@ export async function outageRow(settings: ClusterSettings, keepaliveMs: number):
   const [silentMs, joinsSilentMs]: [number[], number[]] = [[], []]
   let [unanswered, asked] = [0, 0]
   try {
-    await probe.start(cluster.members)
+    await probe.start(cluster.replicas)
     await sleep(CALM_MS)
     for (let kill = 0; kill < settings.kills; kill++) {
-      const leader = await untilLeader(cluster)
+      const leader = await cluster.leader()
       probe.forget()
       await sleep(200)
-      const survivors = cluster.members
+      const survivors = cluster.replicas
         .filter((member) => member !== leader)
         .map((member) => probe.way(member))
       const killedMs = performance.now()
-      process.kill(leader.server.pid, 'SIGKILL')
+      process.kill(leader.program.pid, 'SIGKILL')
       const recoveredMs = await waitForRecovery(survivors, killedMs)
       const times = (target: MemberProbe, join: boolean): number[] =>
         target.all.filter((one) => one.answeredMs > 0 && (one.join || !join)).map((one) => one.answeredMs)
@@ -205,9 +204,9 @@ export async function outageRow(settings: ClusterSettings, keepaliveMs: number):
       const during = survivors.flatMap((target) =>
         target.all.filter((one) => one.sentMs > killedMs && one.sentMs < recoveredMs),
       )
-      await leader.server.ended
-      restart(cluster, leader)
-      await ready(cluster)
+      await leader.program.exited
+      leader.restart()
+      await cluster.ready()
       await sleep(CALM_MS)
       const lost = during.filter((one) => Number.isNaN(one.answeredMs)).length
       unanswered += lost
@@ -219,7 +218,7 @@ export async function outageRow(settings: ClusterSettings, keepaliveMs: number):
     return { keepaliveMs, kills: settings.kills, silentMs, joinsSilentMs, unanswered, asked }
   } finally {
     probe.stop()
-    await stopCluster(cluster)
+    await cluster.stop()
   }
 }
 
@@ -259,23 +258,23 @@ export type MoveRow = {
 /** Measures planned leadership transfers under load. */
 export async function moveRow(settings: ClusterSettings): Promise<MoveRow> {
   settings.say('== leadership moved on purpose')
-  const cluster: Cluster = await openCluster(settings.folder, settings.replicas)
+  const cluster: LocalCluster = await openCluster(settings.folder, settings.replicas)
   const probe = new Probe()
   const [addedMs, longestMs, quietMs]: [number[], number[], number[]] = [[], [], []]
   let [asked, unanswered] = [0, 0]
   try {
-    await probe.start(cluster.members)
+    await probe.start(cluster.replicas)
     await sleep(CALM_MS)
     for (let move = 0; move < settings.moves; move++) {
-      const leader = await untilLeader(cluster)
-      const others = cluster.members.filter((member) => member !== leader)
+      const leader = await cluster.leader()
+      const others = cluster.replicas.filter((member) => member !== leader)
       const to = others[move % others.length]!
       probe.forget()
       await sleep(MOVE_MS)
       const startMs = performance.now()
-      await control(cluster, leader, 'TransferLeadership', { member: to.name })
+      await leader.control('TransferLeadership', { member: to.name })
       await sleep(MOVE_MS)
-      if ((await leaderOf(cluster)) !== to) throw new Error(`${to.name} does not lead after the move`)
+      if ((await cluster.leader()) !== to) throw new Error(`${to.name} does not lead after the move`)
       await sleep(RESPONSE_TIMEOUT_MS / 2)
       const all = probe.ways.flatMap((target) => target.all)
       const waits = (fromMs: number): number[] =>
@@ -296,6 +295,6 @@ export async function moveRow(settings: ClusterSettings): Promise<MoveRow> {
     return { moves: settings.moves, asked, unanswered, addedMs, longestMs, quietMs }
   } finally {
     probe.stop()
-    await stopCluster(cluster)
+    await cluster.stop()
   }
 }

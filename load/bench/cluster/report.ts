@@ -1,6 +1,7 @@
 // Result tables and performance goals of the cluster benchmark.
 
-import { fixed, median, short, table } from '../../stats/table.ts'
+import { median } from '../../stats/statistics.ts'
+import { fixed, short, table } from '../../stats/table.ts'
 import { type Goal, goalAtLeast, goalAtMost } from '../rivals/goals.ts'
 import type { EtcdRow } from './etcd.ts'
 import { type BytesRow, type LoadRow, type MixRow, paired } from './measurements.ts'

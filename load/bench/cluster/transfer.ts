@@ -5,7 +5,7 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
-import { median } from '../../stats/table.ts'
+import { median } from '../../stats/statistics.ts'
 
 const PROGRAM = fileURLToPath(new URL('../transfer.ts', import.meta.url))
 

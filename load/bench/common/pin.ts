@@ -3,7 +3,8 @@
 
 import { spawn, spawnSync } from 'node:child_process'
 import { cpus } from 'node:os'
-import { hasProgram } from './processes.ts'
+import type { ProgramOptions } from '@skep/testing/harness/processes.ts'
+import { hasProgram, type Program, startProgram } from '@skep/testing/harness/processes.ts'
 
 /** Flag that marks the re-executed, pinned process. */
 export const PINNED = '--pinned'
@@ -18,7 +19,11 @@ export const canPin = (): boolean =>
 export function pin(program: string, args: readonly string[], priority = false): Promise<number> {
   // availableParallelism() would return 1 in a process that is already pinned.
   const core = String(cpus().length - 1)
-  const own = ['taskset', '-c', core, process.execPath, program, PINNED, ...args]
+  return rerun(['taskset', '-c', core, process.execPath, program, PINNED, ...args], priority)
+}
+
+/** Runs a command in the foreground and returns its exit code. `priority` raises its scheduler weight. */
+export function rerun(own: readonly string[], priority: boolean): Promise<number> {
   const raise = 'echo -17 > /proc/self/autogroup 2>/dev/null; exec "$@"'
   const command = priority ? ['setsid', '-w', 'sh', '-c', raise, 'sh', ...own] : own
   const child = spawn(command[0]!, command.slice(1), { stdio: 'inherit' })
@@ -29,4 +34,21 @@ export function pin(program: string, args: readonly string[], priority = false):
 /** Lets this process and its future children use all cores again. */
 export function unpin(): void {
   if (canPin()) spawnSync('taskset', ['-a', '-c', '-p', `0-${cpus().length - 1}`, String(process.pid)])
+}
+
+/** Starts a server in the benchmark's own session. `cores` is a CPU list for taskset. */
+export const startServer = (
+  command: readonly string[],
+  { cores, ...options }: ProgramOptions & { readonly cores?: string | undefined },
+): Program =>
+  startProgram(cores === undefined ? command : ['taskset', '-c', cores, ...command], {
+    ...options,
+    detached: false,
+  })
+
+/** Pins this process to core 1 and returns core 0 for the server. Returns undefined if it cannot pin. */
+export function pinInPlace(): string | undefined {
+  if (!canPin()) return undefined
+  spawnSync('taskset', ['-a', '-c', '-p', '1', String(process.pid)], { stdio: 'ignore' })
+  return '0'
 }

@@ -1,6 +1,7 @@
 // Formats the result tables of `npm run bench:engines`. Ratios are computed between interleaved rounds.
 
-import { fixed, median, medianInterval, short, table } from '../../stats/table.ts'
+import { median, medianInterval } from '../../stats/statistics.ts'
+import { fixed, short, table } from '../../stats/table.ts'
 import type { KernelRound } from './kernel-load.ts'
 
 type Round = Pick<KernelRound, 'answersPerSecond' | 'loss' | 'cpuUs' | 'threads' | 'verified' | 'faults'>

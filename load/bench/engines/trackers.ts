@@ -5,11 +5,12 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { basename, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import type { Program } from '@skep/testing/harness/processes.ts'
 import { Generator } from '../../generator/generator.ts'
 import type { Model } from '../../generator/model.ts'
 import { defaultSources, openSources } from '../../generator/target.ts'
 import { readConfigurationReference } from '../common/checkout.ts'
-import { type Server, startServer } from '../common/processes.ts'
+import { startServer } from '../common/pin.ts'
 import { baseWork } from '../rivals/setup.ts'
 import { KernelLoad, NUMWANT } from './kernel-load.ts'
 import { type Cable, CLIENT_CORE, PORT, pinReceiver, SERVER_CORE } from './veth.ts'
@@ -36,7 +37,7 @@ type Build = { readonly name: string; readonly root: string; readonly node: stri
 
 export type Entrant = {
   readonly name: string
-  readonly server: Server
+  readonly server: Program
   readonly generator: Generator
   readonly kernel: KernelLoad
   /** PIDs of the tracker and of its NAPI thread. */
@@ -74,7 +75,7 @@ export async function startEntrant(
   const sources = await defaultSources(target, SOURCES)
   const { io, homes, raw } = await openSources(target, sources, { engine: 'auto', answerBytes: 2048 })
   const generator = new Generator(io, model, { homes, family: 4, raw, loaded: false, seed: 1 })
-  const missing = await Promise.race([generator.connect(READY_MS), server.ended])
+  const missing = await Promise.race([generator.connect(READY_MS), server.exited])
   if (missing !== 0)
     throw new Error(`${name}: ${typeof missing === 'string' ? missing : 'no answer to connects'}`)
   pinReceiver(cable.client, CLIENT_CORE)

@@ -9,7 +9,8 @@ import { fileURLToPath } from 'node:url'
 import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
 import { parseOr } from '@skep/cli/errors.ts'
 import { canNamespace, runInNamespaces } from '@skep/testing/harness/namespaces.ts'
-import { buildNetwork, hubAddresses } from '@skep/testing/harness/network.ts'
+import { testNetwork } from '@skep/testing/harness/network.ts'
+import { someOf } from '@skep/testing/harness/suite.ts'
 import { machine, saveResult } from '../common/results.ts'
 import { plotTimeline, printFailures } from './report.ts'
 import { type BenchmarkResult, runBenchmark } from './run.ts'
@@ -32,11 +33,6 @@ const readSizes = (text: string): number[] =>
     if (!['3', '5'].includes(one)) throw new InvalidArgumentError('clusters have 3 or 5 replicas')
     return Number(one)
   })
-const readScenes = (text: string): string[] =>
-  text.split(',').map((name) => {
-    if (!(name in SCENES)) throw new InvalidArgumentError(`there are ${Object.keys(SCENES).join(', ')}`)
-    return name
-  })
 
 const command = newCommand(
   'npm run bench:failure --',
@@ -44,7 +40,7 @@ const command = newCommand(
 )
   .option('--replicas <sizes>', 'clusters of so many', readSizes, [3, 5])
   .option('--rate <n>', 'requests a second, over all clients', wholeNumber(50, 5000), 1000)
-  .option('--scenes <names>', 'only these', readScenes, Object.keys(SCENES))
+  .option('--scenes <names>', 'only these', someOf(Object.keys(SCENES)), Object.keys(SCENES))
   .option('--times <n>', 'each scene so often', wholeNumber(1, 100), 3)
   .option('--keepalive <ms>', 'between keepalives; an election begins after two', wholeNumber(50, 5000), 200)
   .option('--save', 'keep table, plots and raw figures in load/results')
@@ -58,8 +54,7 @@ const log = (line: string): void => void process.stderr.write(`${line}\n`)
 
 async function run(options: Options, commandLine: string): Promise<number> {
   const maxReplicas = Math.max(...options.replicas)
-  const hosts = await buildNetwork(Array.from({ length: maxReplicas }, (_, i) => `host ${i}`))
-  const sources = hubAddresses(CLIENTS)
+  const { hosts, sources } = await testNetwork(true, maxReplicas, CLIENTS)
   const results: BenchmarkResult[] = []
   for (const count of options.replicas) {
     log(`== ${count} replicas, ${options.rate} requests a second`)

@@ -2,7 +2,7 @@
 // milliseconds on the recorder's clock.
 
 import type { Outcome } from '@skep/testing/harness/cluster/client.ts'
-import { quantile } from '../../stats/table.ts'
+import { quantile } from '../../stats/statistics.ts'
 import { longestSilence } from '../cluster/outage.ts'
 
 /** Statistics of the requests sent during one second. `mostMs` is the maximum latency. */

@@ -1,6 +1,7 @@
 // Formats the results of the failure benchmark as a table with one row per scenario, and as a plot.
 
-import { median, table } from '../../stats/table.ts'
+import { median } from '../../stats/statistics.ts'
+import { table } from '../../stats/table.ts'
 import { linePlot } from '../common/plot.ts'
 import type { BenchmarkResult, ScenarioRun } from './run.ts'
 import { SCENES } from './scenarios.ts'

@@ -16,7 +16,7 @@ import {
   serving,
 } from '@skep/testing/harness/cluster/replicas.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
-import { until } from '@skep/testing/harness/processes.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { type ClientStats, clientStats } from './record.ts'
 import { SCENES } from './scenarios.ts'

@@ -179,7 +179,7 @@ async function measureTracker(running: Running, model: Model, options: Options, 
   const honest = new LegitimateClients(running.port, model, options.seed)
   const attack = new Attack(running.port, model, options.seed + 1)
   const rows: Row[] = []
-  const gone = running.server.ended.then((why) => {
+  const gone = running.server.exited.then((why) => {
     throw new Error(`${running.name} ${why}`)
   })
   gone.catch(() => {})

@@ -4,19 +4,22 @@
 
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { cpus, tmpdir } from 'node:os'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { parseArgs } from 'node:util'
+import { newCommand, wholeNumber } from '@skep/cli/command.ts'
+import { parseOr } from '@skep/cli/errors.ts'
 import { createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
+import { hasProgram, type Program } from '@skep/testing/harness/processes.ts'
+import { numberIn } from '@skep/testing/harness/suite.ts'
 import { announceQuery, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import { cpuMicroseconds } from '../../stats/process-cost.ts'
+import { median } from '../../stats/statistics.ts'
 import { table } from '../../stats/table.ts'
-import { hasProgram, type Server } from '../common/processes.ts'
+import { pinInPlace } from '../common/pin.ts'
 import {
   CONNECTIONS,
   constantServer,
   drive,
-  median,
   randomOf,
   reachable,
   scattered,
@@ -33,18 +36,24 @@ import {
 const GOAL_MICROSECONDS = 20
 const NUMWANT = 30
 
-const HELP = `npm run bench:http -- [options]
+type Options = {
+  seconds: number
+  rounds: number
+  torrents: number
+  peers: number
+  json: boolean
+  url?: string
+  pid?: string
+}
 
-  --seconds N    length of a round (3)
-  --rounds N     rounds of each server, interleaved (5)
-  --torrents N   torrents in the table (10000)
-  --peers N      peers in the table (100000)
-  --url URL      measure this local tracker instead of starting ours; with --pid for its CPU time
-  --pid N
-  --json         print JSON instead of a table
-  --help
-
-wrk generates the load where it is installed (Debian: apt-get install wrk), else this program does.`
+const command = newCommand('npm run bench -- http', 'Compare HTTP announces with a constant-response server.')
+  .option('--seconds <n>', 'Length of a round.', numberIn(0.1, 600), 3)
+  .option('--rounds <n>', 'Number of interleaved rounds per server.', wholeNumber(1), 5)
+  .option('--torrents <n>', 'Number of torrents.', wholeNumber(1), 10_000)
+  .option('--peers <n>', 'Number of peers.', wholeNumber(1), 100_000)
+  .option('--json', 'Print JSON instead of a table.', false)
+  .option('--url <url>', 'Measure this local tracker instead of starting one.')
+  .option('--pid <n>', 'Process ID of the tracker at --url, for its CPU time.')
 
 type Round = { readonly perSecond: number; readonly microseconds: number }
 
@@ -119,39 +128,25 @@ async function round(
 }
 
 async function main(args: string[]): Promise<number> {
-  const options = {
-    seconds: { type: 'string', default: '3' },
-    rounds: { type: 'string', default: '5' },
-    torrents: { type: 'string', default: '10000' },
-    peers: { type: 'string', default: '100000' },
-    url: { type: 'string' },
-    pid: { type: 'string' },
-    json: { type: 'boolean', default: false },
-    help: { type: 'boolean', default: false },
-  } as const
-  const { values } = parseArgs({ args, options })
-  if (values.help) {
-    process.stdout.write(`${HELP}\n`)
-    return 0
-  }
-  const pinned = process.platform === 'linux' && cpus().length > 1 && hasProgram('taskset')
-  if (pinned) spawnSync('taskset', ['-a', '-c', '-p', '1', String(process.pid)], { stdio: 'ignore' })
+  const usage = parseOr(command, args)
+  if (usage !== null) return usage
+  const values = command.opts<Options>()
+  const core = pinInPlace()
   const folder = mkdtempSync(join(tmpdir(), 'skep-bench-http-'))
   const targets: Target[] = []
   try {
-    const core = pinned ? '0' : undefined
     const pem = createCertificateAuthority('bench', 2).issue({ names: ['127.0.0.1'], days: 1 })
     for (const part of ['cert', 'key'] as const) writeFileSync(join(folder, part), pem[part])
     const secure = ['--tls-cert', join(folder, 'cert'), '--tls-key', join(folder, 'key')]
     const tracker = await startSkep(folder, core, values.url, values.pid, secure)
     targets.push(tracker)
-    const requests = requestsOf(Number(values.torrents), Number(values.peers))
+    const requests = requestsOf(values.torrents, values.peers)
     const bytes = await preload(tracker, requests)
     const constant = (port: number) => [process.execPath, '-e', constantServer(bytes), String(port)]
     targets.push(await start('node:http, constant body', folder, core, constant))
     if (values.url === undefined) {
       const secured = (port: number) => [process.execPath, '-e', constantServer(bytes, pem), String(port)]
-      const ready = (port: number, server: Server) => reachable(port, server, 'tls')
+      const ready = (port: number, server: Program) => reachable(port, server, 'tls')
       const https = await start('node:https, constant body', folder, core, secured, ready)
       for (const by of ['tls', 'tls, fresh'] as const)
         for (const target of [tracker, https]) targets.push({ ...target, by })
@@ -161,10 +156,10 @@ async function main(args: string[]): Promise<number> {
       writeFileSync(join(folder, 'paths'), requests.map((request) => `${request.split(' ')[1]}\n`).join(''))
       writeFileSync(script, wrkScript(join(folder, 'paths')))
     }
-    const seconds = Number(values.seconds)
+    const seconds = values.seconds
     for (const target of targets) await round(target, requests, 1, script)
     const rounds = new Map<Target, Round[]>(targets.map((target) => [target, []]))
-    for (let n = 0; n < Number(values.rounds); n++)
+    for (let n = 0; n < values.rounds; n++)
       for (const target of n % 2 === 0 ? targets : targets.toReversed())
         rounds.get(target)!.push(await round(target, requests, seconds, script))
     report(rounds, script === null ? 'the built-in generator' : 'wrk', values.json)

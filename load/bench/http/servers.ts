@@ -4,9 +4,11 @@
 import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { connect as connectTls } from 'node:tls'
-import { fileURLToPath } from 'node:url'
 import type { KeyPair } from '@skep/cli/tls/certificate-authority.ts'
-import { freePort, type Server, startServer } from '../common/processes.ts'
+import { freePort } from '@skep/testing/harness/ports.ts'
+import { type Program, toFlags } from '@skep/testing/harness/processes.ts'
+import { skepCommand } from '@skep/testing/harness/skep.ts'
+import { startServer } from '../common/pin.ts'
 
 export const CONNECTIONS = 32
 
@@ -14,7 +16,7 @@ export type Target = {
   readonly name: string
   readonly port: number
   readonly pid: number
-  readonly server: Server | null
+  readonly server: Program | null
   /** Connection mode. The default is keep-alive without TLS. */
   readonly by?: ConnectionMode
 }
@@ -95,9 +97,6 @@ export function scattered<T>(requests: readonly T[], seconds: number): () => T |
   return () => (performance.now() > until ? null : requests[(n++ * 7919) % requests.length]!)
 }
 
-export const median = (numbers: readonly number[]): number =>
-  [...numbers].sort((a, b) => a - b)[numbers.length >> 1]!
-
 /**
  * Returns the source of the baseline: a node:http or node:https server that sends a fixed body of `bytes`.
  */
@@ -108,7 +107,7 @@ require('node:http${pem === undefined ? '' : 's'}').createServer(${JSON.stringif
   response.end(body)
 }).listen(Number(process.argv[1]), '127.0.0.1')`
 
-export async function reachable(port: number, server: Server, by?: ConnectionMode): Promise<void> {
+export async function reachable(port: number, server: Program, by?: ConnectionMode): Promise<void> {
   const isReady = () =>
     new Promise<boolean>((done) => {
       const probe = 'GET /readyz HTTP/1.1\r\nHost: t\r\nConnection: close\r\n\r\n'
@@ -120,16 +119,7 @@ export async function reachable(port: number, server: Server, by?: ConnectionMod
       socket.on('error', () => {})
       socket.on('close', () => done(got.startsWith('HTTP/1.1 200 ')))
     })
-  let ended = ''
-  server.ended.then((reason) => {
-    ended = reason
-  })
-  for (let tries = 0; tries < 300; tries++) {
-    if (ended !== '') throw new Error(ended)
-    if (await isReady()) return
-    await new Promise((done) => setTimeout(done, 100))
-  }
-  throw new Error('not ready after 30 s')
+  await server.until('the server is ready', 30_000, isReady)
 }
 
 export async function start(
@@ -137,23 +127,17 @@ export async function start(
   folder: string,
   core: string | undefined,
   command: (port: number) => string[],
-  ready: (port: number, server: Server) => Promise<void> = reachable,
+  ready: (port: number, server: Program) => Promise<void> = reachable,
 ): Promise<Target> {
   const port = await freePort()
-  const environment = Object.fromEntries(
-    Object.entries(process.env).filter(([key]) => !key.startsWith('SKEP_')),
-  )
   const server = startServer(command(port), {
     cores: core,
     log: join(folder, `${name}.log`),
     cwd: folder,
-    env: environment,
   })
   await ready(port, server)
   return { name, port, pid: server.pid, server }
 }
-
-const skep = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
 
 export async function startSkep(
   folder: string,
@@ -169,22 +153,16 @@ export async function startSkep(
     return { name: 'tracker', port: Number(port || 80), pid: Number(pid ?? 0), server: null }
   }
   const udpPort = await freePort()
-  return start('skep', folder, core, (port) => [
-    process.execPath,
-    ...[skep, 'tracker', '--host', '127.0.0.1', '--http-port', String(port), '--udp-port', String(udpPort)],
-    ...[
-      '--control-port',
-      '0',
-      '--replica-port',
-      '0',
-      '--data-dir',
-      join(folder, 'data'),
-      '--log-level',
-      'warn',
-      // Load from a few addresses would be treated as a flood.
-      '--flood-threshold',
-      '0',
-    ],
-    ...more,
-  ])
+  const flags = toFlags({
+    'udp-port': udpPort,
+    'control-port': 0,
+    'replica-port': 0,
+    'data-dir': join(folder, 'data'),
+    'log-level': 'warn',
+    // Load from a few addresses would be treated as a flood.
+    'flood-threshold': 0,
+  })
+  return start('skep', folder, core, (port) =>
+    skepCommand(['tracker', '--host=127.0.0.1', `--http-port=${port}`, ...flags, ...more]),
+  )
 }

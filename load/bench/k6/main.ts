@@ -4,13 +4,16 @@
 
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { loadavg, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { newCommand, wholeNumber } from '@skep/cli/command.ts'
 import { complain, parseOr } from '@skep/cli/errors.ts'
 import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
+import { textIn } from '@skep/testing/harness/suite.ts'
+import { trackerReady } from '@skep/testing/harness/tracker.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { findK6, HOW_TO_GET_K6 } from '@skep/testing/tools/k6.ts'
 import { EVENT_STARTED } from '@skep/wire/tracker/udp-tracker.ts'
 import type { Report } from '../../bridge/statistics.ts'
@@ -110,9 +113,9 @@ async function measure(
         stdio: 'ignore',
       },
     )
-    const until = performance.now() + START_TIMEOUT_MS
+    const deadline = performance.now() + START_TIMEOUT_MS
     while ((await report()).waits.announce.count < filled + 10 * variant.vus) {
-      if (script.exitCode !== null || performance.now() > until)
+      if (script.exitCode !== null || performance.now() > deadline)
         throw new Error(`${variant.name}: k6 does not begin; see k6 run load/k6/${variant.script}.ts`)
       await sleep(100)
     }
@@ -144,20 +147,12 @@ async function measure(
   }
 }
 
-async function waitForFile(file: string): Promise<string> {
-  for (const until = performance.now() + START_TIMEOUT_MS; performance.now() < until; await sleep(50))
-    try {
-      const text = readFileSync(file, 'utf8')
-      if (text.endsWith('\n')) return text
-    } catch {}
-  throw new Error('the bridge does not begin')
-}
-
-async function waitForTracker(url: string): Promise<void> {
-  for (const until = performance.now() + START_TIMEOUT_MS; performance.now() < until; await sleep(100))
-    if ((await fetch(url).catch(() => undefined))?.ok === true) return
-  throw new Error('the tracker does not begin')
-}
+const waitForFile = (file: string): Promise<string> =>
+  until(
+    'the bridge starts',
+    START_TIMEOUT_MS,
+    () => existsSync(file) && /^.+\n/.exec(readFileSync(file, 'utf8'))?.[0],
+  )
 
 const verdict = (row: Row, variant: Variant): string => {
   const met =
@@ -196,7 +191,12 @@ function describe(rows: readonly Row[]): string {
 async function main(args: string[]): Promise<number> {
   const program = newCommand('npm run bench:k6 --', 'What announces cost k6 and the bridge, a CPU second.')
     .option('--seconds <s>', 'measured for each way', wholeNumber(1, 30), 5)
-    .option('--only <text>', 'ways whose name has this in it', '')
+    .option(
+      '--only <text>',
+      'Measure only the variants whose name contains this text.',
+      textIn(VARIANTS.map(({ name }) => name)),
+      '',
+    )
   const exitCode = parseOr(program, args)
   if (exitCode !== null) return exitCode
   const { seconds, only } = program.opts<{ seconds: number; only: string }>()
@@ -213,7 +213,7 @@ async function main(args: string[]): Promise<number> {
   })
   const rows: Row[] = []
   try {
-    await waitForTracker(`http://127.0.0.1:${httpPort}/stats`)
+    await trackerReady({ program: server, udpPort: port, httpPort })
     for (const variant of VARIANTS.filter(({ name }) => name.includes(only))) {
       try {
         rows.push(await measure(variant, k6, `udp://127.0.0.1:${port}/announce`, folder, seconds))

@@ -2,7 +2,7 @@
 
 import { closeSync, fdatasyncSync, openSync, rmSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
-import { quantile } from '../../stats/table.ts'
+import { quantile } from '../../stats/statistics.ts'
 
 export type SyncedWrites = { readonly medianMs: number; readonly p99Ms: number; readonly count: number }
 

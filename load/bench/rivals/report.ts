@@ -1,6 +1,7 @@
 // Formats the result tables of the UDP benchmark. A server without a result is listed with the reason.
 
-import { fixed, median, short, table } from '../../stats/table.ts'
+import { median } from '../../stats/statistics.ts'
+import { fixed, short, table } from '../../stats/table.ts'
 import type { Goal, Results } from './goals.ts'
 import type { ShapeRow } from './measurements.ts'
 import type { ServerResult } from './rounds.ts'

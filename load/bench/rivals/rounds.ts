@@ -5,7 +5,7 @@
 import { type Measured, measure } from '../../generator/measure.ts'
 import { seeded } from '../../generator/random.ts'
 import type { Work } from '../../generator/sender.ts'
-import { median, medianInterval, quantile } from '../../stats/table.ts'
+import { median, medianInterval, quantile } from '../../stats/statistics.ts'
 import { ECHO, OURS } from './servers.ts'
 import { type Entrant, READY_MS, type ServerSet } from './setup.ts'
 

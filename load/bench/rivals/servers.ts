@@ -7,10 +7,12 @@ import { chmodSync, existsSync, mkdirSync, mkdtempSync, statSync, writeFileSync 
 import { homedir } from 'node:os'
 import { basename, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { freePorts } from '@skep/testing/harness/ports.ts'
+import { hasProgram, type Program } from '@skep/testing/harness/processes.ts'
 import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
 import type { Model } from '../../generator/model.ts'
 import { readConfigurationReference } from '../common/checkout.ts'
-import { freePort, hasProgram, type Server, startServer } from '../common/processes.ts'
+import { startServer } from '../common/pin.ts'
 
 export const ECHO = 'echo'
 export const OURS = 'skep'
@@ -25,7 +27,7 @@ export type Running = {
   readonly name: string
   readonly port: number
   readonly httpPort: number
-  readonly server: Server
+  readonly server: Program
   readonly dataDir: string
 }
 
@@ -60,24 +62,16 @@ const startContender = async (
   options: StartOptions,
   command: (port: number, httpPort: number, dataDir: string) => readonly string[],
 ): Promise<Running> => {
-  const [port, httpPort] = [await freePort(), await freePort()]
+  const [port, httpPort] = (await freePorts(2)) as [number, number]
   const dataDir = mkdtempSync(join(folder, `${name}-`))
   chmodSync(dataDir, 0o755)
   const server = startServer(command(port, httpPort, dataDir), {
     cores: options.cores,
     log: join(folder, `${name}-${port}.log`),
     cwd: dataDir,
-    env: cleanEnvironment(),
   })
   return { name, port, httpPort, server, dataDir }
 }
-
-/**
- * Returns the environment without SKEP_* variables, which could change the configuration or be rejected as
- * unknown.
- */
-const cleanEnvironment = (): NodeJS.ProcessEnv =>
-  Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('SKEP_')))
 
 /** Returns the tracker of the Skep checkout at `root`, run with the given Node.js binary. */
 const skepOf = (name: string, root: string, node: string): Contender => ({

@@ -162,7 +162,7 @@ async function loadAndVerify(
 ): Promise<Entrant> {
   const { server, name } = running
   const none = { running, generator, bytesPerPeer: Number.NaN, insertUs: Number.NaN, peersPerAnnounce: 0 }
-  const gone = server.ended.then((why) => ({ why }))
+  const gone = server.exited.then((why) => ({ why }))
   const missing = await Promise.race([generator.connect(READY_MS), gone])
   if (typeof missing === 'object') return { ...none, failed: missing.why }
   if (missing > 0) return { ...none, failed: 'did not answer connects' }

@@ -11,6 +11,7 @@ import {
   encodeRequest,
   type Request,
 } from '@skep/wire/tracker/udp-tracker.ts'
+import { announceRequest } from '../udp-client.ts'
 import type { ClientRequest, ClientResponse, History } from './history.ts'
 import { agentFrom, announceByHttp } from './http.ts'
 
@@ -272,12 +273,19 @@ export class ClusterClient {
     peerId.writeUInt32BE(peer.torrent, 8)
     peerId.writeUInt32BE(peer.port, 12)
     const left = peer.seeder ? 0n : 1000n
-    return {
-      ...{ kind: 'announce', connectionId, transactionId, infoHash: this.infoHash(peer.torrent) },
-      ...{ peerId: new Uint8Array(peerId), downloaded: 0n, left, uploaded: 0n, event: ask.event, ip: 0 },
-      ...{ key: peer.torrent * 65536 + peer.port, numWant: ask.numWant, port: peer.port },
-      urlData: new Uint8Array(0),
-    }
+    const [infoHash, key] = [this.infoHash(peer.torrent), peer.torrent * 65536 + peer.port]
+    const { event, numWant } = ask
+    return announceRequest({
+      connectionId,
+      transactionId,
+      infoHash,
+      peerId,
+      left,
+      event,
+      key,
+      numWant,
+      port: peer.port,
+    })
   }
 
   private onDatagram(source: Source, bytes: Buffer, from: string): void {

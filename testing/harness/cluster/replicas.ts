@@ -3,13 +3,14 @@
 // history.ts checks the responses.
 
 import { spawnSync } from 'node:child_process'
-import { hkdfSync } from 'node:crypto'
 import { mkdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { dropTrafficTo, type Host } from '../network.ts'
 import type { Program } from '../processes.ts'
+import { toFlags } from '../processes.ts'
 import { THIS_TREE, type Tree } from '../release.ts'
-import { startTracker } from '../tracker.ts'
+import { callControl, startTracker, writeNetworkKey } from '../tracker.ts'
+import { until } from '../wait.ts'
 import type { ReplicaEndpoint } from './client.ts'
 
 const UDP_PORT = 6969
@@ -18,7 +19,8 @@ const CONTROL_PORT = 8169
 const REPLICA_PORT = 5560
 /** Size of each replica's tmpfs. It holds several snapshots at a log size of 1 MiB. */
 const DISK_BYTES = 96 << 20
-const CONTROL_MS = 10_000
+/** Generous, because processes start slowly on a busy machine and a stuck cluster fails with any timeout. */
+const STABLE_MS = 180_000
 
 /**
  * A slot for one replica: host, address and data folder. `small` is true if the folder is a tmpfs that tests
@@ -84,8 +86,8 @@ export class Replicas {
   tree = THIS_TREE
   /** Extra flags for every replica that is started from now on. */
   more: readonly string[]
-  /** Returns extra flags for a specific version. */
-  optionsOf: (tree: Tree) => readonly string[] = () => []
+  /** Adapts the flags of a replica that is about to start on the version in `tree`. */
+  flagsOf: (tree: Tree, flags: readonly string[]) => readonly string[] = (_, flags) => flags
   private readonly free: ReplicaSlot[]
   readonly keyFile: string
   private readonly token: string
@@ -95,9 +97,7 @@ export class Replicas {
     this.hosts = !alone
     this.more = more
     this.keyFile = join(folder, 'network.key')
-    const key = Buffer.from(`end to end, ${folder}`.padEnd(40, '.')).toString('hex')
-    writeFileSync(this.keyFile, `${key}\n`, { mode: 0o600 })
-    this.token = Buffer.from(hkdfSync('sha256', key, '', 'skep control api v1', 32)).toString('base64url')
+    this.token = writeNetworkKey(this.keyFile)
     this.free = hosts.map((host, i) => {
       const seat = { host, address: host.address4, folder: join(folder, `disk-${i}`), small: false }
       mkdirSync(seat.folder)
@@ -137,6 +137,22 @@ export class Replicas {
   }
 
   private start(name: string, seat: ReplicaSlot, args: readonly string[], tree: Tree): Program {
+    const flags = toFlags({
+      name,
+      'network-key-file': this.keyFile,
+      'replica-host': seat.address,
+      'replica-port': REPLICA_PORT,
+      'replica-address': `${seat.address}:${REPLICA_PORT}`,
+      'control-host': seat.address,
+      'control-port': CONTROL_PORT,
+      'allow-private-ips': 'on',
+      'allow-faults': 'on',
+      'udp-max-response-size': '1472B',
+      'udp-workers': 1,
+      memory: '64MiB',
+      // A small log size, so that snapshots are taken and sent during the run.
+      'snapshot-log-size': '1MiB',
+    })
     return startTracker({
       tree,
       dataDir: join(seat.folder, name),
@@ -145,27 +161,7 @@ export class Replicas {
       httpPort: HTTP_PORT,
       hosts: [seat.address],
       before: seat.host.enter,
-      more: [
-        ...['--name', name, '--network-key-file', this.keyFile, '--replica-host', seat.address],
-        ...['--replica-port', String(REPLICA_PORT), '--control-host', seat.address],
-        ...[
-          '--control-port',
-          String(CONTROL_PORT),
-          '--allow-private-ips',
-          'on',
-          '--udp-max-response-size',
-          '1472B',
-        ],
-        // A small log size, so that snapshots are taken and sent during the run.
-        ...['--udp-workers', '1', '--memory', '64MiB', '--snapshot-log-size', '1MiB', '--allow-faults', 'on'],
-        ...[
-          '--replica-address',
-          `${seat.address}:${REPLICA_PORT}`,
-          ...this.more,
-          ...this.optionsOf(tree),
-          ...args,
-        ],
-      ],
+      more: this.flagsOf(tree, [...flags, ...this.more, ...args]),
     }).program
   }
 
@@ -265,19 +261,8 @@ export class Replicas {
   }
 
   /** Calls a control API method. Throws with the response body if the call fails. */
-  async control<T>(replica: Replica, call: string, request: object = {}): Promise<T> {
-    const response = await fetch(
-      `http://${replica.seat.address}:${CONTROL_PORT}/skep.cluster.v1.Cluster/${call}`,
-      {
-        method: 'POST',
-        headers: { authorization: `Bearer ${this.token}`, 'content-type': 'application/json' },
-        body: JSON.stringify(request),
-        signal: AbortSignal.timeout(CONTROL_MS),
-      },
-    )
-    const text = await response.text()
-    if (!response.ok) throw new Error(`${call} at ${replica.name}: ${text.slice(0, 300)}`)
-    return JSON.parse(text) as T
+  control<T>(replica: Replica, call: string, request: object = {}): Promise<T> {
+    return callControl(`${replica.seat.address}:${CONTROL_PORT}`, this.token, call, request)
   }
 
   async status(replica: Replica): Promise<Status | undefined> {
@@ -294,19 +279,36 @@ export class Replicas {
     return leaders[0]?.r
   }
 
+  /** Waits until all replicas serve under one leader. Rejects if a replica exits by itself. */
+  async waitUntilServing(timeoutMs = STABLE_MS): Promise<void> {
+    await until('all replicas serve under one leader', timeoutMs, () => {
+      assertNoneExited(this)
+      return serving(this)
+    })
+  }
+
+  /** Transfers leadership to `to`. Under load the target may need several attempts to catch up. */
+  async transferTo(to: Replica): Promise<void> {
+    let lastError = ''
+    await until(`leadership moves to ${to.name}`, STABLE_MS, async () => {
+      const leader = await this.leader()
+      if (leader === undefined || leader === to) return leader === to
+      await this.control(leader, 'TransferLeadership', { member: to.name }).catch((error: Error) => {
+        lastError = error.message
+      })
+      return false
+    }).catch((error: Error) => {
+      throw new Error(`${error.message}; ${lastError}`)
+    })
+  }
+
   /** Returns the replicas that exited without being killed by the test. */
   lost(): Replica[] {
     return this.all.filter(({ program, trouble }) => trouble !== 'killed' && program.ended() !== undefined)
   }
 
   async end(): Promise<void> {
-    await Promise.all(
-      this.all.map(async ({ program }) => {
-        program.kill('SIGCONT')
-        program.kill('SIGKILL')
-        await program.stop()
-      }),
-    )
+    await Promise.all(this.all.map((replica) => this.kill(replica)))
     for (const { folder, small } of [...this.free, ...this.all.map(({ seat }) => seat)])
       if (small) spawnSync('umount', ['-l', folder])
   }

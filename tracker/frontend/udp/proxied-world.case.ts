@@ -1,6 +1,7 @@
 // Test fixture: a UDP worker loop behind the proxy port, with an in-memory socket, a manual clock and a
 // replica that commits on demand.
 
+import { hash20 } from '@skep/testing/harness/udp-client.ts'
 import {
   isMapped,
   mappedAddress,
@@ -13,13 +14,12 @@ import {
 import { decodeUdpResponse, EVENT_STARTED, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import { producerBuffers } from '../../threads/producer.ts'
-import { hash20 } from './client.case.ts'
-import { UDP_COUNTERS, type UdpCounter } from './socket/counters.ts'
-import { packetBench } from './fuzz.ts'
-import { WakeupCoalescer } from './poll-delay.ts'
 import { LocalPeers } from './filter/local-peers.ts'
+import { packetBench } from './fuzz.ts'
 import { LocalReplica } from './local-replica.case.ts'
+import { WakeupCoalescer } from './poll-delay.ts'
 import { ProxiedPort } from './protocol/proxied.ts'
+import { UDP_COUNTERS, type UdpCounter } from './socket/counters.ts'
 import { ADDRESS_WORDS, AF_INET, Inbox, Outbox, ROUTE_WORDS } from './socket/slots.ts'
 import type { UdpSocket } from './socket/socket.ts'
 import { WorkerLoop } from './worker-loop.ts'

@@ -3,14 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import {
-  decodeUdpResponse,
-  EVENT_NONE,
-  EVENT_STARTED,
-  EVENT_STOPPED,
-  encodeRequest,
-  type UdpResponse,
-} from '@skep/wire/tracker/udp-tracker.ts'
+import { decodeUdpResponse, EVENT_NONE, EVENT_STARTED, EVENT_STOPPED, encodeRequest, type UdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { ID_KEY_WORDS, WINDOW_MS } from '../../swarm/credentials/connection-id.ts'
 import { clusterVersionEntry, settingsEntry } from '../../swarm/entries/entry.ts'
 import { C_ID_KEYS, T_SEQUENCE } from '../../swarm/table/layout.ts'
@@ -18,7 +11,7 @@ import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import { producerBuffers } from '../../threads/producer.ts'
-import { hash20 } from './client.case.ts'
+import { hash20 } from '@skep/testing/harness/udp-client.ts'
 import { ANNOUNCES, BUSY_SWARMS } from './socket/counters.ts'
 import { packetBench } from './fuzz.ts'
 import { WakeupCoalescer } from './poll-delay.ts'

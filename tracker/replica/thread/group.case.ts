@@ -1,8 +1,8 @@
 // Test helpers: a cluster of replica threads with real sockets, TLS and disks, and fake front ends.
 
 import assert from 'node:assert/strict'
-import { createServer } from 'node:net'
 import { join } from 'node:path'
+import { freePorts } from '@skep/testing/harness/ports.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { APPLIED } from '../../threads/outcome.ts'
 import { controlBuffer } from '../../threads/state.ts'
@@ -11,20 +11,6 @@ import { openReplica, type ReplicaHandle } from './handle.ts'
 import type { ReplicaOptions } from './common/messages.ts'
 
 export type TestReplica = { readonly name: string; readonly handle: ReplicaHandle; readonly front: FrontEnd }
-
-const freePorts = async (count: number): Promise<number[]> => {
-  const servers = Array.from({ length: count }, () => createServer())
-  const ports = await Promise.all(
-    servers.map(
-      (s) =>
-        new Promise<number>((resolve) =>
-          s.listen(0, '127.0.0.1', () => resolve((s.address() as { port: number }).port)),
-        ),
-    ),
-  )
-  await Promise.all(servers.map((s) => new Promise((resolve) => s.close(resolve))))
-  return ports
-}
 
 const KEY = 'a network key that is long enough for tests'
 

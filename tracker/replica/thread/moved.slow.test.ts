@@ -1,9 +1,9 @@
 // Tests replicas that restart on different ports, with real threads, sockets, TLS and disks.
 
 import assert from 'node:assert/strict'
-import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { freePort } from '@skep/testing/harness/ports.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { APPLIED } from '../../threads/outcome.ts'
 import { controlBuffer } from '../../threads/state.ts'
@@ -16,15 +16,6 @@ type TestReplica = {
   readonly handle: ReplicaHandle
   readonly front: FrontEnd
   readonly notes: string[]
-}
-
-const freePort = async (): Promise<number> => {
-  const server = createServer()
-  const port = await new Promise<number>((resolve) =>
-    server.listen(0, '127.0.0.1', () => resolve((server.address() as { port: number }).port)),
-  )
-  await new Promise((resolve) => server.close(resolve))
-  return port
 }
 
 const KEY = 'a network key that is long enough for tests'

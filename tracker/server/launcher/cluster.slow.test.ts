@@ -13,9 +13,15 @@ import { type TestContext, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { newCommand, UsageError } from '@skep/cli/command.ts'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
-import { decodeUdpResponse, encodeRequest, type Request, type UdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
-import { addConfigFlags, configOf } from '../../config/table.ts'
+import { freePortSeries } from '@skep/testing/harness/ports.ts'
+import {
+  decodeUdpResponse,
+  encodeRequest,
+  type Request,
+  type UdpResponse,
+} from '@skep/wire/tracker/udp-tracker.ts'
 import { ctlCommand } from '../../commands/ctl/main.ts'
+import { addConfigFlags, configOf } from '../../config/table.ts'
 import { addReplicasFlag, replicasOf } from './cluster.ts'
 import { replicaPlans } from './cluster-plan.ts'
 
@@ -24,23 +30,12 @@ const HASH = Buffer.from('0123456789abcdef0123456789abcdef01234567', 'hex')
 /** Retransmission interval, shorter than in BEP 15. */
 const RETRANSMIT_MS = 500
 
-/** Returns a free port for which the ports 10 and 20 higher are also free. */
-async function freeStep(): Promise<number> {
-  for (;;) {
-    const port = 20_000 + Math.floor(Math.random() * 10_000)
-    const servers = [port, port + 10, port + 20].map((p) => createServer().listen(p, '127.0.0.1'))
-    const opened = await Promise.allSettled(servers.map((server) => once(server, 'listening')))
-    await Promise.all(servers.map((server) => new Promise((resolve) => server.close(resolve))))
-    if (opened.every(({ status }) => status === 'fulfilled')) return port
-  }
-}
-
 type Row = { name: string; pid: number; udp: number; http: number; control: number }
 
 /** Runs `skep start --replicas 3` on free ports. Resolves once it has printed its banner. */
 async function cluster(t: TestContext) {
   const dataDir = mkdtempSync(join(tmpdir(), 'skep-cluster-'))
-  const replicaPort = await freeStep()
+  const replicaPort = await freePortSeries()
   const flags = [
     '--host=127.0.0.1',
     '--udp-port=0',
@@ -285,7 +280,7 @@ test('a replica that waits to bootstrap names the missing members and stops clea
 }, async (t) => {
   const dataDir = mkdtempSync(join(tmpdir(), 'skep-cluster-'))
   t.after(() => rmSync(dataDir, { recursive: true, force: true }))
-  const port = await freeStep()
+  const port = await freePortSeries()
   const key = join(dataDir, 'key')
   writeFileSync(key, 'k'.repeat(40), { mode: 0o600 })
   const members = [0, 10, 20].map((step, i) => `r${i}=127.0.0.1:${port + step}`).join(',')

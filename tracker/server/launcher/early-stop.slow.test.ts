@@ -5,7 +5,8 @@ import assert from 'node:assert/strict'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { answering, folder, freeStep, LOCAL, type Skep, skep } from './process.case.ts'
+import { freePortSeries } from '@skep/testing/harness/ports.ts'
+import { answering, folder, LOCAL, type Skep, skep } from './process.case.ts'
 
 const LINUX = existsSync('/proc/self/status') ? {} : { skip: 'linux: needs /proc' }
 /** SIGHUP's bit in the caught-signals mask. Skep installs that handler last, and Node installs none. */
@@ -66,7 +67,7 @@ test('Ctrl-C during cluster startup exits with 0 and prints no announce URLs', L
     'start',
     '--replicas=3',
     ...LOCAL,
-    `--replica-port=${await freeStep()}`,
+    `--replica-port=${await freePortSeries()}`,
     `--data-dir=${dataDir}`,
   ]
   const { child, ended, text, said } = skep(t, args)

@@ -4,13 +4,13 @@ import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
-import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { type TestContext, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
+import { freePort } from '@skep/testing/harness/ports.ts'
 import { ctlCommand } from '../../commands/ctl/main.ts'
 
 const SKEP = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
@@ -68,14 +68,6 @@ async function tracker(t: TestContext, until: string, dataDir: string, ...more: 
 
 const announce = (port: number): string =>
   `/announce?info_hash=${HASH}&peer_id=-XX0000-000000000001&port=${port}&left=0&event=started&compact=1`
-
-async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  const { port } = server.address() as { port: number }
-  await new Promise((resolve) => server.close(resolve))
-  return port
-}
 
 test('before bootstrap a replica is live but not ready, and names the members it waits for', async (t) => {
   const dir = folder(t)

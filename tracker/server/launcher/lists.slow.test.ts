@@ -16,7 +16,7 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { freePorts } from '@skep/testing/harness/processes.ts'
+import { freePorts } from '@skep/testing/harness/ports.ts'
 import { ctlCommand } from '../../commands/ctl/main.ts'
 import { announce, answering, folder, get, HASH, LOCAL, skep } from './process.case.ts'
 

@@ -11,8 +11,8 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
-import { freePorts } from '@skep/testing/harness/processes.ts'
-import { answering, folder, freeStep, get, type Line, LOCAL, skep } from './process.case.ts'
+import { freePortSeries, freePorts } from '@skep/testing/harness/ports.ts'
+import { answering, folder, get, type Line, LOCAL, skep } from './process.case.ts'
 
 const POSIX =
   process.platform === 'win32' ? { skip: 'posix: Windows has neither named pipes nor SIGUSR1' } : {}
@@ -92,7 +92,7 @@ test(
       'start',
       '--replicas=3',
       ...LOCAL,
-      `--replica-port=${await freeStep()}`,
+      `--replica-port=${await freePortSeries()}`,
       `--data-dir=${folder(t)}`,
     ])
     await cluster.said(/Ctrl-C to stop all/)

@@ -5,9 +5,10 @@ import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { ctlCommand } from '../../commands/ctl/main.ts'
+import { freePortSeries } from '@skep/testing/harness/ports.ts'
 import { networkKeyName } from '../../admin/keys/network-key.ts'
-import { announce, folder, freeStep, get, LOCAL, type Skep, skep } from './process.case.ts'
+import { ctlCommand } from '../../commands/ctl/main.ts'
+import { announce, folder, get, LOCAL, type Skep, skep } from './process.case.ts'
 
 type Member = { readonly name: string; readonly number: number; readonly connection: string }
 type Refused = {
@@ -56,7 +57,7 @@ test('a replica joins through a peers file, and one with the wrong key is reject
   timeout: 90_000,
 }, async (t) => {
   const { dir, start, until } = replicas(t)
-  const port = await freeStep()
+  const port = await freePortSeries()
   const first = start('r0', port, [`--initial-members=r0=127.0.0.1:${port}`])
   const { http, control } = await first.line(/^answering$/)
 
@@ -102,7 +103,7 @@ test('members that all moved find each other through the peers file, and an inva
   timeout: 90_000,
 }, async (t) => {
   const { dir, start, until } = replicas(t)
-  const port = await freeStep()
+  const port = await freePortSeries()
   const [at0, at1] = [`127.0.0.1:${port}`, `127.0.0.1:${port + 10}`]
   const members = `--initial-members=r0=${at0},r1=${at1}`
   const before = [start('r0', port, [members]), start('r1', port + 10, [members])]
@@ -110,7 +111,7 @@ test('members that all moved find each other through the peers file, and an inva
   for (const one of before) one.child.kill('SIGTERM')
   for (const one of before) await one.ended
 
-  const next = await freeStep()
+  const next = await freePortSeries()
   const peers = join(dir, 'peers.json')
   writeFileSync(peers, `["127.0.0.1:${next}", "127.0.0.1:${next + 10}"]`)
   const after = [0, 1].map((i) => start(`r${i}`, next + 10 * i, [`--peers-file=${peers}`]))

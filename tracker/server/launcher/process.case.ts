@@ -2,9 +2,7 @@
 // wait for events, never for a fixed time.
 
 import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
-import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -107,15 +105,4 @@ export async function answering(t: TestContext, dataDir: string, ...more: string
   const tracker = skep(t, ['tracker', ...LOCAL, `--data-dir=${dataDir}`, ...more])
   const { http, udp, control } = await tracker.line(/^answering$/)
   return { ...tracker, udp, control, get: (path: string) => get(http, path) }
-}
-
-/** Returns a free port for which the ports 10 and 20 higher are also free. */
-export async function freeStep(): Promise<number> {
-  for (;;) {
-    const port = 20_000 + Math.floor(Math.random() * 10_000)
-    const servers = [port, port + 10, port + 20].map((p) => createServer().listen(p, '127.0.0.1'))
-    const opened = await Promise.allSettled(servers.map((server) => once(server, 'listening')))
-    await Promise.all(servers.map((server) => new Promise((resolve) => server.close(resolve))))
-    if (opened.every(({ status }) => status === 'fulfilled')) return port
-  }
 }

@@ -5,9 +5,10 @@ import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
+import { freePortSeries } from '@skep/testing/harness/ports.ts'
 import { ctlCommand } from '../../commands/ctl/main.ts'
 import { clusterCa, foreignCa, replicaPem } from '../../replica/thread/papers.case.ts'
-import { announce, folder, freeStep, get, LOCAL, type Skep, skep } from './process.case.ts'
+import { announce, folder, get, LOCAL, type Skep, skep } from './process.case.ts'
 
 type Status = {
   readonly raft?: {
@@ -64,7 +65,7 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
   timeout: 400_000,
 }, async (t) => {
   const { dir, start, tls, ctl, asked, until } = replicas(t)
-  const port = await freeStep()
+  const port = await freePortSeries()
   const named = `--initial-members=r0=127.0.0.1:${port},r1=127.0.0.1:${port + 10}`
   const first = start('r0', port, [named])
   await first.line(/^waiting: /)

@@ -18,7 +18,8 @@ import { limitsFor } from '../../swarm/table/layout.ts'
 import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import { tableOf } from '../../swarm/machine/backup-conversion.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { announce, answering, folder, freeStep, HASH, LOCAL, skep } from './process.case.ts'
+import { announce, answering, folder, HASH, LOCAL, skep } from './process.case.ts'
+import { freePortSeries } from '@skep/testing/harness/ports.ts'
 
 const OTHER = 'f'.repeat(40)
 const KEY = 'k'.repeat(40)
@@ -138,7 +139,7 @@ function tableWith(peers: number): Store {
 /** Starts three replicas that can be killed and restarted. */
 async function three(t: TestContext, ...all: string[]) {
   const dir = folder(t)
-  const port = await freeStep()
+  const port = await freePortSeries()
   const key = join(dir, 'key')
   writeFileSync(key, KEY, { mode: 0o600 })
   const members = [0, 1, 2].map((i) => `r${i}=127.0.0.1:${port + 10 * i}`).join(',')

@@ -6,7 +6,7 @@ import { spawn, spawnSync } from 'node:child_process'
 import { chownSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
-import { hash20, TestClient } from '../../frontend/udp/client.case.ts'
+import { hash20, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { ENDS, openNamespaces, SERVER_INTERFACE } from '../../frontend/udp/xdp/namespaces.case.ts'
 import { folder, LOCAL, SKEP, skep } from '../launcher/process.case.ts'
 
@@ -81,7 +81,7 @@ for (const [who, uid] of [
       for (const [line, , set] of sets) assert.equal(BigInt(`0x${set}`) & BITS, 0n, `thread ${task}: ${line}`)
     }
 
-    const client = await TestClient.open(ENDS.server, PORT)
+    const client = await UdpClient.open(ENDS.server, PORT)
     t.after(() => client.close())
     const before = Number(await throughKernel())
     await client.connect()
@@ -91,7 +91,7 @@ for (const [who, uid] of [
 
     // The deny list reaches the XDP program without capabilities. Once it does, the kernel sees only one of
     // the two datagrams.
-    const denied = await TestClient.open(ENDS.server, PORT, ENDS.other)
+    const denied = await UdpClient.open(ENDS.server, PORT, ENDS.other)
     t.after(() => denied.close())
     for (let seen = 2; seen > 1; ) {
       const earlier = Number(await throughKernel())

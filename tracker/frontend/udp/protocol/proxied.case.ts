@@ -1,9 +1,11 @@
-// Shared tests of the proxy port over real sockets. tracker/frontend/udp/socket/mmsg.test.ts and tracker/frontend/udp/socket/dgram.test.ts run them.
+// Shared tests of the proxy port over real sockets. tracker/frontend/udp/socket/mmsg.test.ts and
+// tracker/frontend/udp/socket/dgram.test.ts run them.
 
 import assert from 'node:assert/strict'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { test } from 'node:test'
+import { hash20 } from '@skep/testing/harness/udp-client.ts'
 import {
   mappedAddress,
   ProxyHeader,
@@ -12,9 +14,13 @@ import {
   writeProxyV2,
   writeSpp,
 } from '@skep/wire/net/proxy-header.ts'
-import { decodeUdpResponse, EVENT_STARTED, encodeRequest, type UdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
+import {
+  decodeUdpResponse,
+  EVENT_STARTED,
+  encodeRequest,
+  type UdpResponse,
+} from '@skep/wire/tracker/udp-tracker.ts'
 import { producerBuffers } from '../../../threads/producer.ts'
-import { hash20 } from '../client.case.ts'
 import { LocalReplica } from '../local-replica.case.ts'
 import { createEventFd, startUdpWorkers, UdpOpenError } from '../start.ts'
 

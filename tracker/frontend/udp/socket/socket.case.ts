@@ -3,6 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
+import { hash20, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import {
   ANNOUNCE_BYTES,
@@ -16,11 +17,10 @@ import { changeNetworks } from '../../../swarm/table/networks.ts'
 import { REFUSED, UNKNOWN } from '../../../threads/outcome.ts'
 import { producerBuffers } from '../../../threads/producer.ts'
 import { SERVING, WAITING } from '../../../threads/state.ts'
-import { hash20, TestClient } from '../client.case.ts'
-import type { UdpCounter } from './counters.ts'
 import { LocalReplica } from '../local-replica.case.ts'
-import type { WorkerLimits } from '../worker-messages.ts'
 import { createEventFd, startUdpWorkers, UdpOpenError, type UdpWorkers } from '../start.ts'
+import type { WorkerLimits } from '../worker-messages.ts'
+import type { UdpCounter } from './counters.ts'
 
 /** The server and client addresses to test with. */
 export type TestAddresses = {
@@ -58,7 +58,7 @@ export type SocketTraits = {
 type World = {
   readonly replica: LocalReplica
   readonly workers: UdpWorkers
-  readonly clients: TestClient[]
+  readonly clients: UdpClient[]
   readonly ends: TestAddresses
 }
 
@@ -91,8 +91,8 @@ async function setUp(
   return created
 }
 
-async function client(w: World, host = w.ends.server, from?: string): Promise<TestClient> {
-  const created = await TestClient.open(host, w.workers.ports.udp, from)
+async function client(w: World, host = w.ends.server, from?: string): Promise<UdpClient> {
+  const created = await UdpClient.open(host, w.workers.ports.udp, from)
   w.clients.push(created)
   return created.connect()
 }
@@ -252,7 +252,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
   test(`${name}: without a leader, serves connects and queues other requests until there is one`, async () => {
     const w = await setUp(traits, [server], { limits: { waiting: 8, parkForMs: 60_000 } })
     const c = await client(w)
-    const late = await TestClient.open(server, w.workers.ports.udp)
+    const late = await UdpClient.open(server, w.workers.ports.udp)
     w.clients.push(late)
     w.replica.control.setState(WAITING)
     const order: string[] = []

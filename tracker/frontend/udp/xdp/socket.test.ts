@@ -3,10 +3,10 @@
 
 import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
+import { UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import { changeNetworks } from '../../../swarm/table/networks.ts'
 import { producerBuffers } from '../../../threads/producer.ts'
-import { TestClient } from '../client.case.ts'
 import { LocalReplica } from '../local-replica.case.ts'
 import { socketCases } from '../socket/socket.case.ts'
 import { createEventFd, startUdpWorkers, type UdpOptions } from '../start.ts'
@@ -38,7 +38,7 @@ else {
     const producers = [producerBuffers(1024, 1024, await createEventFd())]
     const workers = await start({ hosts: [ENDS.server], port: 0, buffers, control, producers })
     t.after(() => workers.stop())
-    const denied = await TestClient.open(ENDS.server, workers.ports.udp, ENDS.other)
+    const denied = await UdpClient.open(ENDS.server, workers.ports.udp, ENDS.other)
     t.after(() => denied.close())
     denied.sendRaw(new Uint8Array(98).fill(1))
     while (workers.counters().deniedNetwork === 0) await new Promise(setImmediate)

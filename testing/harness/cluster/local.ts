@@ -1,0 +1,100 @@
+// A cluster of replica processes on free loopback ports. It needs no root. For clusters with a network
+// namespace per replica, see replicas.ts.
+
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { freePorts } from '../ports.ts'
+import { toFlags } from '../processes.ts'
+import {
+  callControl,
+  startTracker,
+  type Tracker,
+  type TrackerOptions,
+  trackerReady,
+  trackerStats,
+  writeNetworkKey,
+} from '../tracker.ts'
+import { until } from '../wait.ts'
+
+const HOST = '127.0.0.1'
+const ELECTION_MS = 60_000
+
+export type LocalReplica = { -readonly [K in keyof Tracker]: Tracker[K] } & {
+  readonly name: string
+  readonly controlPort: number
+  /** Starts a new process with the same flags and data. The previous one must have ended. */
+  restart(): void
+  /** Calls a control API method. Throws with the response body if the call fails. */
+  control<T>(method: string, request: object): Promise<T>
+}
+
+export class LocalCluster {
+  readonly replicas: readonly LocalReplica[]
+
+  private constructor(replicas: readonly LocalReplica[]) {
+    this.replicas = replicas
+  }
+
+  /** Starts replicas r0, r1 and so on, and waits until all are ready. `more` flags override the defaults. */
+  static async start(
+    folder: string,
+    count: number,
+    options: Pick<TrackerOptions, 'more' | 'tree' | 'detached'> = {},
+  ): Promise<LocalCluster> {
+    mkdirSync(folder, { recursive: true })
+    const keyFile = join(folder, 'network.key')
+    const token = writeNetworkKey(keyFile)
+    const ports = await freePorts(4 * count)
+    const replicaPorts = ports.splice(0, count)
+    const members = replicaPorts.map((port, i) => `r${i}=${HOST}:${port}`).join(',')
+    const replicas = replicaPorts.map((replicaPort, i): LocalReplica => {
+      const name = `r${i}`
+      const [udpPort, httpPort, controlPort] = ports.splice(0, 3) as [number, number, number]
+      const flags = toFlags({
+        name,
+        'network-key-file': keyFile,
+        'initial-members': count > 1 ? members : undefined,
+        'replica-host': HOST,
+        'replica-port': replicaPort,
+        'control-port': controlPort,
+        'health-port': 0,
+        'proxied-udp-port': 0,
+        'udp-workers': 1,
+        memory: '16MiB',
+      })
+      const [dataDir, log] = [join(folder, name), join(folder, `${name}.log`)]
+      const more = [...flags, ...(options.more ?? [])]
+      const start = () => startTracker({ ...options, dataDir, log, hosts: [HOST], udpPort, httpPort, more })
+      const replica: LocalReplica = {
+        ...start(),
+        name,
+        controlPort,
+        restart: () => void Object.assign(replica, start()),
+        control: (method, request) => callControl(`${HOST}:${controlPort}`, token, method, request),
+      }
+      return replica
+    })
+    const cluster = new LocalCluster(replicas)
+    await cluster.ready().catch(async (error: Error) => {
+      await cluster.stop()
+      throw error
+    })
+    return cluster
+  }
+
+  async ready(): Promise<void> {
+    await Promise.all(this.replicas.map((replica) => trackerReady(replica)))
+  }
+
+  /** Waits until a replica serves as the leader, and returns it. */
+  leader(): Promise<LocalReplica> {
+    return until('a leader is elected', ELECTION_MS, async () => {
+      const all = await Promise.all(this.replicas.map((replica) => trackerStats(replica)))
+      return this.replicas[all.findIndex((stats) => stats?.role === 'leader' && stats.serving)]
+    })
+  }
+
+  async stop(): Promise<void> {
+    await Promise.all(this.replicas.map(({ program }) => program.stop()))
+  }
+}

@@ -1,0 +1,26 @@
+// Runs the `skep` command of this tree or of a released version.
+
+import { join } from 'node:path'
+import { runProgram } from './processes.ts'
+import { THIS_TREE, type Tree } from './release.ts'
+
+export const SKEP = join(THIS_TREE.root, 'skep.ts')
+
+export type SkepOptions = {
+  /** Command prefix, such as `nsenter` or `prlimit`. */
+  readonly before?: readonly string[] | undefined
+  /** Source tree and Node.js binary. Defaults to this tree. */
+  readonly tree?: Tree | undefined
+}
+
+export const skepCommand = (
+  args: readonly string[],
+  { before = [], tree = THIS_TREE }: SkepOptions = {},
+): string[] => [...before, tree.node, join(tree.root, 'skep.ts'), ...args]
+
+/** Runs `skep` and returns its standard output. Rejects with all output unless the exit code is 0. */
+export async function runSkep(args: readonly string[], options: SkepOptions = {}): Promise<string> {
+  const { code, out, err } = await runProgram(skepCommand(args, options))
+  if (code !== 0) throw new Error(`skep ${args.join(' ')} ended with ${code}: ${out}${err}`)
+  return out
+}
