@@ -15,8 +15,8 @@ const ROOT = fileURLToPath(new URL('..', import.meta.url))
 const PROGRAMS: Readonly<Record<string, string>> = {
   skep: 'skep.ts',
   'kubectl skep': 'operator/plugin/plugin.ts',
-  'npm run bench:rivals': 'load/bench/rivals/main.ts',
-  'npm run bench:cluster': 'load/bench/cluster/main.ts',
+  'npm run bench -- rivals': 'load/bench/rivals/main.ts',
+  'npm run bench -- cluster': 'load/bench/cluster/main.ts',
 }
 const COLUMNS = 100
 
@@ -115,8 +115,12 @@ test('errors have a uniform format, suggest a fix and set the matching exit code
     ['kubectl skep status --nonsense', 64, /Unknown option '--nonsense'.*; see kubectl skep --help/],
     ['kubectl skep transfer', 64, /transfer requires a cluster name; see kubectl skep --help/],
     ['kubectl skep status', 1, /\/nowhere\/kubectl not found: .*KUBECTL/],
-    ['npm run bench:rivals --rows=nonsense', 64, /rows are hot.*; npm run bench:rivals -- --help/],
-    ['npm run bench:cluster --nonsense', 64, /unknown option '--nonsense'; npm run bench:cluster -- --help/],
+    ['npm run bench -- rivals --rows=nonsense', 64, /rows are hot.*; npm run bench -- rivals --help/],
+    [
+      'npm run bench -- cluster --nonsense',
+      64,
+      /unknown option '--nonsense'; npm run bench -- cluster --help/,
+    ],
   ]
   const wrong: string[] = []
   for (const [i, { line, status, stdout, stderr }] of (await runAll(cases.map(([l]) => l))).entries()) {
@@ -135,8 +139,8 @@ test('help fits in 100 columns and is shown when there are no arguments', async 
     ...['skep ctl', 'skep ctl status --help', 'skep ctl announce-list --help', 'skep bench', 'kubectl skep'],
     ...['skep bench udp --help', 'skep operator --help', 'skep completion --help', 'kubectl skep --help'],
     ...[
-      'npm run bench:rivals --help',
-      'npm run bench:cluster --help',
+      'npm run bench -- rivals --help',
+      'npm run bench -- cluster --help',
       'skep agent help',
       'skep help agent add',
     ],

@@ -1,5 +1,5 @@
-// Entry point of `npm run e2e:agent`. Runs the agent against third-party clients and a real tracker, each in
-// its own network namespace. The scenarios run sequentially and cover peer discovery (trackers, DHT, LSD),
+// Entry point of `npm run e2e -- agent`. Runs the agent against third-party clients and a real tracker, each
+// in its own network namespace. The scenarios run sequentially and cover peer discovery (trackers, DHT, LSD),
 // crashes, rate limits and control commands. Clients that are not installed are reported as skipped.
 
 import { rmSync } from 'node:fs'

@@ -7,14 +7,14 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { Disk } from '@skep/agent/storage/io/disk.ts'
 import { type CreatedTorrent, makeTorrent } from '@skep/agent/create/create.ts'
 import { openPeers, type Peers } from '@skep/agent/engine/peer-manager.ts'
+import { Disk } from '@skep/agent/storage/io/disk.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'
+import { spawnProgram } from '@skep/testing/harness/processes.ts'
 import { libtorrentPackage } from '@skep/testing/tools/packages.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
-import { spawnProgram } from '@skep/testing/harness/processes.ts'
 
 const SCRIPT = new URL('../clients/drivers/libtorrent-transfer.py', import.meta.url).pathname
 const FILES = { a: 3_000_001, b: 16_384, 'c/d': 5, 'c/e': 100_000, f: 1_048_576 }

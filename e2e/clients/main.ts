@@ -1,4 +1,4 @@
-// Entry point of `npm run e2e:clients`. Real clients seed and download files through the tracker, over UDP
+// Entry point of `npm run e2e -- clients`. Real clients seed and download files through the tracker, over UDP
 // and HTTP and over IPv4 and IPv6, and the files are compared. The tracker is their only peer source.
 
 import { spawnSync } from 'node:child_process'

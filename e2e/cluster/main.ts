@@ -1,4 +1,4 @@
-// Entry point of `npm run e2e:cluster`. Runs clusters of real processes under seeded fault injection while
+// Entry point of `npm run e2e -- cluster`. Runs clusters of real processes under seeded fault injection while
 // clients check every response. No acknowledged announce may be lost, and no replica may respond without a
 // valid lease. Processes, namespaces and mounts are cleaned up on exit.
 

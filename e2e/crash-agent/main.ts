@@ -1,6 +1,6 @@
-// Entry point of `npm run crash:agent`. Repeatedly kills an agent while it downloads from another agent. The
-// final file must be correct, and almost nothing may be downloaded twice. A TCP proxy between the agents
-// counts the bytes, so the test does not rely on their own statistics.
+// Entry point of `npm run e2e -- crash-agent`. Repeatedly kills an agent while it downloads from another
+// agent. The final file must be correct, and almost nothing may be downloaded twice. A TCP proxy between the
+// agents counts the bytes, so the test does not rely on their own statistics.
 
 import { join } from 'node:path'
 import { wholeNumber } from '@skep/cli/command.ts'

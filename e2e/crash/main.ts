@@ -1,6 +1,6 @@
-// Entry point of `npm run crash`. Tests a real tracker process on a real disk against SIGKILL under load,
-// file corruption, a full disk and dying threads. No acknowledged join may be lost, and the process may not
-// keep running in a degraded state.
+// Entry point of `npm run e2e -- crash`. Tests a real tracker process on a real disk against SIGKILL under
+// load, file corruption, a full disk and dying threads. No acknowledged join may be lost, and the process may
+// not keep running in a degraded state.
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,6 +1,6 @@
-// Entry point of `npm run fuzz`. Runs the same number of seeded cases for every parser, then fuzzes the UDP
-// packet handler, and finally a real tracker process over a socket. The run fails on an exception, memory
-// growth, log flooding or bad input that is not counted.
+// Entry point of `npm run e2e -- fuzz`. Runs the same number of seeded cases for every parser, then fuzzes
+// the UDP packet handler, and finally a real tracker process over a socket. The run fails on an exception,
+// memory growth, log flooding or bad input that is not counted.
 
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'

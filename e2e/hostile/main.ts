@@ -1,5 +1,5 @@
-// Entry point of `npm run hostile`. Tests the agent against each hostile peer behavior in turn while one
-// honest peer is present, and then against lying peers alone. It runs only inside an isolated network
+// Entry point of `npm run e2e -- hostile`. Tests the agent against each hostile peer behavior in turn while
+// one honest peer is present, and then against lying peers alone. It runs only inside an isolated network
 // namespace.
 
 import { mkdirSync, rmSync } from 'node:fs'

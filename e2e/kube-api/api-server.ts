@@ -11,10 +11,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { freePorts } from '@skep/testing/harness/ports.ts'
+import { logTail, type Program, runProgram, startProgram } from '@skep/testing/harness/processes.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { type KubeTools, needKubeTools } from '@skep/testing/tools/kube.ts'
 import { serversFolder } from '../kube/cluster/servers.ts'
-import { logTail, type Program, runProgram, startProgram } from '@skep/testing/harness/processes.ts'
 
 const run = promisify(execFile)
 const START_MS = 180_000

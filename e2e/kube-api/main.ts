@@ -1,5 +1,5 @@
-// Entry point of `npm run test:kube`. Fetches Helm, kubectl and the API server, then runs the tests that need
-// them (`*.kube.ts`). If the tools are unavailable, it prints the reason and exits with 0.
+// Entry point of `npm run e2e -- kube-api`. Fetches Helm, kubectl and the API server, then runs the tests
+// that need them (`*.kube.ts`). If the tools are unavailable, it prints the reason and exits with 0.
 
 import { spawnSync } from 'node:child_process'
 import { globSync } from 'node:fs'
@@ -9,7 +9,7 @@ import { missing } from '@skep/testing/prerequisites.ts'
 import { buildServers } from '../kube/cluster/servers.ts'
 
 const ROOT = resolve(import.meta.dirname, '../..')
-const HELP = `npm run test:kube -- [FILE ...]
+const HELP = `npm run e2e -- kube-api [FILE ...]
 
 The tests that need Helm, kubectl and a real Kubernetes API server on loopback: all *.kube.ts, or these. Linux, root,
 micromamba, which fetches the servers once.

@@ -1,4 +1,4 @@
-// Entry point of `npm run e2e:kube`. Tests the operator, chart and image on a real Kubernetes cluster.
+// Entry point of `npm run e2e -- kube`. Tests the operator, chart and image on a real Kubernetes cluster.
 // External clients keep announcing while the scenarios take away pods, nodes, networks, disks and the
 // operator.
 

@@ -1,4 +1,4 @@
-// Entry point of `npm run e2e:lan`. Runs three replicas, each with a multicast sidecar, and a client host
+// Entry point of `npm run e2e -- lan`. Runs three replicas, each with a multicast sidecar, and a client host
 // that knows none of their addresses. The clients announce to the IPv4 and IPv6 groups five times per second.
 // No request may get two responses, whichever process or link fails. Requires root for network namespaces.
 

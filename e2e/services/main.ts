@@ -1,4 +1,4 @@
-// Entry point of `npm run e2e:services`. Tests the gRPC/Connect API of real trackers, as documented in
+// Entry point of `npm run e2e -- services`. Tests the gRPC/Connect API of real trackers, as documented in
 // docs/reference/tracker-api.md, from Node.js, Chromium, Python and command-line tools. A client that cannot
 // be installed is a failure.
 

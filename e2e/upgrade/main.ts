@@ -1,5 +1,5 @@
-// Entry point of `npm run e2e:upgrade`. Upgrades a cluster from an older version to this one, one replica at
-// a time and under client load, and tests rollback for as long as it is supported.
+// Entry point of `npm run e2e -- upgrade`. Upgrades a cluster from an older version to this one, one replica
+// at a time and under client load, and tests rollback for as long as it is supported.
 
 import { table } from '@skep/load/stats/table.ts'
 import { testNetwork } from '@skep/testing/harness/network.ts'

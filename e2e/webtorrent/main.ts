@@ -1,4 +1,4 @@
-// Entry point of `npm run e2e:webtorrent`. Real WebTorrent clients, in Node.js and in Chromium, find each
+// Entry point of `npm run e2e -- webtorrent`. Real WebTorrent clients, in Node.js and in Chromium, find each
 // other through different replicas and transfer a file over WebRTC, also after a replica is killed. The
 // cluster is their only peer source, and the test network is isolated.
 

@@ -1,4 +1,4 @@
-// Benchmark: `npm run bench:log`, or `node load/bench/log.ts [rounds] [directory]`. Measures synced
+// Benchmark: `npm run bench -- log`, or `node load/bench/log.ts [rounds] [directory]`. Measures synced
 // appends per second for the log store and for a plain file with fdatasync, interleaved in one run. Absolute
 // rates depend on the disk, so compare the ratios of the medians.
 

@@ -1,4 +1,4 @@
-// Benchmark: `npm run bench:passkeys`, or `node load/bench/passkeys.ts [count]`. Sends forged passkeys
+// Benchmark: `npm run bench -- passkeys`, or `node load/bench/passkeys.ts [count]`. Sends forged passkeys
 // through the real packet code, and times the verification of valid and invalid ones. Fails if a forged
 // passkey is accepted, a peer is stored, or the timing reveals how much of a passkey is correct.
 
@@ -9,8 +9,8 @@ import { LocalReplica } from '@skep/tracker/frontend/http/local-replica.case.ts'
 import { packetBench } from '@skep/tracker/frontend/udp/fuzz.ts'
 import { UdpPasskeys } from '@skep/tracker/frontend/udp/protocol/passkeys.ts'
 import { Inbox } from '@skep/tracker/frontend/udp/socket/slots.ts'
-import { credentialKeys, credentialNamed } from '@skep/tracker/swarm/credentials/credentials.ts'
 import { addEntry } from '@skep/tracker/swarm/credentials/credential-entry.ts'
+import { credentialKeys, credentialNamed } from '@skep/tracker/swarm/credentials/credentials.ts'
 import { settingsEntry } from '@skep/tracker/swarm/entries/entry.ts'
 import { encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 

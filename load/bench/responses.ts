@@ -1,21 +1,21 @@
-// `npm run bench:answers -- PEERS ANSWERS`: what is ours of a join and of an answer, without socket, log or
+// `npm run bench -- responses PEERS ANSWERS`: what is ours of a join and of an answer, without socket, log or
 // thread: datagrams in memory, the packet code, `apply`. It does the same each time, so that callgrind can
 // count its instructions and cache misses (docs/performance/benchmarks.md). Refuses: to stand for a whole
 // tracker.
 
-import { Announcer } from '@skep/tracker/swarm/queries/announce.ts'
+import { ANNOUNCE, EVENT_STARTED, swap } from '@skep/tracker/frontend/udp/protocol/constants.ts'
+import { Packets } from '@skep/tracker/frontend/udp/protocol/packet.ts'
+import { Pending } from '@skep/tracker/frontend/udp/protocol/pending.ts'
+import { counterBuffer, countsOf } from '@skep/tracker/frontend/udp/socket/counters.ts'
+import { ADDRESS_WORDS, Inbox, Outbox } from '@skep/tracker/frontend/udp/socket/slots.ts'
 import { bootstrappedTable } from '@skep/tracker/swarm/bootstrap.case.ts'
 import { ConnectionIds } from '@skep/tracker/swarm/credentials/connection-id.ts'
 import { BatchWriter, batchEntry } from '@skep/tracker/swarm/entries/entry.ts'
+import { Announcer } from '@skep/tracker/swarm/queries/announce.ts'
+import { digest } from '@skep/tracker/swarm/snapshot/snapshot.ts'
 import { mixInto } from '@skep/tracker/swarm/table/hashing.ts'
 import { limitsFor } from '@skep/tracker/swarm/table/layout.ts'
-import { digest } from '@skep/tracker/swarm/snapshot/snapshot.ts'
 import { ChangeRing, changeRingBuffer, ringBuffer, WordRing } from '@skep/tracker/threads/ring.ts'
-import { counterBuffer, countsOf } from '@skep/tracker/frontend/udp/socket/counters.ts'
-import { Packets } from '@skep/tracker/frontend/udp/protocol/packet.ts'
-import { Pending } from '@skep/tracker/frontend/udp/protocol/pending.ts'
-import { ADDRESS_WORDS, Inbox, Outbox } from '@skep/tracker/frontend/udp/socket/slots.ts'
-import { ANNOUNCE, EVENT_STARTED, swap } from '@skep/tracker/frontend/udp/protocol/constants.ts'
 import { ANNOUNCE_BYTES } from '@skep/wire/tracker/udp-tracker.ts'
 
 const BATCH = 100

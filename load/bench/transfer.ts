@@ -1,4 +1,4 @@
-// Benchmark: `npm run bench:transfer -- [million peers, default 10]`. Measures how fast a snapshot of the
+// Benchmark: `npm run bench -- transfer [million peers, default 10]`. Measures how fast a snapshot of the
 // swarm table reaches a new member, and how long the sender's event loop pauses meanwhile. For comparison, it
 // also copies the same number of bytes over plain TCP, over TLS and to disk. It uses one snapshot stream with
 // real sockets, TLS and disks; load/ benchmarks whole clusters.
@@ -19,11 +19,11 @@ import { restoreSnapshot } from '@skep/tracker/replica/ready-loop/snapshots.ts'
 import { TransferReceiver } from '@skep/tracker/replica/snapshot/receive.ts'
 import { encodeHead, partsOf } from '@skep/tracker/replica/snapshot/transfer.ts'
 import { pskRing } from '@skep/tracker/replica/transport/auth/psk.ts'
-import { TcpTransport } from '@skep/tracker/replica/transport/tcp.ts'
 import { BULK, type Receiver } from '@skep/tracker/replica/transport/frames/types.ts'
+import { TcpTransport } from '@skep/tracker/replica/transport/tcp.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '@skep/tracker/swarm/entries/entry.ts'
-import { allocate, type Limits, limitsFor } from '@skep/tracker/swarm/table/layout.ts'
 import { SwarmMachine } from '@skep/tracker/swarm/machine/machine.ts'
+import { allocate, type Limits, limitsFor } from '@skep/tracker/swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '@skep/tracker/swarm/table/settings.ts'
 import { Store } from '@skep/tracker/swarm/table/store.ts'
 

@@ -8,8 +8,8 @@ import { loadCore } from '@skep/raft'
 import { MSG_APP, MSG_APP_RESP } from '@skep/raft/message.ts'
 import { pskRing } from '@skep/tracker/replica/transport/auth/psk.ts'
 import type { Security } from '@skep/tracker/replica/transport/auth/security.ts'
-import { TcpTransport } from '@skep/tracker/replica/transport/tcp.ts'
 import type { Address, Receiver } from '@skep/tracker/replica/transport/frames/types.ts'
+import { TcpTransport } from '@skep/tracker/replica/transport/tcp.ts'
 import { median } from '../stats/statistics.ts'
 
 const PAIRS = 10_000

@@ -7,9 +7,9 @@ import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
+import { runProgram } from '@skep/testing/harness/processes.ts'
 import { buildImage } from '../../../tools/image/image.ts'
 import { buildServers } from './servers.ts'
-import { runProgram } from '@skep/testing/harness/processes.ts'
 
 const SCRIPT = join(import.meta.dirname, 'lab.sh')
 const UP_MS = 240_000

@@ -3,10 +3,22 @@
 // partitioned. No request may get two responses. A second upgrade turns multicast off. Unicast clients
 // announce throughout.
 
+import { runProgram } from '@skep/testing/harness/processes.ts'
 import type { Found } from '../../../tracker/multicast/common/discovery-client.ts'
 import { type GroupClientProcess, type GroupReport, startGroupClient } from '../../lan/multicast-client.ts'
-import { runProgram } from '@skep/testing/harness/processes.ts'
-import { CLUSTER, condition, leaderOf, NAMESPACE, nodeOf, RELEASE, type Scenario, type ScenarioContext, statusOf, unhealthyReason, waitFor } from './context.ts'
+import {
+  CLUSTER,
+  condition,
+  leaderOf,
+  NAMESPACE,
+  nodeOf,
+  RELEASE,
+  type Scenario,
+  type ScenarioContext,
+  statusOf,
+  unhealthyReason,
+  waitFor,
+} from './context.ts'
 import { cut } from './faults.ts'
 import { CHART, values } from './lifecycle.ts'
 import { helm, roll } from './upgrade.ts'

@@ -1,6 +1,6 @@
-// Entry point of `npm run bench:agent`. Measures file transfers between processes of Skep's agent, libtorrent
-// and other clients, in interleaved rounds inside an isolated network namespace. Prints medians, ratios to
-// libtorrent and the performance goals.
+// Entry point of `npm run bench -- agent`. Measures file transfers between processes of Skep's agent,
+// libtorrent and other clients, in interleaved rounds inside an isolated network namespace. Prints medians,
+// ratios to libtorrent and the performance goals.
 
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -51,7 +51,7 @@ const readRows = (text: string): RowName[] =>
   })
 
 const command = newCommand(
-  'npm run bench:agent --',
+  'npm run bench -- agent',
   'Measures our agent beside libtorrent and other clients, over plain TCP in a network of its own.',
 )
   .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, readRows, DEFAULT_ROWS)

@@ -186,7 +186,7 @@ export async function crowdRows(
   }
 }
 
-/** The hostile behaviors that slow a download most. `npm run hostile` tests all of them. */
+/** The hostile behaviors that slow a download most. `npm run e2e -- hostile` tests all of them. */
 const HOSTILE = ['garbage', 'garbage-64', 'unasked', 'silent', 'loris', 'flood', 'extensions'] as const
 const HOSTILE_EACH = 3
 

@@ -1,4 +1,4 @@
-// Formats the result tables of `npm run bench:agent`. Failed runs are shown with their reason.
+// Formats the result tables of `npm run bench -- agent`. Failed runs are shown with their reason.
 
 import { fixed, table } from '../../stats/table.ts'
 import { LIBTORRENT } from './clients.ts'

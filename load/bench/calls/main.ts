@@ -1,4 +1,4 @@
-// Entry point of `npm run bench:calls`. Measures the server CPU time per announce through the gRPC/Connect
+// Entry point of `npm run bench -- calls`. Measures the server CPU time per announce through the gRPC/Connect
 // API, as medians of interleaved rounds. JSON is compared with a constant node:http response of the same
 // length, gRPC with a constant node:http2 response, and both with ordinary HTTP announces. It also measures
 // the cost of watching many swarms. Wrong responses fail the run.

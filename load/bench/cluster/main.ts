@@ -1,4 +1,4 @@
-// Entry point of `npm run bench:cluster`. Measures the cost of replication and the effect of failures on
+// Entry point of `npm run bench -- cluster`. Measures the cost of replication and the effect of failures on
 // clients, using real processes. Results are printed with the performance goals and an etcd comparison. A
 // missed goal does not fail the run.
 
@@ -49,7 +49,7 @@ const readKeepalive = (text: string): number => {
 }
 
 const command = newCommand(
-  'npm run bench:cluster --',
+  'npm run bench -- cluster',
   'Measures three replicas: joins, refreshes, bytes, outages, moves, transfers; see docs/performance/benchmarks.md.',
 )
   .option('--quick', 'two rounds, three kills')

@@ -1,5 +1,5 @@
-// Runs the tracker's snapshot transfer benchmark (`npm run bench:transfer`), which sends the whole table to a
-// new member, and parses its output.
+// Runs the tracker's snapshot transfer benchmark (`npm run bench -- transfer`), which sends the whole table
+// to a new member, and parses its output.
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'

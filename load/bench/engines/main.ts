@@ -1,6 +1,6 @@
-// Entry point of `npm run bench:engines`. Compares ordinary sockets with AF_XDP over veth pairs between
+// Entry point of `npm run bench -- engines`. Compares ordinary sockets with AF_XDP over veth pairs between
 // network namespaces: CPU cost per response, including the kernel's receive path, and throughput during a
-// flood. The results are not comparable with `npm run bench:rivals`, which uses loopback.
+// flood. The results are not comparable with `npm run bench -- rivals`, which uses loopback.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -47,7 +47,7 @@ function readEngine(name: string): string {
   throw new InvalidArgumentError('only xdp has a benchmark of its own')
 }
 
-const command = newCommand('npm run bench:engines --', 'What an answer costs by sockets and by AF_XDP.')
+const command = newCommand('npm run bench -- engines', 'What an answer costs by sockets and by AF_XDP.')
   .option('--rounds <n>', 'interleaved rounds', wholeNumber(1), 15)
   .option('--rows <names>', `only these rows: ${ROWS.join(',')}`, readRows, ROWS)
   .option('--beside <tree>', 'also another tree of ours with its packages, by sockets; repeatable', addTree)
@@ -157,7 +157,7 @@ async function main(args: string[]): Promise<number> {
   if (exitCode !== null) return exitCode
   const options = command.opts<Options>()
   if (options.inside !== undefined)
-    return await compare(options, ['npm run bench:engines --', ...args.slice(2)].join(' '))
+    return await compare(options, ['npm run bench -- engines', ...args.slice(2)].join(' '))
   if (process.getuid?.() !== 0 || !hasProgram('ip') || !hasProgram('ethtool')) {
     log('it needs Linux, root, ip (iproute2) and ethtool')
     return 77

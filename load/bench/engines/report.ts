@@ -1,4 +1,4 @@
-// Formats the result tables of `npm run bench:engines`. Ratios are computed between interleaved rounds.
+// Formats the result tables of `npm run bench -- engines`. Ratios are computed between interleaved rounds.
 
 import { median, medianInterval } from '../../stats/statistics.ts'
 import { fixed, short, table } from '../../stats/table.ts'

@@ -1,4 +1,4 @@
-// Starts the trackers of `npm run bench:engines`: this checkout with each UDP engine, and other checkouts
+// Starts the trackers of `npm run bench -- engines`: this checkout with each UDP engine, and other checkouts
 // with sockets. Each has its own veth pair and the same peers. It is an error if AF_XDP falls back to
 // sockets.
 

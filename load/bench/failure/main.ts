@@ -1,5 +1,5 @@
-// Entry point of `npm run bench:failure`. Measures what clients experience during cluster faults, such as a
-// killed or partitioned leader, a paused follower or a rolling restart. An open-loop load at a fixed rate
+// Entry point of `npm run bench -- failure`. Measures what clients experience during cluster faults, such as
+// a killed or partitioned leader, a paused follower or a rolling restart. An open-loop load at a fixed rate
 // goes to the ready replicas, and every response is checked against the acknowledged history.
 
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
@@ -35,7 +35,7 @@ const readSizes = (text: string): number[] =>
   })
 
 const command = newCommand(
-  'npm run bench:failure --',
+  'npm run bench -- failure',
   'What clients see while a cluster is being hurt; see docs/performance/benchmarks.md.',
 )
   .option('--replicas <sizes>', 'clusters of so many', readSizes, [3, 5])
@@ -84,7 +84,7 @@ async function main(args: string[]): Promise<number> {
   const bad = parseOr(command, args)
   if (bad !== null) return bad
   const options = command.opts<Options>()
-  const commandLine = ['npm run bench:failure --', ...args.filter((_, i) => args[i - 1] !== '--inside')]
+  const commandLine = ['npm run bench -- failure', ...args.filter((_, i) => args[i - 1] !== '--inside')]
   if (options.inside !== undefined)
     return run(options, commandLine.filter((arg) => arg !== '--inside').join(' '))
   if (!canNamespace()) {

@@ -1,7 +1,7 @@
-// Entry point of `npm run bench:flood`. Measures how legitimate clients are affected by a flood of ten times
-// their rate from 1,000 addresses. It compares Skep, opentracker and aquatic_udp, each on one core, with an
-// echo server as the baseline for the machine and the generator. The total load is 60 % of each tracker's
-// measured capacity, so none is simply overloaded.
+// Entry point of `npm run bench -- flood`. Measures how legitimate clients are affected by a flood of ten
+// times their rate from 1,000 addresses. It compares Skep, opentracker and aquatic_udp, each on one core,
+// with an echo server as the baseline for the machine and the generator. The total load is 60 % of each
+// tracker's measured capacity, so none is simply overloaded.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -60,7 +60,7 @@ const readKinds = (text: string): Kind[] =>
   })
 
 const command = newCommand(
-  'npm run bench:flood --',
+  'npm run bench -- flood',
   'What honest clients notice of a flood, beside other trackers; see docs/performance/benchmarks.md.',
 )
   .option('--seconds <n>', 'of each flood', wholeNumber(1, 600), 5)

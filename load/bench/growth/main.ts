@@ -1,4 +1,4 @@
-// Entry point of `npm run bench:growth`. Measures how the tracker scales with peers, torrents, one large
+// Entry point of `npm run bench -- growth`. Measures how the tracker scales with peers, torrents, one large
 // swarm and replicas. It fits a line to the memory use and reports the largest deviation.
 // docs/performance/sizing.md extrapolates from these results.
 
@@ -41,7 +41,7 @@ const REPLICAS = [1, 3, 5, 7]
 type Options = { most: number; rounds: number; save?: boolean; folder?: string; pinned?: boolean }
 
 const command = newCommand(
-  'npm run bench:growth --',
+  'npm run bench -- growth',
   'Answers, memory and disk from 10,000 peers on, and joins of 1 to 7 replicas; see docs/performance/sizing.md.',
 )
   .option('--most <peers>', 'no larger populations', wholeNumber(10_000), 50_000_000)

@@ -1,4 +1,4 @@
-// Entry point of `npm run bench:http`. Compares HTTP announces against Skep with a constant-response
+// Entry point of `npm run bench -- http`. Compares HTTP announces against Skep with a constant-response
 // node:http server in one run. Reports server CPU time per request (all threads), requests per second and the
 // ratio. Every response is verified before the measurement, and only local targets are accepted.
 

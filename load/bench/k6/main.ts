@@ -1,6 +1,6 @@
-// Entry point of `npm run bench:k6`. Measures the CPU cost of an announce in k6 and the bridge together, for
-// each scripting style. It reports CPU time instead of throughput, which would depend on other load on the
-// machine. A missed goal does not fail the run.
+// Entry point of `npm run bench -- k6`. Measures the CPU cost of an announce in k6 and the bridge together,
+// for each scripting style. It reports CPU time instead of throughput, which would depend on other load on
+// the machine. A missed goal does not fail the run.
 
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
@@ -189,7 +189,7 @@ function describe(rows: readonly Row[]): string {
 }
 
 async function main(args: string[]): Promise<number> {
-  const program = newCommand('npm run bench:k6 --', 'What announces cost k6 and the bridge, a CPU second.')
+  const program = newCommand('npm run bench -- k6', 'What announces cost k6 and the bridge, a CPU second.')
     .option('--seconds <s>', 'measured for each way', wholeNumber(1, 30), 5)
     .option(
       '--only <text>',
@@ -232,7 +232,7 @@ async function main(args: string[]): Promise<number> {
     const page = saveResult('k6', {
       title: 'What an announce costs k6 and the bridge',
       ...{
-        command: `npm run bench:k6 -- --seconds ${seconds}`,
+        command: `npm run bench -- k6 --seconds ${seconds}`,
         text: `${versionOf(k6)}; load of the machine: ${fixed(loadavg()[0]!, 1)}\n\n${text}`,
         raw: rows,
       },

@@ -1,6 +1,6 @@
-// Entry point of `npm run bench:rivals`. Compares Skep with a UDP echo server and with other trackers, such
-// as opentracker and aquatic_udp, in one run. Results are medians of interleaved rounds, printed as ratios
-// with the performance goals. A tracker that gives wrong responses gets no result.
+// Entry point of `npm run bench -- rivals`. Compares Skep with a UDP echo server and with other trackers,
+// such as opentracker and aquatic_udp, in one run. Results are medians of interleaved rounds, printed as
+// ratios with the performance goals. A tracker that gives wrong responses gets no result.
 
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -49,7 +49,7 @@ const readRows = (text: string): RowName[] =>
   })
 
 const command = newCommand(
-  'npm run bench:rivals --',
+  'npm run bench -- rivals',
   'Measures ours beside the physical limit and other trackers; see docs/performance/benchmarks.md.',
 )
   .option('--quick', 'two minutes: the hot shape, fixed rates, joins and memory, few rounds')
@@ -62,7 +62,7 @@ const command = newCommand(
     'also another version of ours with its packages; repeatable',
     (tree, trees: string[] = []) => [...trees, tree],
   )
-  .option('--udp-engine <xdp>', 'run npm run bench:engines instead, with the other options')
+  .option('--udp-engine <xdp>', 'run npm run bench -- engines instead, with the other options')
   .option('--json <file>', 'results as JSON')
   .option('--save', 'keep tables and raw figures in load/results')
   .option('--seed <n>', 'order of the rounds', wholeNumber(0), 1)

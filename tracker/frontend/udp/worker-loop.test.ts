@@ -3,19 +3,26 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { decodeUdpResponse, EVENT_NONE, EVENT_STARTED, EVENT_STOPPED, encodeRequest, type UdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
+import { hash20 } from '@skep/testing/harness/udp-client.ts'
+import {
+  decodeUdpResponse,
+  EVENT_NONE,
+  EVENT_STARTED,
+  EVENT_STOPPED,
+  encodeRequest,
+  type UdpResponse,
+} from '@skep/wire/tracker/udp-tracker.ts'
 import { ID_KEY_WORDS, WINDOW_MS } from '../../swarm/credentials/connection-id.ts'
 import { clusterVersionEntry, settingsEntry } from '../../swarm/entries/entry.ts'
-import { C_ID_KEYS, T_SEQUENCE } from '../../swarm/table/layout.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
+import { C_ID_KEYS, T_SEQUENCE } from '../../swarm/table/layout.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import { producerBuffers } from '../../threads/producer.ts'
-import { hash20 } from '@skep/testing/harness/udp-client.ts'
-import { ANNOUNCES, BUSY_SWARMS } from './socket/counters.ts'
 import { packetBench } from './fuzz.ts'
-import { WakeupCoalescer } from './poll-delay.ts'
 import { LocalReplica } from './local-replica.case.ts'
+import { WakeupCoalescer } from './poll-delay.ts'
+import { ANNOUNCES, BUSY_SWARMS } from './socket/counters.ts'
 import { AF_INET, Inbox, Outbox } from './socket/slots.ts'
 import type { UdpSocket } from './socket/socket.ts'
 import { WorkerLoop } from './worker-loop.ts'

@@ -6,9 +6,9 @@ import { freePorts } from '@skep/testing/harness/ports.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { APPLIED } from '../../threads/outcome.ts'
 import { controlBuffer } from '../../threads/state.ts'
+import type { ReplicaOptions } from './common/messages.ts'
 import { FrontEnd, MEMORY, withDir } from './front-end.case.ts'
 import { openReplica, type ReplicaHandle } from './handle.ts'
-import type { ReplicaOptions } from './common/messages.ts'
 
 export type TestReplica = { readonly name: string; readonly handle: ReplicaHandle; readonly front: FrontEnd }
 

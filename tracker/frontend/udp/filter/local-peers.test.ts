@@ -3,17 +3,23 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { hash20 } from '@skep/testing/harness/udp-client.ts'
 import { LSD_GROUP_4 } from '@skep/wire/bittorrent/lsd.ts'
-import { decodeUdpResponse, EVENT_NONE, EVENT_STARTED, EVENT_STOPPED, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
-import { encodePasskey } from '../../auth/passkey.ts'
-import { ALLOW, changeAccess } from '../../../swarm/table/access.ts'
+import {
+  decodeUdpResponse,
+  EVENT_NONE,
+  EVENT_STARTED,
+  EVENT_STOPPED,
+  encodeRequest,
+} from '@skep/wire/tracker/udp-tracker.ts'
 import { addEntry } from '../../../swarm/credentials/credential-entry.ts'
 import { credentialKeys, credentialNamed } from '../../../swarm/credentials/credentials.ts'
 import { clusterVersionEntry, settingsEntry } from '../../../swarm/entries/entry.ts'
+import { Table } from '../../../swarm/peers/table.ts'
+import { ALLOW, changeAccess } from '../../../swarm/table/access.ts'
 import { MAX_CLUSTER_VERSION } from '../../../swarm/table/cluster-version.ts'
 import { publicationRecord } from '../../../swarm/table/publications.ts'
-import { Table } from '../../../swarm/peers/table.ts'
-import { hash20 } from '@skep/testing/harness/udp-client.ts'
+import { encodePasskey } from '../../auth/passkey.ts'
 import { bare, connect, GROUP, headed, idOf, v2, worker } from '../proxied-world.case.ts'
 
 const LAN_PEER = '192.168.1.5'

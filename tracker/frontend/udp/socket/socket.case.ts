@@ -341,7 +341,11 @@ export function socketCases(name: string, traits: SocketTraits): void {
     while (w.workers.counters().pendingTimedOut < 1) await new Promise(setImmediate)
     assert.ok(await c.silence())
     while (w.workers.counters().pendingNow !== 0) await new Promise(setImmediate)
-    assert.equal(countsOf(await c.scrape([hash20(11)]))[0]!.leechers, 1, 'the change is applied despite the timeout')
+    assert.equal(
+      countsOf(await c.scrape([hash20(11)]))[0]!.leechers,
+      1,
+      'the change is applied despite the timeout',
+    )
     await end(w)
   })
 
