@@ -1,6 +1,7 @@
 // Shared command-line setup for all programs, and the only module that imports commander. It never exits the
 // process.
 
+// biome-ignore lint/style/noRestrictedImports: this file wraps the package
 import { Command, CommanderError, Option as Flag, InvalidArgumentError } from 'commander'
 import { USAGE } from './exit-codes.ts'
 

@@ -1,6 +1,7 @@
 // The process logger, and the only module that imports pino. It writes JSON lines or a short human-readable
 // format, and redacts secrets. It is not meant for per-request logging.
 
+// biome-ignore lint/style/noRestrictedImports: this file wraps the package
 import { type Logger, pino, stdSerializers } from 'pino'
 import { STANDARD_OUTPUT } from './output.ts'
 

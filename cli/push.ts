@@ -5,6 +5,7 @@
 import { lookup } from 'node:dns'
 import { request } from 'node:https'
 import { isIP, type LookupFunction } from 'node:net'
+// biome-ignore lint/style/noRestrictedImports: this file wraps the package
 import { generateRequestDetails, generateVAPIDKeys } from 'web-push'
 
 /** A VAPID key pair in base64url. */

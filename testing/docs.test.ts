@@ -1,4 +1,4 @@
-// Checks the structure of the documentation. tidy.test.ts checks that linked files exist.
+// Checks the links in all Markdown files.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -25,6 +25,16 @@ const anchorsOf = (path: string): string[] =>
       .replace(/[^\w -]/g, '')
       .replaceAll(' ', '-'),
   )
+
+test('relative links point to existing files', () => {
+  const broken: string[] = []
+  for (const page of pages) {
+    const text = readFileSync(join(ROOT, page), 'utf8')
+    for (const [, path] of text.matchAll(/\]\((?!https?:|#|mailto:)([^)#\s]+)(#[^)]*)?\)/g))
+      if (!existsSync(join(ROOT, dirname(page), path!))) broken.push(`${page} links to ${path}`)
+  }
+  assert.deepEqual(broken, [])
+})
 
 test('links to sections name headings that exist', () => {
   const broken: string[] = []

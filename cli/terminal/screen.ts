@@ -1,5 +1,6 @@
 // Sanitizes and truncates untrusted text for a terminal. This is the only module that imports string-width.
 
+// biome-ignore lint/style/noRestrictedImports: this file wraps the package
 import stringWidth from 'string-width'
 
 /** Control, invisible and bidirectional characters. The joiners used in emoji and Persian are allowed. */

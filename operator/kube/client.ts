@@ -10,6 +10,7 @@ import {
   KubeConfig,
   RequestContext,
   type ResponseContext,
+  // biome-ignore lint/style/noRestrictedImports: this file wraps the package
 } from '@kubernetes/client-node'
 import { ApiError } from '../api/clients.ts'
 

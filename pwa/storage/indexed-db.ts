@@ -3,6 +3,7 @@
 // IndexedDB is unavailable, nothing is stored.
 
 import type { AgentRow, CommandInput, TorrentRow } from '@skep/wire/agent/control.ts'
+// biome-ignore lint/style/noRestrictedImports: this file wraps the package
 import { type DBSchema, type IDBPDatabase, openDB } from 'idb'
 
 /** An agent that this browser is paired with. */

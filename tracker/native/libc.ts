@@ -4,6 +4,7 @@
 
 import { endianness } from 'node:os'
 import { getSystemErrorName } from 'node:util'
+// biome-ignore lint/style/noRestrictedImports: this file wraps the package
 import koffi from 'koffi'
 
 if (process.platform !== 'linux' || !['x64', 'arm64'].includes(process.arch) || endianness() !== 'LE')

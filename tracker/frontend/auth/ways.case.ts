@@ -17,7 +17,7 @@ import { APPLIED } from '../../threads/outcome.ts'
 import { producerBuffers } from '../../threads/producer.ts'
 import { get, setUp } from '../http/client.case.ts'
 import { LocalReplica, MEMBER } from '../http/local-replica.case.ts'
-import { packetBench } from '../udp/fuzz.ts'
+import { packetBench } from '../udp/fuzz.case.case.ts'
 import { startWebFrontEnd } from '../ws/front-end.ts'
 
 export type TestClient = {

@@ -4,6 +4,7 @@
 // tracker/frontend/http/http2-connection.ts.
 
 import { type DescMessage, fromBinary, type Message } from '@bufbuild/protobuf'
+// biome-ignore lint/style/noRestrictedImports: this file wraps the package
 import { createValidator, violationsToProto } from '@bufbuild/protovalidate'
 import {
   Code,

@@ -2,20 +2,12 @@
 // replica that commits on demand.
 
 import { hash20 } from '@skep/testing/harness/udp-client.ts'
-import {
-  isMapped,
-  mappedAddress,
-  ProxyHeader,
-  SPP,
-  SPP_BYTES,
-  writeProxyV2,
-  writeSpp,
-} from '@skep/wire/net/proxy-header.ts'
+import { isMapped, mappedAddress, ProxyHeader, SPP, SPP_BYTES, writeProxyV2, writeSpp } from '@skep/wire/net/proxy-header.ts'
 import { decodeUdpResponse, EVENT_STARTED, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import { producerBuffers } from '../../threads/producer.ts'
 import { LocalPeers } from './filter/local-peers.ts'
-import { packetBench } from './fuzz.ts'
+import { packetBench } from './fuzz.case.case.ts'
 import { LocalReplica } from './local-replica.case.ts'
 import { WakeupCoalescer } from './poll-delay.ts'
 import { ProxiedPort } from './protocol/proxied.ts'

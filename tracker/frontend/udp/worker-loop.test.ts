@@ -4,14 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { hash20 } from '@skep/testing/harness/udp-client.ts'
-import {
-  decodeUdpResponse,
-  EVENT_NONE,
-  EVENT_STARTED,
-  EVENT_STOPPED,
-  encodeRequest,
-  type UdpResponse,
-} from '@skep/wire/tracker/udp-tracker.ts'
+import { decodeUdpResponse, EVENT_NONE, EVENT_STARTED, EVENT_STOPPED, encodeRequest, type UdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { ID_KEY_WORDS, WINDOW_MS } from '../../swarm/credentials/connection-id.ts'
 import { clusterVersionEntry, settingsEntry } from '../../swarm/entries/entry.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
@@ -19,7 +12,7 @@ import { C_ID_KEYS, T_SEQUENCE } from '../../swarm/table/layout.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import { producerBuffers } from '../../threads/producer.ts'
-import { packetBench } from './fuzz.ts'
+import { packetBench } from './fuzz.case.case.ts'
 import { LocalReplica } from './local-replica.case.ts'
 import { WakeupCoalescer } from './poll-delay.ts'
 import { ANNOUNCES, BUSY_SWARMS } from './socket/counters.ts'

@@ -2,6 +2,7 @@
 // LevelDB silently skips write-ahead log records with a bad checksum, so the log verifies its contents when
 // it opens (see store.ts).
 
+// biome-ignore lint/style/noRestrictedImports: this file wraps the package
 import { ClassicLevel } from 'classic-level'
 import type { KeyValue, Pair } from './disk.ts'
 import type { OpenKeyValue } from './files.ts'

@@ -5,19 +5,14 @@ import { test } from 'node:test'
 import { hash20 } from '@skep/testing/harness/udp-client.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
-import {
-  type AnnounceRequest,
-  decodeUdpResponse,
-  encodeRequest,
-  type UdpResponse,
-} from '@skep/wire/tracker/udp-tracker.ts'
+import { type AnnounceRequest, decodeUdpResponse, encodeRequest, type UdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { Budget } from '../../../ratelimit/rate-limiter.ts'
 import { accessEntry } from '../../../swarm/entries/entry.ts'
 import { DENY } from '../../../swarm/table/access.ts'
 import type { Settings } from '../../../swarm/table/settings.ts'
 import { APPLIED, REFUSED, UNKNOWN } from '../../../threads/outcome.ts'
 import { producerBuffers } from '../../../threads/producer.ts'
-import { fuzzBench, fuzzDatagram, type PacketBench, packetBench } from '../fuzz.ts'
+import { fuzzBench, fuzzDatagram, type PacketBench, packetBench } from '../fuzz.case.case.ts'
 import { LocalReplica } from '../local-replica.case.ts'
 import { UDP_COUNTERS, type UdpCounter } from '../socket/counters.ts'
 

@@ -2,17 +2,17 @@
 // byte by byte. The caller decides the outcome of each change.
 
 import type { Budget } from '../../ratelimit/rate-limiter.ts'
-import { Announcer } from '../../swarm/queries/announce.ts'
 import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
+import { Announcer } from '../../swarm/queries/announce.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { APPLIED, type Outcome } from '../../threads/outcome.ts'
 import { type ProducerBuffers, producerBuffers } from '../../threads/producer.ts'
 import { ChangeRing, WordRing } from '../../threads/ring.ts'
-import { type Counts, counterBuffer, countsOf } from './socket/counters.ts'
 import { LocalReplica } from './local-replica.case.ts'
 import { Packets } from './protocol/packet.ts'
 import { Pending } from './protocol/pending.ts'
+import { type Counts, counterBuffer, countsOf } from './socket/counters.ts'
 import { ADDRESS_WORDS, AF_INET, AF_INET6, Inbox, Outbox, RECEIVE_BYTES } from './socket/slots.ts'
 
 export type PacketBench = {
@@ -145,7 +145,8 @@ export function fuzzDatagram({ bench, replica }: ReturnType<typeof fuzzBench>, b
   const response = bench.handle(datagram, address, 1 + mode)
   if (response !== null) {
     if (response.length > 1200) throw new Error(`oversized response: ${response.length} bytes`)
-    if (!validId && response.length > datagram.length) throw new Error('amplification: the response is larger than the unauthenticated request')
+    if (!validId && response.length > datagram.length)
+      throw new Error('amplification: the response is larger than the unauthenticated request')
   }
   bench.ring.publish()
   bench.touches.publish()

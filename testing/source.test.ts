@@ -1,0 +1,88 @@
+// Checks the rules for source files that Biome and knip cannot express (see docs/development/style.md). Biome
+// matches imports as they are written, so rules about the targets of relative imports are here.
+
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { existsSync, readFileSync } from 'node:fs'
+import { dirname, join } from 'node:path/posix'
+import { test } from 'node:test'
+import { fileURLToPath } from 'node:url'
+
+const ROOT = fileURLToPath(new URL('..', import.meta.url))
+const IMPORT = /(?:\bfrom\s+|\bimport\s*\(\s*|^import\s+)'((?:\.|@skep\/)[^'\n]+)'/gm
+const PURE = /^(wire|tracker\/(swarm|ratelimit)|agent\/torrent|operator\/(api|plan|resources)|pwa\/model)\//
+
+const sources = execFileSync('git', ['ls-files', '-co', '--exclude-standard', '*.ts', '*.tsx'], {
+  cwd: ROOT,
+  encoding: 'utf8',
+})
+  .split('\n')
+  .filter((path) => path !== '' && !path.includes('/gen/') && existsSync(join(ROOT, path)))
+  .map((path) => ({ path, text: readFileSync(join(ROOT, path), 'utf8') }))
+
+/** The imports between our own files, including type imports. Imports by test files are left out. */
+const imports = sources
+  .filter(({ path }) => !/\.(test|case|kube|spec)\.tsx?$/.test(path))
+  .flatMap(({ path: from, text }) =>
+    [...text.matchAll(IMPORT)].map(([, specifier]) => {
+      const to = specifier!.startsWith('.')
+        ? join(dirname(from), specifier!)
+        : specifier!.replace(/^@skep\/raft$/, 'raft/core.ts').replace('@skep/', '')
+      return { from, to }
+    }),
+  )
+
+const topFolder = (path: string): string => path.split('/')[0]!
+
+const FORBIDDEN: Record<string, (edge: (typeof imports)[number]) => boolean> = {
+  'the libraries import no other workspace': ({ from, to }) =>
+    /^(wire|raft|cli)\/(?!sim\/)/.test(from) && topFolder(to) !== topFolder(from),
+  'the programs do not import each other by relative path': ({ from, to }) =>
+    /^(agent|load|operator|pwa|tracker)\//.test(from) &&
+    /^(agent|load|operator|tracker)\//.test(to) &&
+    topFolder(to) !== topFolder(from) &&
+    !/^(load\/bench|pwa\/e2e)\//.test(from),
+  'pure code imports only pure code': ({ from, to }) =>
+    PURE.test(from) && !PURE.test(to) && to !== 'cli/options/aliases.ts',
+  'replication does not import the swarm table': ({ from, to }) =>
+    /^tracker\/replica\/(?!thread\/)/.test(from) && to.startsWith('tracker/swarm/'),
+  'front ends do not import replication': ({ from, to }) =>
+    from.startsWith('tracker/frontend/') && to.startsWith('tracker/replica/'),
+}
+
+for (const [rule, isForbidden] of Object.entries(FORBIDDEN))
+  test(rule, () => {
+    assert.deepEqual(imports.filter(isForbidden), [])
+  })
+
+test('there are no import cycles between folders', () => {
+  assert.ok(imports.length > 1000, `only ${imports.length} imports were found`)
+  const byFolder = Map.groupBy(
+    imports.filter(({ from, to }) => dirname(from) !== dirname(to)),
+    ({ from }) => dirname(from),
+  )
+  const done = new Set<string>()
+  const visit = (folder: string, trail: typeof imports): void => {
+    const start = trail.findIndex(({ from }) => dirname(from) === folder)
+    if (start >= 0)
+      assert.fail(
+        ['cycle:', ...trail.slice(start).map(({ from, to }) => `${from} imports ${to}`)].join('\n  '),
+      )
+    if (done.has(folder)) return
+    for (const edge of byFolder.get(folder) ?? []) visit(dirname(edge.to), [...trail, edge])
+    done.add(folder)
+  }
+  for (const folder of byFolder.keys()) visit(folder, [])
+})
+
+for (const [rule, violation] of [
+  ['every file starts with a comment', /^(?!(#!.*\n)?\/[/*])/],
+  ['comment lines fit in 110 columns', /^(?=.{111}) *(\/\/|\/\*\*|\*) ?\S/m],
+  ['there are no leftover work markers', /\b(TOD[O]|FIXM[E]|XX[X]|HAC[K])\b/],
+] as const)
+  test(rule, () => {
+    assert.deepEqual(
+      sources.filter(({ text }) => violation.test(text)).map(({ path }) => path),
+      [],
+    )
+  })
