@@ -127,10 +127,7 @@ test('switches replicas to certificates, to another CA and back to the network k
 const waitForReloads = (folder: string, changes: number): Promise<unknown> =>
   until(`change ${changes} is in force`, TIMEOUT_MS, () => {
     const read = NAMES.map((name) => readFileSync(join(folder, `${name}.log`), 'utf8'))
-    return (
-      read.every((log) => log.split('another certificate for replicas is in force').length > changes) ||
-      undefined
-    )
+    return read.every((log) => log.split('replica TLS certificate reloaded').length > changes) || undefined
   })
 
 const detail = (member: { readonly connectionDetail?: string }): string => member.connectionDetail ?? ''

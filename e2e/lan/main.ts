@@ -221,7 +221,7 @@ async function leaderKilled(lan: Lan): Promise<string> {
   const leader = await lan.leader()
   const measurement = await lan.disturbed(() => lan.replicas.kill(leader), isNotFrom(leader))
   await until('its sidecar says so', TIMEOUT_MS, async () =>
-    (await lan.ready(leader.seat.host)).includes('nothing answers at --replica') ? true : undefined,
+    (await lan.ready(leader.seat.host)).includes('no response from --replica') ? true : undefined,
   )
   lan.replicas.restart(leader)
   await lan.quiet()
@@ -293,13 +293,13 @@ async function wrongKeyRejected(lan: Lan): Promise<undefined> {
   lan.startStranger(keyFile, `${first!.seat.address}:5560`)
   lan.startSidecar('stranger', stranger, keyFile)
   await until('the stranger is refused', TIMEOUT_MS, async () =>
-    (await lan.ready(stranger)).includes('no member of a cluster') ? true : undefined,
+    (await lan.ready(stranger)).includes('not a cluster member') ? true : undefined,
   )
   await lan.sidecarOf('stranger').stop()
   // A sidecar with the wrong key is also rejected when it is pointed at a cluster member.
   lan.startSidecar('stranger', stranger, keyFile, first!.seat.address)
   await until('the sidecar is refused', TIMEOUT_MS, async () =>
-    (await lan.ready(stranger)).includes('another network key') ? true : undefined,
+    (await lan.ready(stranger)).includes('different network key') ? true : undefined,
   )
   await lan.quiet()
   const { found } = lan.discover()

@@ -55,7 +55,7 @@ export type Replica = {
 export async function serveCluster(folder: string) {
   const own = [`--replica-port=${await freePortSeries()}`, '--keepalive=300ms', '--prefer-highest=off']
   const program = start(folder, 'start', '--replicas=3', ...own)
-  const { input } = await program.waitForLog(/Ctrl-C stops all of them/, READY_MS)
+  const { input } = await program.waitForLog(/Ctrl-C to stop all replicas/, READY_MS)
   const replicas = rowsOf(input).map((row): Replica => {
     const pid = Number(row.get('process'))
     return { http: Number(row.get('HTTP')), kill: () => killChild(program.pid, pid) }

@@ -94,7 +94,7 @@ test('reads status and changes lists and settings through a replica control API'
   keys = [NEW, OLD]
   assert.equal((await members.status(at)).clusterID, report.clusterID)
   keys = [NEW]
-  await assert.rejects(members.status(at), /wrong token/)
+  await assert.rejects(members.status(at), /invalid token/)
   assert.equal((await members.promote(at, ['1'])).kind, 'refused')
   keys = []
   await assert.rejects(members.status(at), /network key is not available/)

@@ -42,7 +42,7 @@ export async function startCluster(world: World, env: Record<string, string> = {
   const text = await until('the agent runs beside the cluster', READY_MS, async () => {
     if (program.ended() !== undefined) throw new Error(`skep start ended: ${readFileSync(log, 'utf8')}`)
     const output = readFileSync(log, 'utf8')
-    return /The peer agent runs/.test(output) ? output : undefined
+    return /\(agent\) is running/.test(output) ? output : undefined
   })
   const rows = [...text.matchAll(/^ +(r\d) +\d +(\d+) +\d+ +(\d+) +\d+ /gm)]
   const token = readFileSync(join(dataDir, 'agent/control-token'), 'utf8').trim()

@@ -1,6 +1,5 @@
-// The one table of options: --help, completion, SKEP_* variables, the file, --print-config and
-// docs/reference/configuration.md are all made from it. Refuses: options that nothing reads, and settings
-// whose every user would choose the same.
+// The tracker's option table. The help, shell completion, SKEP_* variables, config file, --print-config and
+// docs/reference/configuration.md are all derived from it.
 
 import { availableParallelism } from 'node:os'
 import {

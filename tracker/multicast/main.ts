@@ -3,12 +3,12 @@
 
 import { newCommand } from '@skep/cli/command.ts'
 import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
-import { addFlags, configOf } from '@skep/cli/options/flags.ts'
 import { openLogger } from '@skep/cli/log.ts'
+import { addFlags, configOf } from '@skep/cli/options/flags.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
-import { Listening } from './proxy/main.ts'
-import { inheritReplicaEnvironment, TABLE } from './common/options.ts'
 import { exitIfReadsHang } from '../server/startup/exit.ts'
+import { inheritReplicaEnvironment, TABLE } from './common/options.ts'
+import { Listening } from './proxy/main.ts'
 
 export async function multicastCommand(args: string[]): Promise<number> {
   const command = addFlags(
@@ -47,7 +47,7 @@ export async function multicastCommand(args: string[]): Promise<number> {
     await sidecar.listen()
   } catch (error) {
     log.fatal(
-      `cannot open port ${config.healthPort} of ${config.healthHost}: ${(error as Error).message}; change it with --health-port or --health-host`,
+      `cannot open port ${config.healthPort} on ${config.healthHost}: ${(error as Error).message}; change it with --health-port or --health-host`,
     )
     await sidecar.stop()
     return await exitIfReadsHang(UNAVAILABLE)

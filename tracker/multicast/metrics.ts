@@ -1,5 +1,5 @@
-// What Prometheus sees of the sidecar; docs/reference/metrics.md lists the same. Refuses: labels whose values
-// come from the network.
+// The sidecar's Prometheus metrics, which docs/reference/metrics.md also lists. Labels never contain values
+// from the network.
 
 import { addProcessMetrics } from '@skep/cli/process-metrics.ts'
 import { Counter, Gauge, Registry } from 'prom-client'

@@ -83,7 +83,7 @@ export async function startEntrant(
   const left = await generator.preload({ ...baseWork(NUMWANT), window: 32 }, () => {}, PRELOAD_MS)
   if (left > 0) throw new Error(`${name}: ${left} peers were never acknowledged`)
   const logText = readFileSync(log, 'utf8')
-  if (logText.includes('not in force')) throw new Error(logText.trim())
+  if (/xdp is not (active|in force)/.test(logText)) throw new Error(logText.trim())
   return { name, server, generator, kernel: await KernelLoad.open(cable, model), pids }
 }
 

@@ -1,5 +1,4 @@
-// What the sidecar counts since its start, by name; docs/reference/metrics.md lists the same. Refuses: labels
-// that come from the network.
+// The sidecar's event counters and their help texts. Each name becomes a value of the `event` metric label.
 
 export const MULTICAST_COUNTERS = {
   received: 'Datagrams received on the multicast groups',

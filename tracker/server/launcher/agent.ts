@@ -1,5 +1,5 @@
-// The peer agent that skep start runs beside the tracker: a process of its own, so that whatever it does the
-// tracker goes on. A crashed agent is restarted with exponential backoff.
+// Runs the agent for `skep start`. It is a separate process, so that its failures cannot stop the tracker. A
+// crashed agent is restarted with exponential backoff.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { join } from 'node:path'
@@ -8,8 +8,8 @@ import { fileURLToPath } from 'node:url'
 import { addressesOf } from '@skep/cli/addresses.ts'
 import { type Command, Flag, UsageError } from '@skep/cli/command.ts'
 import { NO_PERMISSION, OK, USAGE } from '@skep/cli/exit-codes.ts'
-import { usersUmask } from '@skep/cli/process-setup.ts'
 import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
+import { usersUmask } from '@skep/cli/process-setup.ts'
 import { shellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import { OPTIONS } from '../../config/options.ts'
 import type { Configured } from '../../config/table.ts'
@@ -150,7 +150,9 @@ export class LocalAgent {
     this.ended = exit.then(({ code, cause }) => {
       if (this.stopping) return
       if (FINAL_EXIT_CODES.has(code))
-        return print(`the agent exited (${cause}) and the tracker keeps running; use --agent off to run without the agent`)
+        return print(
+          `the agent exited (${cause}) and the tracker keeps running; use --agent off to run without the agent`,
+        )
       if (performance.now() - startedMs >= MAX_RESTART_MS) this.restartMs = MIN_RESTART_MS
       print(`the agent crashed (${cause}); restarting it in ${this.restartMs / 1000} s`)
       this.restartTimer = setTimeout(() => this.start(args, variables, dataDir), this.restartMs).unref()

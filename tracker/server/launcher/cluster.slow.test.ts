@@ -314,7 +314,7 @@ test('a replica that waits to bootstrap names the missing members and stops clea
   await once(taken, 'listening')
   const refused = await start(`--replica-port=${port + 10}`)
   assert.equal(refused.code, 69, refused.out)
-  assert.match(refused.out, /replica port \d+ of 127\.0\.0\.1 cannot be opened.*--replica-port/)
+  assert.match(refused.out, /replica port \d+ on 127\.0\.0\.1 cannot be opened.*--replica-port/)
 
   let text = ''
   const out = (more: string): void => {

@@ -101,7 +101,9 @@ async function tracker(t: TestContext, dataDir: string, ...more: string[]) {
       }
       look()
       void end.then(({ stderr }) =>
-        reject(new Error(`the process exited without printing ${pattern}: ${JSON.stringify(lines)} ${stderr}`)),
+        reject(
+          new Error(`the process exited without printing ${pattern}: ${JSON.stringify(lines)} ${stderr}`),
+        ),
       )
     })
   const ports = (await line(/^answering$/)) as Record<'udp' | 'http' | 'control' | 'health', number>
@@ -192,7 +194,11 @@ test('startup failures print the cause and a fix, and exit with the matching cod
   const start = (...args: string[]) =>
     skep(['tracker', ...LOCAL, '--data-dir', other, '--log-format', 'json', ...args])
   const cases = [
-    [start('--udp-port', String(ports.udp)), 69, /UDP port \d+ of 127\.0\.0\.1 is already in use.*--udp-port/],
+    [
+      start('--udp-port', String(ports.udp)),
+      69,
+      /UDP port \d+ on 127\.0\.0\.1 is already in use.*--udp-port/,
+    ],
     [start('--data-dir', dataDir), 74, /is in use by process/],
     [start('--data-dir', '/dev/null/x'), 74, /choose another directory with --data-dir/],
     [start('--network-key-file', join(dataDir, 'none')), 64, /none: no such file/],
@@ -205,7 +211,7 @@ test('startup failures print the cause and a fix, and exit with the matching cod
   for (const [port, message] of [
     ['http', /HTTP port \d+ on 127\.0\.0\.1 is already in use.*--http-port/],
     ['health', /health port \d+ on 127\.0\.0\.1 is already in use.*--health-port/],
-    ['control', /control API port \d+ of 127\.0\.0\.1 is already in use.*--control-port/],
+    ['control', /control API port \d+ on 127\.0\.0\.1 is already in use.*--control-port/],
   ] as const) {
     const { code, stdout } = await start(`--${port}-port`, String(ports[port]))
     assert.equal(code, 69)

@@ -166,7 +166,9 @@ async function waitInStandby(
   signals: Signals,
   log: Logger,
 ): Promise<Running | Error | null> {
-  log.info('in standby: only the control API, probes and web UI are running; restart the replica with skep ctl start')
+  log.info(
+    'in standby: only the control API, probes and web UI are running; restart the replica with skep ctl start',
+  )
   for (;;) {
     const event = await Promise.race([signals.first, standby.asked, standby.failed])
     if (event instanceof Error) return event
@@ -194,7 +196,9 @@ function explain(error: unknown, config: TrackerConfig, log: Logger): number {
       ? [config.replicaTlsPort, '--replica-tls-port']
       : [config.replicaPort, '--replica-port']
     const why = `cannot be opened: ${error.message}`
-    log.fatal(`replica port ${port} of ${config.replicaHost} ${why}; change it with ${flag} or --replica-host`)
+    log.fatal(
+      `replica port ${port} on ${config.replicaHost} ${why}; change it with ${flag} or --replica-host`,
+    )
     return UNAVAILABLE
   }
   if (error instanceof ReplicaFailed) {
@@ -226,7 +230,7 @@ function explain(error: unknown, config: TrackerConfig, log: Logger): number {
   if (syscall === 'listen' || syscall === 'getaddrinfo') {
     const why = code === 'EADDRINUSE' ? 'is already in use' : `cannot be opened: ${code}`
     log.fatal(
-      `control API port ${config.controlPort} of ${config.controlHost} ${why}; change it with --control-port or --control-host`,
+      `control API port ${config.controlPort} on ${config.controlHost} ${why}; change it with --control-port or --control-host`,
     )
     return UNAVAILABLE
   }

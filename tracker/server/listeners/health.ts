@@ -34,6 +34,6 @@ export async function openHealth(
     return { ...(await startHealth({ hosts, port }, probes)), warnings: [] }
   } catch (error) {
     if (explicit || !(error instanceof HttpOpenError)) throw error
-    return withoutHealthPort(error.message.replace('moves the tracker', 'moves the probes'))
+    return withoutHealthPort(error.message)
   }
 }

@@ -1,6 +1,6 @@
-// What Prometheus sees: one table of metrics, each with the place it is read from. docs/reference/metrics.md
-// lists the same table, and a test holds the two together. Refuses: labels whose values come from clients
-// (addresses, info_hashes, user agents), and secrets of any kind.
+// The replica's Prometheus metrics, each with a function that reads its value. metrics.test.ts checks that
+// docs/reference/metrics.md lists the same ones. Labels never contain secrets or values from clients, such as
+// addresses, info_hashes or user agents.
 
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { PROCESS_METRICS } from '@skep/cli/process-metrics.ts'

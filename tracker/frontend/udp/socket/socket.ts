@@ -86,7 +86,7 @@ export class UdpOpenError extends Error {
 }
 
 function openMessage(code: string, host: string, port: number, step: string, flag: string): string {
-  const where = `UDP port ${port} of ${host}`
+  const where = `UDP port ${port} on ${host}`
   switch (code) {
     case 'EADDRINUSE':
       return `${where} is already in use; choose another port with --${flag}`
