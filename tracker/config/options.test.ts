@@ -121,7 +121,7 @@ test('malformed config files are rejected with the location of the error', () =>
   assert.match(errorsOf({ file: file('udp-port: [1\n') })[0]!, /^skep\.yaml: .*line 2/s)
   assert.match(errorsOf({ file: file('- 1\n') })[0]!, /keys and values/)
   assert.match(errorsOf({ file: file('udp-port: 1\nudp-port: 2\n') })[0]!, /unique/)
-  assert.match(errorsOf({ file: file(`# ${'x'.repeat(1024 * 1024)}`) })[0]!, /more than/)
+  assert.match(errorsOf({ file: file(`# ${'x'.repeat(1024 * 1024)}`) })[0]!, /larger than the limit/)
   assert.deepEqual(errorsOf({ file: file('') }), [])
   assert.deepEqual(errorsOf({ file: file('# nothing\n') }), [])
 })

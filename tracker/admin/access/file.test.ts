@@ -104,7 +104,7 @@ test('keeps the current list when the file is deleted', async (t) => {
   rmSync(denyListPath(w.folder))
   await file.look()
   assert.deepEqual(w.commits, [A])
-  assert.ok(w.lines.some((line) => line.includes('not there')))
+  assert.ok(w.lines.some((line) => line.includes('no such file')))
   writeFileSync(denyListPath(w.folder), B)
   assert.equal(await w.next(), B)
 })

@@ -124,7 +124,7 @@ test(
       assert.match(keys.fault, expectedError)
       assert.deepEqual(keys.keys, ['a'.repeat(40)])
       await assert.rejects(openNetworkKey(folder, path), expectedError)
-      if (String(expectedError).includes('not there')) writeFileSync(path, '')
+      if (String(expectedError).includes('no such file')) writeFileSync(path, '')
     }
     rmSync(path)
     writeFileSync(path, `${'a'.repeat(40)}\n`)
