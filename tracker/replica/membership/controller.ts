@@ -4,6 +4,7 @@
 
 import type { ConfChange } from '@skep/raft'
 import type { Outcome } from '../batches/proposals.ts'
+import { nameOf } from '../directory/directory.ts'
 import type { Identity } from './bootstrap/decide.ts'
 import {
   decodeMembershipQuery,
@@ -11,7 +12,6 @@ import {
   type MembershipQuery,
   type MembershipResponse,
 } from './bootstrap/messages.ts'
-import { nameOf } from '../directory/directory.ts'
 import { tooOldMessage } from './cluster-version.ts'
 import { planMembershipChange } from './plan.ts'
 import { decide, type MembershipRequest, notLeading } from './requests.ts'
@@ -121,7 +121,11 @@ export class MembershipController {
     const query = decodeMembershipQuery(bytes)
     return encodeMembershipResponse(
       query === null
-        ? { is: 'refused', sentence: 'the membership request is malformed or from an unsupported version', final: true }
+        ? {
+            is: 'refused',
+            sentence: 'the membership request is malformed or from an unsupported version',
+            final: true,
+          }
         : await this.reply(query),
     )
   }
@@ -133,11 +137,10 @@ export class MembershipController {
       return { is: 'refused', sentence: `"${name}" belongs to cluster ${clusterId}`, final: true }
     const { members } = this.o.view().directory
     if (query.ask === 'record') return { is: 'record', clusterId, birth, members }
-    const { ask, level: supported = 1 } = query as { ask: string; level?: number }
-    if (ask === 'join' && supported < this.o.level())
+    if (query.ask === 'join' && (query.level ?? 1) < this.o.level())
       return {
         is: 'refused',
-        sentence: tooOldMessage(this.o.level(), (query as { name: string }).name, supported),
+        sentence: tooOldMessage(this.o.level(), query.name, query.level ?? 1),
         final: true,
       }
     const request: MembershipRequest =
