@@ -28,7 +28,7 @@ const ring = new ChangeRing(changeRingBuffer(1024))
 const pending = new Pending(ring.slots, 0)
 const packets = new Packets({
   ...{ store, ids, ring, pending, announcer: new Announcer(store, 1), counts: countsOf(counterBuffer()) },
-  ...{ touches: new WordRing(ringBuffer(1024)), seed: 1, answerBytes: 1200, parkForMs: 1000, budget: null },
+  ...{ touches: new WordRing(ringBuffer(1024)), seed: 1, answerBytes: 1200, requestTimeoutMs: 1000, budget: null },
 })
 const [inbox, outbox] = [new Inbox(4, BATCH), new Outbox(4, BATCH, 1200)]
 const writer = new BatchWriter(1 << 16)

@@ -69,13 +69,13 @@ test('precedence is flag, then environment variable, then file, then default', (
 })
 
 test('config files may be YAML or JSON, with strings, numbers, lists and booleans', () => {
-  const { memoryBytes, hosts, fullScrape, allowPrivate, parkForMs, denyList } = config({
+  const { memoryBytes, hosts, fullScrape, allowPrivate, requestTimeoutMs, denyList } = config({
     file: file(
       'memory: 1GiB\nhost: ["::1", 127.0.0.1]\nfull-scrape: on\nallow-private-ips: on\nrequest-timeout: 2s\ndeny-list:\n',
     ),
   })
   assert.deepEqual(
-    [memoryBytes, hosts, fullScrape, allowPrivate, parkForMs, denyList],
+    [memoryBytes, hosts, fullScrape, allowPrivate, requestTimeoutMs, denyList],
     [1024 ** 3, ['::1', '127.0.0.1'], true, 'on', 2000, null],
   )
   const json = config({
@@ -205,7 +205,7 @@ test('the output of --print-config parses back to the same configuration', () =>
   const some = {
     flags: new Map<ConfigKey, unknown>([
       ['trustedProxies', '10.0.0.0/8,fd00::/8'],
-      ['parkForMs', '2500ms'],
+      ['requestTimeoutMs', '2500ms'],
     ]),
     environment: {
       SKEP_DENY_LIST: "/x: 'y' # z",
@@ -296,8 +296,8 @@ test('multi-replica options are validated, and a single replica needs none of th
   const three = '--initial-members=r0=10.0.0.1:5560,r1=[fd00::1]:5560,r2=r2.example:5560'
   const parsed = flags(three, '--name', 'r1', '--network-key-file', 'k', '--keepalive', '100ms')
   assert.deepEqual(parsed.initialMembers[1], { name: 'r1', address: '[fd00::1]:5560' })
-  assert.deepEqual([parsed.parkForMs, replicaAddressOf(parsed)], [1700, '[fd00::1]:5560'])
-  assert.equal(flags('--request-timeout', '5s', '--keepalive', '100ms').parkForMs, 5000)
+  assert.deepEqual([parsed.requestTimeoutMs, replicaAddressOf(parsed)], [1700, '[fd00::1]:5560'])
+  assert.equal(flags('--request-timeout', '5s', '--keepalive', '100ms').requestTimeoutMs, 5000)
   const certified = ['--replica-tls-cert', 'c', '--replica-tls-key', 'k', '--replica-tls-ca', 'a']
   const cases: [string[], RegExp][] = [
     [[three], /--initial-members needs --network-key-file, because all replicas share one key/],

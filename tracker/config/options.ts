@@ -145,7 +145,7 @@ export const OPTIONS: Options<ConfigKey> = {
     default: 3600,
     sentence: 'Maximum announce interval under heavy load. A silent peer expires after twice this time.',
   },
-  targetAnswers: {
+  targetResponseRate: {
     flag: 'target-response-rate',
     group: 'cluster',
     type: count('responses/s', 1, 100_000_000),
@@ -249,7 +249,7 @@ export const OPTIONS: Options<ConfigKey> = {
     default: null,
     sentence: 'Network interface for --udp-engine xdp.',
   },
-  udpAnswerBytes: {
+  udpMaxResponseBytes: {
     flag: 'udp-max-response-size',
     group: 'udp',
     type: bytes(512, 1472),
@@ -263,7 +263,7 @@ export const OPTIONS: Options<ConfigKey> = {
     default: 16 * MIB,
     sentence: 'Receive buffer size to request for each UDP socket. Linux limits it to net.core.rmem_max.',
   },
-  udpGatherMicroseconds: {
+  udpBatchDelayMicroseconds: {
     flag: 'udp-batch-delay',
     group: 'udp',
     type: count('microseconds', 0, 5000),
@@ -271,14 +271,14 @@ export const OPTIONS: Options<ConfigKey> = {
     sentence:
       'How long a worker with spare CPU time waits to collect a steady stream of requests into one batch. 0 disables the delay.',
   },
-  idGraceSeconds: {
+  connectionIdGraceSeconds: {
     flag: 'connection-id-grace',
     group: 'udp',
     type: seconds(0, 3600),
     default: 120,
     sentence: 'How long a connection ID stays valid beyond the lifetime in BEP 15, in steps of 2m.',
   },
-  parkForMs: {
+  requestTimeoutMs: {
     flag: 'request-timeout',
     group: 'udp',
     type: milliseconds(100, 60_000),

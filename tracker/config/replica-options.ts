@@ -36,7 +36,7 @@ export const REPLICA_OPTIONS: Options<
   | 'replicaTlsPort'
   | 'learner'
   | 'maxVoters'
-  | 'raiseLevelAfterMs'
+  | 'raiseClusterVersionAfterMs'
   | 'preferHighest'
   | 'keepaliveMs'
   | 'missed'
@@ -48,11 +48,11 @@ export const REPLICA_OPTIONS: Options<
   | 'lingerMs'
   | 'snapshotLogBytes'
   | 'purgeOnStop'
-  | 'load'
-  | 'saveTo'
-  | 'saveEveryMs'
-  | 'saveKeep'
-  | 'saveDropAfterMs'
+  | 'restoreFrom'
+  | 'backupDir'
+  | 'backupIntervalMs'
+  | 'backupKeep'
+  | 'backupMaxAgeMs'
 > = {
   initialMembers: {
     flag: 'initial-members',
@@ -155,7 +155,7 @@ export const REPLICA_OPTIONS: Options<
     sentence:
       'Maximum number of voters. Learners are promoted automatically up to this limit, keeping the number of voters odd.',
   },
-  raiseLevelAfterMs: {
+  raiseClusterVersionAfterMs: {
     flag: 'raise-cluster-version-after',
     group: 'replicas',
     type: millisecondsOrNever(0, 30 * DAY_MS),
@@ -247,7 +247,7 @@ export const REPLICA_OPTIONS: Options<
     default: false,
     sentence: 'On a clean shutdown, leave the cluster and delete the log and snapshots.',
   },
-  load: {
+  restoreFrom: {
     flag: 'restore-from',
     group: 'storage',
     type: OPTIONAL_FILE,
@@ -255,28 +255,28 @@ export const REPLICA_OPTIONS: Options<
     sentence:
       'Backup file to bootstrap a new cluster from. Ignored, with a log message, if the cluster already exists.',
   },
-  saveTo: {
+  backupDir: {
     flag: 'backup-dir',
     group: 'storage',
     type: OPTIONAL_FOLDER,
     default: null,
     sentence: 'Existing directory for periodic backups of the swarm table.',
   },
-  saveEveryMs: {
+  backupIntervalMs: {
     flag: 'backup-interval',
     group: 'storage',
     type: milliseconds(10_000, 30 * DAY_MS),
     default: 600_000,
     sentence: 'Time between backups to --backup-dir.',
   },
-  saveKeep: {
+  backupKeep: {
     flag: 'backup-keep',
     group: 'storage',
     type: count('files', 1, 10_000),
     default: 12,
     sentence: "Number of this replica's backups to keep.",
   },
-  saveDropAfterMs: {
+  backupMaxAgeMs: {
     flag: 'backup-max-age',
     group: 'storage',
     type: millisecondsOrNever(10_000, 3650 * DAY_MS),

@@ -30,7 +30,7 @@ export const TABLE: OptionTable<TrackerConfig> = {
     'join',
     'dataDir',
     'networkKeyFile',
-    'saveTo',
+    'backupDir',
     'memoryBytes',
     'intervalSeconds',
     'allowPrivate',
@@ -40,11 +40,11 @@ export const TABLE: OptionTable<TrackerConfig> = {
   ],
   aliases: ALIASES.tracker,
   derive: (config, isDefault) =>
-    isDefault('parkForMs') ? { ...config, parkForMs: parkForOf(config) } : config,
+    isDefault('requestTimeoutMs') ? { ...config, requestTimeoutMs: defaultRequestTimeoutMs(config) } : config,
   fault: configError,
 }
 
-const parkForOf = ({ keepaliveMs, missed }: TrackerConfig): number =>
+const defaultRequestTimeoutMs = ({ keepaliveMs, missed }: TrackerConfig): number =>
   Math.min(60_000, keepaliveMs * missed + ELECTION_MS)
 
 export const CONFIG_KEYS: readonly ConfigKey[] = keysOf(TABLE)

@@ -39,16 +39,16 @@ export type TrackerConfig = {
   readonly lingerMs: number
   readonly snapshotLogBytes: number
   readonly purgeOnStop: boolean
-  readonly load: string | null
-  readonly saveTo: string | null
-  readonly saveEveryMs: number
-  readonly saveKeep: number
-  readonly saveDropAfterMs: number
+  readonly restoreFrom: string | null
+  readonly backupDir: string | null
+  readonly backupIntervalMs: number
+  readonly backupKeep: number
+  readonly backupMaxAgeMs: number
   readonly memoryBytes: number
   readonly peerDetails: boolean
   readonly intervalSeconds: number
   readonly intervalMaxSeconds: number
-  readonly targetAnswers: number
+  readonly targetResponseRate: number
   readonly numwantDefault: number
   readonly numwantMax: number
   readonly allowPrivate: 'auto' | 'on' | 'off'
@@ -62,12 +62,12 @@ export type TrackerConfig = {
   readonly udpWorkers: number
   readonly udpEngine: 'auto' | 'mmsg' | 'dgram' | 'xdp'
   readonly udpInterface: string | null
-  readonly udpAnswerBytes: number
+  readonly udpMaxResponseBytes: number
   readonly udpReceiveBufferBytes: number
-  readonly udpGatherMicroseconds: number
-  readonly idGraceSeconds: number
-  readonly parkForMs: number
-  readonly raiseLevelAfterMs: number
+  readonly udpBatchDelayMicroseconds: number
+  readonly connectionIdGraceSeconds: number
+  readonly requestTimeoutMs: number
+  readonly raiseClusterVersionAfterMs: number
   readonly intervalMinSeconds: number
   readonly trustedProxies: readonly string[]
   readonly fullScrape: boolean

@@ -14,8 +14,8 @@ function tableError(config: TrackerConfig): string | null {
     return `--interval-max (${config.intervalMaxSeconds}s) is below --interval (${config.intervalSeconds}s)`
   if (config.numwantDefault > config.numwantMax)
     return `--numwant-default (${config.numwantDefault}) is above --numwant-max (${config.numwantMax})`
-  for (const key of ['saveEveryMs', 'saveKeep', 'saveDropAfterMs'] as const)
-    if (config.saveTo === null && config[key] !== OPTIONS[key].default)
+  for (const key of ['backupIntervalMs', 'backupKeep', 'backupMaxAgeMs'] as const)
+    if (config.backupDir === null && config[key] !== OPTIONS[key].default)
       return `--${OPTIONS[key].flag} needs --backup-dir FOLDER, which enables periodic backups`
   return null
 }
@@ -44,10 +44,10 @@ function portError(config: TrackerConfig): string | null {
  */
 const MAX_UNFRAGMENTED_BYTES = 1232
 
-function engineError({ udpEngine, udpInterface, udpPort, udpAnswerBytes }: TrackerConfig): string | null {
+function engineError({ udpEngine, udpInterface, udpPort, udpMaxResponseBytes }: TrackerConfig): string | null {
   if (udpEngine !== 'xdp') return udpInterface === null ? null : '--udp-interface needs --udp-engine xdp'
   if (udpInterface === null) return '--udp-engine xdp needs --udp-interface NAME, such as eth0'
-  if (udpAnswerBytes > MAX_UNFRAGMENTED_BYTES)
+  if (udpMaxResponseBytes > MAX_UNFRAGMENTED_BYTES)
     return `--udp-engine xdp cannot fragment datagrams, so --udp-max-response-size must be at most ${MAX_UNFRAGMENTED_BYTES}`
   return udpPort === 0 ? '--udp-engine xdp needs a --udp-port that is not 0' : null
 }

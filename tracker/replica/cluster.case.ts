@@ -61,7 +61,7 @@ class TestNode {
     this.member = new Member(
       {
         ...{ core: world.core, group: 0, id, incarnation, log, machine: ledger, feed: this.clients },
-        ...{ keepaliveMs: 1000, missed: 2, lingerMs: 2, parkForMs: 3500, loose: false },
+        ...{ keepaliveMs: 1000, missed: 2, lingerMs: 2, requestTimeoutMs: 3500, loose: false },
         ...{ snapshotLogBytes: 64 * 1024 * 1024, fresh: incarnation === 1 },
         transport: {
           send: (_, to, message) => void this.send(to, RAFT, message),

@@ -44,7 +44,7 @@ export type MemberOptions<T> = {
   /** How long a batch or section waits for more changes. */
   readonly lingerMs: number
   /** Maximum time that a change waits for its outcome. */
-  readonly parkForMs: number
+  readonly requestTimeoutMs: number
   readonly loose: boolean
   readonly snapshotLogBytes: number
   /** True on the first start, when no leader's lease can depend on this member. */

@@ -347,7 +347,7 @@ export class Member<T> {
 
   /** Reports timed-out changes as unknown. Must be called periodically. */
   abandonLate(nowMs: number): void {
-    this.forward.abandon(nowMs - this.o.parkForMs)
+    this.forward.abandon(nowMs - this.o.requestTimeoutMs)
   }
 
   /**

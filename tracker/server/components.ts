@@ -47,7 +47,7 @@ export async function sharedMemoryOf(config: TrackerConfig) {
   const buffer = controlBuffer()
   const control = new Control(buffer)
   control.setIntervalSeconds(config.intervalSeconds)
-  control.setIdGraceWindows(Math.ceil((config.idGraceSeconds * 1000) / WINDOW_MS))
+  control.setIdGraceWindows(Math.ceil((config.connectionIdGraceSeconds * 1000) / WINDOW_MS))
   const workers: ProducerBuffers[] = []
   while (workers.length < config.udpWorkers)
     workers.push(producerBuffers(MAX_PENDING_COMMITS, MAX_QUEUED_REFRESHES, await createEventFd(useDgram)))
@@ -78,10 +78,10 @@ export const udpOptionsOf = (
   port: config.udpPort,
   proxied: proxiedEndpointOf(config, sources),
   limits: {
-    parkForMs: config.parkForMs,
-    answerBytes: config.udpAnswerBytes,
+    requestTimeoutMs: config.requestTimeoutMs,
+    answerBytes: config.udpMaxResponseBytes,
     receiveBufferBytes: config.udpReceiveBufferBytes,
-    gatherMicroseconds: config.udpGatherMicroseconds,
+    batchDelayMicroseconds: config.udpBatchDelayMicroseconds,
     changesPerSecond: config.floodThreshold / producers.length,
   },
 })

@@ -144,7 +144,7 @@ export class FrontEnd {
       counts,
       seed: ~seed,
       answerBytes: RESPONSE_BYTES,
-      parkForMs: COMMIT_TIMEOUT_MS,
+      requestTimeoutMs: COMMIT_TIMEOUT_MS,
       budget: budgetOf(parts.changesPerSecond, seed | 1),
     })
     this.turn = new WorkerLoop({
@@ -157,8 +157,8 @@ export class FrontEnd {
       control,
       counts,
       gather: new WakeupCoalescer(0),
-      parkForMs: COMMIT_TIMEOUT_MS,
-      waitingMost: MAX_WAITING,
+      requestTimeoutMs: COMMIT_TIMEOUT_MS,
+      maxWaiting: MAX_WAITING,
       now: () => clock.now(),
     })
   }

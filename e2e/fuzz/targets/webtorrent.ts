@@ -59,7 +59,7 @@ export function webTarget(): FuzzTarget {
       producer,
       counts: webCounts(),
       roll: new BrowserRegistry(),
-      parkForMs: 1000,
+      requestTimeoutMs: 1000,
       maxWaiting: 8,
     },
     ...{ self: { id: MEMBER, incarnation: 1 }, relay: () => {}, seed: 1 },

@@ -194,7 +194,7 @@ const byWebSocket =
     const { port1, port2 } = new MessageChannel()
     port2.postMessage({ kind: 'self', id: MEMBER, incarnation: 1 })
     const { controlBuffer: control, producer } = replica
-    const parts = { store: replica.buffers, control, producer, relays: port1, parkForMs: 3000, maxWaiting: 9 }
+    const parts = { store: replica.buffers, control, producer, relays: port1, requestTimeoutMs: 3000, maxWaiting: 9 }
     const web = await startWebFrontEnd({ ...parts, relayAgents: 'nobody' })
     const http = { trustedProxies: ['127.0.0.1'], webSockets: web.take, producer: producerBuffers(64, 64) }
     const { port } = await setUp(t, { ...http, store: replica.buffers, control })

@@ -34,7 +34,7 @@ export async function setUp(
     store: replica.buffers,
     control: replica.controlBuffer,
     producer: replica.producer,
-    parkForMs: 30_000,
+    requestTimeoutMs: 30_000,
     maxWaiting: 100,
     maxConnections: 100,
     minIntervalSeconds: 60,

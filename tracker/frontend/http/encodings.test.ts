@@ -312,7 +312,7 @@ const CASES: readonly Case[] = [
   },
   {
     name: 'times out a commit, and rejects changes while the pending queue is full',
-    with: { parkForMs: 100 },
+    with: { requestTimeoutMs: 100 },
     local: { slots: 1 },
     run: async (client, { replica }) => {
       replica.outcome = null
@@ -322,7 +322,7 @@ const CASES: readonly Case[] = [
   },
   {
     name: 'times out without a leader',
-    with: { parkForMs: 100 },
+    with: { requestTimeoutMs: 100 },
     run: async (client, { replica }) => {
       replica.control.setState(WAITING)
       return client.announce(1)

@@ -233,7 +233,7 @@ test('returns peers to a client with port 0 but does not store it', async (t) =>
 })
 
 test('times out a pending change and frees its slot when the outcome arrives', async (t) => {
-  const { replica, port, front } = await setUp(t, { parkForMs: 100 }, { slots: 1 })
+  const { replica, port, front } = await setUp(t, { requestTimeoutMs: 100 }, { slots: 1 })
   replica.outcome = null
   assert.equal((await get(port, `/announce?${query(1)}`)).status, 503)
   assert.match((await failure(port, `/announce?${query(2)}`, {}, 503)).reason, /busy/)
@@ -259,7 +259,7 @@ test('without a leader, queues a bounded number of requests and serves them once
 })
 
 test('returns 503 if no leader appears in time', async (t) => {
-  const { replica, port } = await setUp(t, { parkForMs: 100 })
+  const { replica, port } = await setUp(t, { requestTimeoutMs: 100 })
   replica.control.setState(WAITING)
   assert.match((await failure(port, `/announce?${query(1)}`, {}, 503)).reason, /no leader/)
 })

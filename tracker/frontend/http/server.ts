@@ -77,7 +77,7 @@ export type HttpOptions = PageSources &
     readonly control: SharedArrayBuffer
     readonly producer: ProducerBuffers
     /** Maximum time that a request waits for a leader or for its commit, in milliseconds. */
-    readonly parkForMs: number
+    readonly requestTimeoutMs: number
     /** Maximum number of requests that wait for a leader. */
     readonly maxWaiting: number
     readonly maxConnections: number
@@ -116,7 +116,7 @@ export type HttpFrontEnd = {
   /** The hosts actually listened on. An address family that the machine lacks is skipped. */
   readonly hosts: readonly string[]
   counters(): Record<string, number>
-  /** Stops accepting requests, waits up to about `parkForMs` for pending ones, and closes all connections. */
+  /** Stops accepting requests, waits up to about `requestTimeoutMs` for pending ones, and closes all connections. */
   stop(): Promise<void>
   /** Resolves if a listening socket fails after startup. */
   readonly failed: Promise<Error>
@@ -504,7 +504,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.tracker.stop()
     this.tracker.sweep(monotonicMs())
     this.tracker.pending.publish(this.control)
-    const until = monotonicMs() + this.options.parkForMs + 4 * SWEEP_MS
+    const until = monotonicMs() + this.options.requestTimeoutMs + 4 * SWEEP_MS
     while ((this.tracker.pending.size > 0 || this.calls.now > 0) && monotonicMs() < until)
       await new Promise((resolve) => setTimeout(resolve, SWEEP_MS / 5))
     this.sweeper?.stop()

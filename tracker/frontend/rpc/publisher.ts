@@ -40,7 +40,7 @@ export type PublisherOptions = {
   readonly publish: Publish
   readonly counts: HttpCounts
   /** Maximum time to wait for the commit, in milliseconds. */
-  readonly parkForMs: number
+  readonly requestTimeoutMs: number
 }
 
 export class Publisher {
@@ -90,11 +90,11 @@ export class Publisher {
   }
 
   private async write(request: PublishRequest, byToken: boolean): Promise<void> {
-    const { publish, parkForMs, store } = this.o
+    const { publish, requestTimeoutMs, store } = this.o
     const { name, sizeBytes, pieceLengthBytes, filesCount } = request
     const metadata = { name, sizeBytes, pieceLengthBytes, filesCount, private: request.private, byToken }
     const { promise, resolve } = Promise.withResolvers<'unknown'>()
-    const timer = setTimeout(() => resolve('unknown'), parkForMs)
+    const timer = setTimeout(() => resolve('unknown'), requestTimeoutMs)
     const outcome = await Promise.race([publish(publicationRecord(request.infoHash, metadata)), promise])
     clearTimeout(timer)
     if (outcome === 'early') throw clusterVersionError(store.level)

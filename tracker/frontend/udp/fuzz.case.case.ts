@@ -38,22 +38,22 @@ export type PacketBenchOptions = {
   /** The caller's own rings. The caller applies their content. */
   readonly producer?: ProducerBuffers
   readonly answerBytes?: number
-  readonly parkForMs?: number
+  readonly requestTimeoutMs?: number
   readonly seed?: number
   /** Words of routing data per datagram on the sockets that are served (socket/slots.ts). */
-  readonly wayWords?: number
+  readonly routeWords?: number
   /** The rate limiter. Null disables rate limiting. */
   readonly budget?: Budget | null
 }
 
 /** Creates a packet handler over the caller's store. */
 export function packetBench(buffers: StoreBuffers, options: PacketBenchOptions = {}): PacketBench {
-  const { answerBytes = 1200, parkForMs = 3500, seed = 1, wayWords = 0, budget = null } = options
+  const { answerBytes = 1200, requestTimeoutMs = 3500, seed = 1, routeWords = 0, budget = null } = options
   const producer = options.producer ?? producerBuffers(1024, 1024)
   const store = new Store(buffers)
   const ring = new ChangeRing(producer.changes)
   const touches = new WordRing(producer.touches)
-  const pending = new Pending(ring.slots, ring.tail, wayWords)
+  const pending = new Pending(ring.slots, ring.tail, routeWords)
   const counts = countsOf(counterBuffer())
   const ids = new ConnectionIds(store)
   const announcer = new Announcer(store, seed)
@@ -67,7 +67,7 @@ export function packetBench(buffers: StoreBuffers, options: PacketBenchOptions =
     counts,
     seed,
     answerBytes,
-    parkForMs,
+    requestTimeoutMs,
     budget,
   })
   packets.begin(0, 1800, 0, false)

@@ -66,7 +66,7 @@ export function worker(host = '127.0.0.1', trusted: readonly string[] = []) {
   const producer = producerBuffers(256, 256)
   replica.serve(producer)
   const { control } = replica
-  const bench = packetBench(replica.buffers, { producer, wayWords: ROUTE_WORDS })
+  const bench = packetBench(replica.buffers, { producer, routeWords: ROUTE_WORDS })
   const { packets, pending, ring, touches, counts } = bench
   const { socket, arriving, sent } = socketInMemory()
   const clock = [10_000]
@@ -75,7 +75,7 @@ export function worker(host = '127.0.0.1', trusted: readonly string[] = []) {
   const port = new ProxiedPort({ socket, place, counts, answerBytes: 1200, now: () => clock[0]! })
   const outcomes = new OutcomeRing(producer.outcomes)
   const parts = { sockets: [port.direct, port.group], packets, pending, ring, touches, outcomes, control }
-  const more = { counts, gather: new WakeupCoalescer(0), parkForMs: 3500, waitingMost: BATCH, now }
+  const more = { counts, gather: new WakeupCoalescer(0), requestTimeoutMs: 3500, maxWaiting: BATCH, now }
   const localPeers = new LocalPeers(replica.store)
   const turn = new WorkerLoop({ ...parts, ...more, localPeers })
   const from = [127, 0, 0, 1]

@@ -29,14 +29,14 @@ const LOSS_CHECK_MS = 1000
 export { UdpOpenError } from './socket/socket.ts'
 
 const UDP_LIMITS: WorkerLimits = {
-  parkForMs: 3500,
+  requestTimeoutMs: 3500,
   waiting: 4096,
   answerBytes: 1200,
   batch: 128,
   receiveBufferBytes: 16 << 20,
   sendBufferBytes: 16 << 20,
   sliceNanoseconds: 10_000_000,
-  gatherMicroseconds: 200,
+  batchDelayMicroseconds: 200,
   changesPerSecond: 0,
 }
 

@@ -75,8 +75,8 @@ function worker(replica = new LocalReplica(16 << 20)) {
   const turn = new WorkerLoop({
     ...parts,
     gather: new WakeupCoalescer(0),
-    parkForMs: 3500,
-    waitingMost: BATCH,
+    requestTimeoutMs: 3500,
+    maxWaiting: BATCH,
     now,
   })
   const answers = () => sent.splice(0).map((bytes) => decodeUdpResponse(bytes, 4))

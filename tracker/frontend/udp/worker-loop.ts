@@ -69,9 +69,9 @@ export type WorkerLoopParts = {
   readonly guard?: Guard
   /** Admission check for peers that the sidecar announces. Needed only with a port for proxies. */
   readonly localPeers?: LocalPeers
-  readonly parkForMs: number
+  readonly requestTimeoutMs: number
   /** Maximum number of requests queued per socket while there is no leader. */
-  readonly waitingMost: number
+  readonly maxWaiting: number
   /** Returns monotonic time in milliseconds. */
   readonly now: () => number
 }
@@ -100,8 +100,8 @@ class SocketState {
   constructor(number: number, socket: UdpSocket, maxWaiting: number, alone: boolean) {
     this.number = number
     this.socket = socket
-    this.waiting = new Waiting(socket.family, maxWaiting, socket.inbox.wayWords)
-    this.putOff = new Waiting(socket.family, MAX_POSTPONED, socket.inbox.wayWords)
+    this.waiting = new Waiting(socket.family, maxWaiting, socket.inbox.routeWords)
+    this.putOff = new Waiting(socket.family, MAX_POSTPONED, socket.inbox.routeWords)
     this.toGroup = socket.toGroup === true
     this.coldTurns = alone || this.toGroup || socket.quickToAsk === true ? 0 : IDLE_SKIP_ITERATIONS
     this.origin = new Int32Array(socket.outbox.slots)
@@ -126,7 +126,7 @@ export class WorkerLoop {
   constructor(parts: WorkerLoopParts) {
     this.parts = parts
     this.lanes = parts.sockets.map(
-      (socket, i) => new SocketState(i, socket, parts.waitingMost, parts.sockets.length === 1),
+      (socket, i) => new SocketState(i, socket, parts.maxWaiting, parts.sockets.length === 1),
     )
     this.publishedTail = parts.ring.tail
   }
@@ -261,10 +261,10 @@ export class WorkerLoop {
   }
 
   private decideGroup(lane: SocketState, inbox: Inbox, i: number, since: number): void {
-    const { counts, parkForMs, localPeers } = this.parts
+    const { counts, requestTimeoutMs, localPeers } = this.parts
     const arrivedMs = inbox.arrivedMs(i)
     if (arrivedMs < since) counts[GROUP_BEFORE]!++
-    else if (this.nowMs - arrivedMs > parkForMs) counts[WAITING_TIMEOUTS]!++
+    else if (this.nowMs - arrivedMs > requestTimeoutMs) counts[WAITING_TIMEOUTS]!++
     else if (localPeers?.refuses(inbox, i) === true) counts[LOCAL_REFUSED]!++
     else {
       const { outbox } = lane.socket
@@ -397,8 +397,8 @@ export class WorkerLoop {
   }
 
   private dropOld(lane: SocketState): void {
-    const { counts, parkForMs } = this.parts
-    while (this.nowMs - lane.waiting.oldestMs > parkForMs) {
+    const { counts, requestTimeoutMs } = this.parts
+    while (this.nowMs - lane.waiting.oldestMs > requestTimeoutMs) {
       lane.waiting.shift(1)
       counts[WAITING_TIMEOUTS]!++
     }

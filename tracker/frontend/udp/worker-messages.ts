@@ -7,7 +7,7 @@ import type { XdpOpened, XdpShare } from './xdp/assignment.ts'
 
 export type WorkerLimits = {
   /** Maximum time that a request waits for its commit or for a leader, in milliseconds. */
-  readonly parkForMs: number
+  readonly requestTimeoutMs: number
   /** Maximum number of requests queued per listening address while there is no leader. */
   readonly waiting: number
   /** Maximum response size in bytes: an even number from 576 to 1472. */
@@ -23,7 +23,7 @@ export type WorkerLimits = {
    */
   readonly sliceNanoseconds: number
   /** Delay for coalescing wake-ups under a steady stream of requests, in microseconds (poll-delay.ts). */
-  readonly gatherMicroseconds: number
+  readonly batchDelayMicroseconds: number
   /** Changes per second above which the busiest senders are rate-limited. 0 disables rate limiting. */
   readonly changesPerSecond: number
 }

@@ -60,7 +60,7 @@ function createLoop(
     counts,
     seed: ~config.seed,
     answerBytes: limits.answerBytes,
-    parkForMs: limits.parkForMs,
+    requestTimeoutMs: limits.requestTimeoutMs,
     budget: guard.changes,
   })
   return new WorkerLoop({
@@ -75,15 +75,15 @@ function createLoop(
     gather,
     guard,
     localPeers: new LocalPeers(store),
-    parkForMs: limits.parkForMs,
-    waitingMost: limits.waiting,
+    requestTimeoutMs: limits.requestTimeoutMs,
+    maxWaiting: limits.waiting,
     now: monotonicMs,
   })
 }
 
 /**
  * Returns a function that is true once the main thread or the replica has requested shutdown. The worker then
- * still completes its pending requests, for up to `parkForMs`.
+ * still completes its pending requests, for up to `requestTimeoutMs`.
  */
 function shutdownSignal(config: UdpWorkerConfig): () => boolean {
   const stop = new Int32Array(config.stop)
@@ -105,7 +105,7 @@ async function runBatched(config: UdpWorkerConfig): Promise<void> {
   const outcomes = new OutcomeRing(config.producer.outcomes)
   const counts = countsOf(config.counters)
   counts[XDP_QUEUES_NOW] = xdp.queues
-  const gather = new WakeupCoalescer(config.limits.gatherMicroseconds)
+  const gather = new WakeupCoalescer(config.limits.batchDelayMicroseconds)
   const turn = createLoop(config, [...sockets, ...xdp.sockets], proxied, outcomes, gather)
   const isStopping = shutdownSignal(config)
   ready(sockets, proxied, xdp)
@@ -115,7 +115,7 @@ async function runBatched(config: UdpWorkerConfig): Promise<void> {
     if (turn.writerStands) rest(WRITER_YIELD_MICROSECONDS)
     if (busy) continue
     if (isStopping()) {
-      endMs = Math.min(endMs, monotonicMs() + config.limits.parkForMs)
+      endMs = Math.min(endMs, monotonicMs() + config.limits.requestTimeoutMs)
       if (turn.drained || monotonicMs() >= endMs) break
     }
     const now = monotonicMs()
@@ -158,7 +158,7 @@ async function runEvents(config: UdpWorkerConfig): Promise<void> {
   for (;;) {
     run()
     if (isStopping()) {
-      endMs = Math.min(endMs, monotonicMs() + config.limits.parkForMs)
+      endMs = Math.min(endMs, monotonicMs() + config.limits.requestTimeoutMs)
       if (turn.drained || monotonicMs() >= endMs) break
     }
     outcomes.sleeping(true)

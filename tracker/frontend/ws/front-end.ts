@@ -35,7 +35,7 @@ export type WebOptions = {
   readonly producer: ProducerBuffers
   /** Message port to the replica thread, for relaying to other members. */
   readonly relays: MessagePort
-  readonly parkForMs: number
+  readonly requestTimeoutMs: number
   /** Maximum number of messages that wait for a leader. */
   readonly maxWaiting: number
   /** Which agents may connect to this replica for relaying. */
@@ -74,7 +74,7 @@ class FrontEnd implements WebFrontEnd {
   private readonly gate: AgentGate
   private readonly agents: AgentSockets
   private readonly relays: MessagePort
-  private readonly parkForMs: number
+  private readonly requestTimeoutMs: number
   private readonly sweeper: Sweeper
   private readonly refreshTimer: NodeJS.Timeout
   private working = false
@@ -84,7 +84,7 @@ class FrontEnd implements WebFrontEnd {
     const { counts, roll } = this
     this.control = new Control(options.control)
     this.relays = relays
-    this.parkForMs = options.parkForMs
+    this.requestTimeoutMs = options.requestTimeoutMs
     this.tracker = new WebTracker({
       ...{ ...options, self, counts, roll, control: this.control },
       store: new Store(options.store),
@@ -97,7 +97,7 @@ class FrontEnd implements WebFrontEnd {
     })
     this.sockets = new WebSockets({
       counts,
-      messageMostBytes: MAX_WEB_MESSAGE_BYTES,
+      maxMessageBytes: MAX_WEB_MESSAGE_BYTES,
       now: monotonicMs,
       message: (client, text, nowMs) => {
         this.tracker.message(client, text, nowMs)
@@ -178,7 +178,7 @@ class FrontEnd implements WebFrontEnd {
     const nowMs = monotonicMs()
     // Without a leader the departure cannot be committed, so do not wait. The other members will time this
     // one out.
-    const until = this.control.mayAnswer(nowMs) ? nowMs + this.parkForMs : nowMs
+    const until = this.control.mayAnswer(nowMs) ? nowMs + this.requestTimeoutMs : nowMs
     this.tracker.stop(nowMs)
     this.agents.stop('this replica is stopping; reconnect to another one')
     this.publish()

@@ -53,7 +53,7 @@ class World {
     const { store, control, producer } = this.replica
     const { counts, roll } = this
     this.tracker = new WebTracker({
-      ...{ store, control, producer, counts, roll, parkForMs: 3000, maxWaiting, seed: 5 },
+      ...{ store, control, producer, counts, roll, requestTimeoutMs: 3000, maxWaiting, seed: 5 },
       self: { id: MEMBER, incarnation: 1 },
       relay: (to, body) => this.relays.push({ to, body }),
       joinsPerSecond: 1000,

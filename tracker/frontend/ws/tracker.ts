@@ -64,7 +64,7 @@ export type WebTrackerOptions = {
   /** Sends a message for a peer on another member. Delivery is not guaranteed. */
   readonly relay: (to: number, body: Uint8Array) => void
   /** Maximum time that a message waits for a leader or for its commit, in milliseconds. */
-  readonly parkForMs: number
+  readonly requestTimeoutMs: number
   /** Maximum number of messages that wait for a leader. */
   readonly maxWaiting: number
   readonly seed: number
@@ -442,19 +442,19 @@ export class WebTracker {
     this.nowMs = nowMs
     this.passkeys.refresh()
     this.joins.refresh()
-    const { control, counts, parkForMs } = this.o
+    const { control, counts, requestTimeoutMs } = this.o
     if (this.waiting.length > 0 && control.mayAnswer(nowMs))
       for (const { client, request } of this.waiting.splice(0)) {
         this.waitingOffers.remove(offersOf(request))
         if (!client.gone) this.serve(client, request, nowMs)
       }
-    while (this.waiting[0] !== undefined && nowMs - this.waiting[0].sinceMs > parkForMs) {
+    while (this.waiting[0] !== undefined && nowMs - this.waiting[0].sinceMs > requestTimeoutMs) {
       const { client, request } = this.waiting.shift()!
       this.waitingOffers.remove(offersOf(request))
       counts.waitingTimedOut++
       this.fail(client, request, 'tracker has no leader now')
     }
-    this.pending.late(nowMs, parkForMs, (change) => {
+    this.pending.late(nowMs, requestTimeoutMs, (change) => {
       const { client, key } = change
       this.waitingOffers.remove(change.offers)
       change.offers = NO_OFFERS

@@ -102,7 +102,7 @@ async function propose(
   const { log, member, options } = parts
   if (log.failed !== null || member.refusing || ending.begun) return 'refused'
   const { promise, resolve } = Promise.withResolvers<'unknown'>()
-  const timeout = setTimeout(() => resolve('unknown'), options.parkForMs ?? DEFAULT_COMMIT_TIMEOUT_MS)
+  const timeout = setTimeout(() => resolve('unknown'), options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS)
   const outcome = await Promise.race([member.propose(entry), promise])
   clearTimeout(timeout)
   return outcome

@@ -131,7 +131,7 @@ export async function assemble(opened: Opened, loop: Loop): Promise<Parts> {
         arrived: (from, m) => transfers?.arrived(from, m),
       },
       lingerMs: options.lingerMs,
-      parkForMs: options.parkForMs ?? DEFAULT_COMMIT_TIMEOUT_MS,
+      requestTimeoutMs: options.requestTimeoutMs ?? DEFAULT_COMMIT_TIMEOUT_MS,
       loose: options.fsync === 'interval',
       snapshotLogBytes: options.snapshotLogBytes,
       ...{ fresh: incarnation === 1, level: () => store.level },
@@ -219,8 +219,8 @@ const newRoster = (
   })
 
 /** Returns the cluster version that this replica agrees to upgrade to, or 0 until it has run long enough. */
-const agreedClusterVersion = ({ raiseLevelAfterMs = RAISE_LEVEL_AFTER_MS }: ReplicaOptions): number =>
-  performance.now() >= raiseLevelAfterMs ? MAX_CLUSTER_VERSION : 0
+const agreedClusterVersion = ({ raiseClusterVersionAfterMs = RAISE_LEVEL_AFTER_MS }: ReplicaOptions): number =>
+  performance.now() >= raiseClusterVersionAfterMs ? MAX_CLUSTER_VERSION : 0
 
 const newMembershipController = ({ identity }: Opened, parts: () => Parts): MembershipController =>
   new MembershipController({

@@ -53,7 +53,7 @@ export class Group {
       version: `1.2.${i}`,
       controlAddress: `127.0.0.1:${i}`,
       // Long enough that changes do not time out on a busy machine.
-      parkForMs: 60_000,
+      requestTimeoutMs: 60_000,
       onNote: (reason) => this.notes.push(`r${i}: ${reason}`),
       cluster: {
         address: address(i),

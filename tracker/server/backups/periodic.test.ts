@@ -18,7 +18,7 @@ function folder(t: TestContext): string {
 /**
  * Starts backups of a fake replica. `saved(n)` resolves when backup n starts, so backup n - 1 has finished.
  */
-function setUp(t: TestContext, saveTo: string, saveKeep = 2) {
+function setUp(t: TestContext, backupDir: string, backupKeep = 2) {
   let count = 0
   const waiting = new Map<number, () => void>()
   const replica = {
@@ -35,7 +35,7 @@ function setUp(t: TestContext, saveTo: string, saveKeep = 2) {
     },
   }
   const saves: PeriodicBackups = startPeriodicBackups(
-    { name: 'r0', saveTo, saveEveryMs: 1, saveKeep, saveDropAfterMs: Number.POSITIVE_INFINITY },
+    { name: 'r0', backupDir, backupIntervalMs: 1, backupKeep, backupMaxAgeMs: Number.POSITIVE_INFINITY },
     replica,
     () => true,
     log,
@@ -93,10 +93,10 @@ test('reports and retries a missing directory, writes complete files and ignores
 test('takes no backups if no directory is configured', () => {
   const options = {
     name: 'r0',
-    saveTo: null,
-    saveEveryMs: 1,
-    saveKeep: 1,
-    saveDropAfterMs: Number.POSITIVE_INFINITY,
+    backupDir: null,
+    backupIntervalMs: 1,
+    backupKeep: 1,
+    backupMaxAgeMs: Number.POSITIVE_INFINITY,
   }
   const saves = startPeriodicBackups(
     options,

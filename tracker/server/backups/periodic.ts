@@ -37,19 +37,19 @@ type BackupInfo = { readonly atMs: number; readonly bytes: number }
 
 export type PeriodicBackupOptions = Pick<
   TrackerConfig,
-  'name' | 'saveTo' | 'saveEveryMs' | 'saveKeep' | 'saveDropAfterMs'
+  'name' | 'backupDir' | 'backupIntervalMs' | 'backupKeep' | 'backupMaxAgeMs'
 >
 
 /**
  * Starts periodic backups. The callback returns true while the replica is serving and its data is current.
  */
 export function startPeriodicBackups(
-  { name, saveTo, saveEveryMs, saveKeep, saveDropAfterMs }: PeriodicBackupOptions,
+  { name, backupDir, backupIntervalMs, backupKeep, backupMaxAgeMs }: PeriodicBackupOptions,
   replica: Pick<ReplicaHandle, 'save'>,
   isServing: () => boolean,
   log: Pick<Logger, 'info' | 'warn'>,
 ): PeriodicBackups {
-  if (saveTo === null) return { figures: () => null, fault: () => '', stop: async () => {} }
+  if (backupDir === null) return { figures: () => null, fault: () => '', stop: async () => {} }
   const stopped = Promise.withResolvers<void>()
   let running = true
   let last: BackupInfo | null = null
@@ -67,27 +67,27 @@ export function startPeriodicBackups(
     if (!isServing()) return RETRY_NOT_SERVING_MS
     const { pieces } = await replica.save()
     const file = backupFileName(name, Date.now())
-    const bytes = await saveExport(join(saveTo, file), whileRunning(pieces))
+    const bytes = await saveExport(join(backupDir, file), whileRunning(pieces))
     last = { atMs: Date.now(), bytes }
-    const oldest = Number.isFinite(saveDropAfterMs) ? backupFileName(name, last.atMs - saveDropAfterMs) : ''
-    for (const old of expiredBackups(await readdir(saveTo), name, file, saveKeep, oldest))
-      await rm(join(saveTo, old), { force: true })
-    if (fault !== '') log.info(`backups to ${saveTo} are succeeding again`)
+    const oldest = Number.isFinite(backupMaxAgeMs) ? backupFileName(name, last.atMs - backupMaxAgeMs) : ''
+    for (const old of expiredBackups(await readdir(backupDir), name, file, backupKeep, oldest))
+      await rm(join(backupDir, old), { force: true })
+    if (fault !== '') log.info(`backups to ${backupDir} are succeeding again`)
     fault = ''
-    return saveEveryMs
+    return backupIntervalMs
   }
   const run = async (): Promise<void> => {
-    last = await newestOf(saveTo, name)
-    let waitMs = last === null ? 0 : Math.min(saveEveryMs, last.atMs + saveEveryMs - Date.now())
+    last = await newestOf(backupDir, name)
+    let waitMs = last === null ? 0 : Math.min(backupIntervalMs, last.atMs + backupIntervalMs - Date.now())
     while (running) {
       await Promise.race([pause(waitMs), stopped.promise])
       if (!running) return
       waitMs = await save().catch((error: unknown) => {
-        const why = `backup to ${saveTo} failed: ${describeDirError(error)}`
+        const why = `backup to ${backupDir} failed: ${describeDirError(error)}`
         if (why !== fault) log.warn(why)
         fault = why
         failures++
-        return Math.min(saveEveryMs, RETRY_AFTER_FAILURE_MS)
+        return Math.min(backupIntervalMs, RETRY_AFTER_FAILURE_MS)
       })
     }
   }

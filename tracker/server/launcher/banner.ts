@@ -79,7 +79,7 @@ function sidecarCommand(
 export const startingMessage = (config: TrackerConfig): string =>
   existsSync(join(config.dataDir, 'replica'))
     ? `skep: starting ${config.name} with the existing data in ${config.dataDir}\n`
-    : `skep: starting ${config.name} as a new single-replica tracker in ${config.dataDir}${config.load === null ? '' : `, restored from ${config.load}`}\n`
+    : `skep: starting ${config.name} as a new single-replica tracker in ${config.dataDir}${config.restoreFrom === null ? '' : `, restored from ${config.restoreFrom}`}\n`
 
 const urlLine = (kind: string, host: string, port: number, allowPrivate: Settings['allowPrivate']): string =>
   `    ${kind}://${host}:${port}/announce${refusedText(host, allowPrivate)}`

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { type IntervalState, nextInterval, startInterval } from './interval.ts'
 
-const limits = { intervalSeconds: 1800, intervalMaxSeconds: 3600, targetAnswers: 100 }
+const limits = { intervalSeconds: 1800, intervalMaxSeconds: 3600, targetResponseRate: 100 }
 
 /**
  * Simulates `peers` peers that reannounce after the interval they were given. Returns the final state and the

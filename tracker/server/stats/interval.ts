@@ -6,7 +6,7 @@ export type IntervalLimits = {
   readonly intervalSeconds: number
   readonly intervalMaxSeconds: number
   /** Responses per second above which the interval grows. */
-  readonly targetAnswers: number
+  readonly targetResponseRate: number
 }
 
 export type IntervalState = {
@@ -47,7 +47,7 @@ export function nextInterval(
   const rate = follow(state.rate, responses / elapsedSeconds, state.heldSeconds)
   const heldSeconds = follow(state.heldSeconds, state.seconds, state.heldSeconds)
   const desired = clamp(
-    (rate * heldSeconds) / limits.targetAnswers,
+    (rate * heldSeconds) / limits.targetResponseRate,
     limits.intervalSeconds,
     limits.intervalMaxSeconds,
   )

@@ -51,7 +51,7 @@ export function readyForMs(
 
 export type PulseOptions = {
   readonly keepaliveMs: number
-  readonly targetAnswers: number
+  readonly targetResponseRate: number
   readonly log: Logger
   readonly store: Store
   readonly control: Control
@@ -101,7 +101,7 @@ const waitsFor = (servedMs: number): string =>
 
 export function startPulse(options: PulseOptions): Pulse {
   const { control, store, replica } = options
-  const limits = (): IntervalLimits => ({ ...store.settings, targetAnswers: options.targetAnswers })
+  const limits = (): IntervalLimits => ({ ...store.settings, targetResponseRate: options.targetResponseRate })
   let interval = startInterval({ ...limits(), intervalSeconds: control.intervalSeconds })
   let seen = { answers: 0, atMs: monotonicMs() }
   let rate = 0

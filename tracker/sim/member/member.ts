@@ -271,7 +271,7 @@ class SimulatedMember implements Member {
           },
           arrived: (from, message) => this.transfers!.arrived(from, message),
         },
-        ...{ keepaliveMs: KEEPALIVE_MS, missed: MISSED, lingerMs: LINGER_MS, parkForMs: COMMIT_TIMEOUT_MS },
+        ...{ keepaliveMs: KEEPALIVE_MS, missed: MISSED, lingerMs: LINGER_MS, requestTimeoutMs: COMMIT_TIMEOUT_MS },
         ...{ loose: false, snapshotLogBytes: place.snapshotLogBytes, preferHighest: place.preferHighest },
         fresh: incarnation === 1 || place.canary === 'votes-after-restart',
         level: () => place.store.level,

@@ -73,7 +73,7 @@ export type HttpTrackerOptions = {
   readonly producer: ProducerBuffers
   readonly counts: HttpCounts
   /** Maximum time that a request waits for a leader or for its commit, in milliseconds. */
-  readonly parkForMs: number
+  readonly requestTimeoutMs: number
   /** Maximum number of requests that wait for a leader. */
   readonly maxWaiting: number
   /** The `min interval` of responses, in seconds, capped at the announce interval. 0 omits it. */
@@ -442,7 +442,7 @@ export class HttpTracker {
    * several times per second.
    */
   sweep(nowMs: number): void {
-    const { control, counts, parkForMs } = this.options
+    const { control, counts, requestTimeoutMs } = this.options
     this.settings = this.options.store.settings
     this.gate.refresh()
     this.talkers?.look(nowMs)
@@ -464,7 +464,7 @@ export class HttpTracker {
       }
     }
     let late = 0
-    while (late < this.waiting.length && nowMs - this.waiting[late]!.sinceMs > parkForMs) late++
+    while (late < this.waiting.length && nowMs - this.waiting[late]!.sinceMs > requestTimeoutMs) late++
     for (const { waiter } of this.waiting.splice(0, late)) {
       counts.waitingTimedOut++
       if (waiter.gone) continue
@@ -472,7 +472,7 @@ export class HttpTracker {
       this.unavailable('tracker has no leader now')
       waiter.answer(this.status, this.body)
     }
-    this.pending.late(nowMs, parkForMs, ({ waiter }) => {
+    this.pending.late(nowMs, requestTimeoutMs, ({ waiter }) => {
       counts.pendingTimedOut++
       if (waiter.gone) return
       this.form = waiter.form

@@ -32,13 +32,13 @@ export class Backlog {
    */
   push(inbox: Inbox, i: number, level: number, nowMs: number): boolean {
     if (this.used > WORDS - (32 - Math.clz32(level)) * OCTAVE_WORDS) return false
-    const { lengths, controlWords, wayWords } = inbox
+    const { lengths, controlWords, routeWords } = inbox
     if (this.words.length === 0) this.words = new Int32Array(WORDS)
     this.words[(this.head + this.used++) & (WORDS - 1)] = nowMs
     this.put(lengths, i * 16 + 14, 1)
     this.put(inbox.from, i * ADDRESS_WORDS, ADDRESS_WORDS)
     this.put(inbox.control, i * controlWords, controlWords)
-    this.put(inbox.ways, i * wayWords, wayWords)
+    this.put(inbox.ways, i * routeWords, routeWords)
     this.put(inbox.words, i * inbox.strideWords, (lengths[i * 16 + 14]! + 3) >> 2)
     this.count++
     return true
@@ -51,11 +51,11 @@ export class Backlog {
   shift(inbox: Inbox, i: number, nowMs: number): number {
     const waitedMs = (nowMs - this.words[this.head++]!) | 0
     this.used--
-    const { lengths, controlWords, wayWords } = inbox
+    const { lengths, controlWords, routeWords } = inbox
     this.take(lengths, i * 16 + 14, 1)
     this.take(inbox.from, i * ADDRESS_WORDS, ADDRESS_WORDS)
     this.take(inbox.control, i * controlWords, controlWords)
-    this.take(inbox.ways, i * wayWords, wayWords)
+    this.take(inbox.ways, i * routeWords, routeWords)
     this.take(inbox.words, i * inbox.strideWords, (lengths[i * 16 + 14]! + 3) >> 2)
     // Restart at the front, which is likely to be in the cache.
     if (--this.count === 0) this.head = 0

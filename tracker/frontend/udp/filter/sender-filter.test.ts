@@ -104,7 +104,7 @@ test('defers nothing when rate limiting is disabled', () => {
 })
 
 test('the backlog preserves each datagram and its routing data across wraparound and when full', () => {
-  const [inbox, backlog] = [new Inbox(6, 2, undefined, { wayWords: ROUTE_WORDS }), new Backlog()]
+  const [inbox, backlog] = [new Inbox(6, 2, undefined, { routeWords: ROUTE_WORDS }), new Backlog()]
   const slot = (i: number) => [
     inbox.bytes.subarray(i * inbox.strideWords * 4).subarray(0, inbox.lengths[i * 16 + 14]),
     ...[inbox.from, inbox.control, inbox.ways].map((all) =>

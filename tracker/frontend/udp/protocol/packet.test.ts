@@ -26,7 +26,7 @@ function tracker(
   const replica = new LocalReplica(16 << 20, settings, options.details)
   const producer = producerBuffers(options.parked ?? 256, 256)
   replica.serve(producer)
-  const bench = packetBench(replica.buffers, { producer, parkForMs: 3500, ...options })
+  const bench = packetBench(replica.buffers, { producer, requestTimeoutMs: 3500, ...options })
   const connect = (from: string): Uint8Array => {
     const response = bench.handle(encodeRequest({ kind: 'connect', transactionId: 1 }), raw(from), 1)
     return response!.slice(8, 16)

@@ -82,7 +82,7 @@ export type PacketParts = {
   /** Maximum response size in bytes. Must be even. */
   readonly answerBytes: number
   /** A request that waits for its commit gets no response after this many milliseconds. */
-  readonly parkForMs: number
+  readonly requestTimeoutMs: number
   /** The rate limiter for changes. Null disables rate limiting. */
   readonly budget: Budget | null
 }
@@ -95,7 +95,7 @@ export class Packets {
   declare private readonly touches: WordRing
   declare private readonly pending: Pending
   declare private readonly counts: Counts
-  declare private readonly parkForMs: number
+  declare private readonly requestTimeoutMs: number
   declare private readonly budget: Budget | null
   declare private readonly maxPeers4: number
   declare private readonly maxPeers6: number
@@ -132,7 +132,7 @@ export class Packets {
     this.touches = parts.touches
     this.pending = parts.pending
     this.counts = parts.counts
-    this.parkForMs = parts.parkForMs
+    this.requestTimeoutMs = parts.requestTimeoutMs
     this.budget = parts.budget
     this.maxPeers4 = Math.floor((parts.answerBytes - 20) / 6)
     this.maxPeers6 = Math.floor((parts.answerBytes - 20) / 18)
@@ -462,7 +462,7 @@ export class Packets {
     const { pending, counts } = this
     const transaction = pending.transactions[slot]!
     let length = 0
-    if (this.nowMs - pending.arrivedMs[slot]! > this.parkForMs) counts[COMMIT_TIMEOUTS]!++
+    if (this.nowMs - pending.arrivedMs[slot]! > this.requestTimeoutMs) counts[COMMIT_TIMEOUTS]!++
     else if (outcome === APPLIED) {
       length = this.respondAfterCommit(slot, transaction, outbox)
       if (length === 0) {

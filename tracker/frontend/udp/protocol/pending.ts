@@ -35,10 +35,10 @@ export class Pending {
 
   /**
    * `slots` is the size of the change ring, a power of two. `first` is the ring's next sequence number.
-   * `wayWords` is the size of the proxy route that is saved with each endpoint (tracker/frontend/udp/socket/slots.ts).
+   * `routeWords` is the size of the proxy route that is saved with each endpoint (tracker/frontend/udp/socket/slots.ts).
    */
-  constructor(slots: number, first: number, wayWords = 0) {
-    this.endpointWords = ENDPOINT_WORDS + wayWords
+  constructor(slots: number, first: number, routeWords = 0) {
+    this.endpointWords = ENDPOINT_WORDS + routeWords
     this.endpoints = new Int32Array(slots * this.endpointWords)
     this.transactions = new Int32Array(slots)
     this.wants = new Int16Array(slots)

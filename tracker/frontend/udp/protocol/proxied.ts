@@ -65,7 +65,7 @@ class VirtualSocket implements UdpSocket {
     this.port = socket.port
     this.receiveBufferBytes = socket.receiveBufferBytes
     const { slots } = socket.inbox
-    this.inbox = new Inbox(6, slots, undefined, { wayWords: ROUTE_WORDS })
+    this.inbox = new Inbox(6, slots, undefined, { routeWords: ROUTE_WORDS })
     this.outbox = new Outbox(6, slots, answerBytes, undefined, ROUTE_WORDS)
     const { to, ways } = this.outbox
     this.to = new Uint8Array(to.buffer, to.byteOffset, to.byteLength)
@@ -170,7 +170,7 @@ export class ProxiedPort {
     const withHeader = !local && (header.kind === SPP || header.arrivedMs >= 0)
     to.ways[route + ROUTE_PORT] = destinationPort | (withHeader ? WITH_SPP_HEADER : 0)
     const known = header.arrivedMs >= 0 && header.arrivedMs < now
-    to.wayTimes[(route + ROUTE_ARRIVED) >> 1] = known ? header.arrivedMs : now
+    to.routeTimes[(route + ROUTE_ARRIVED) >> 1] = known ? header.arrivedMs : now
     copy(inbox.bytes, from + head, to.bytes, j * to.strideWords * 4, Math.min(length - head, RECEIVE_BYTES))
     to.lengths[j * 16 + 14] = Math.min(length - head, RECEIVE_BYTES)
   }

@@ -12,9 +12,9 @@ export class Waiting {
   private head = 0
   count = 0
 
-  /** `slots` is the capacity. `wayWords` must match the inbox that the datagrams come from. */
-  constructor(family: 4 | 6, slots: number, wayWords = 0) {
-    this.inbox = new Inbox(family, slots, undefined, { wayWords })
+  /** `slots` is the capacity. `routeWords` must match the inbox that the datagrams come from. */
+  constructor(family: 4 | 6, slots: number, routeWords = 0) {
+    this.inbox = new Inbox(family, slots, undefined, { routeWords })
     this.arrivedMs = new Float64Array(slots)
   }
 

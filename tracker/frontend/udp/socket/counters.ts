@@ -45,7 +45,7 @@ export const UDP_COUNTERS = [
   'refused',
   /** Waiting announces whose outcome is unknown. They get no response. */
   'unknown',
-  /** Waiting announces whose outcome arrived after `parkForMs`. They get no response. */
+  /** Waiting announces whose outcome arrived after `requestTimeoutMs`. They get no response. */
   'pendingTimedOut',
   /** Announces dropped because too many were waiting for a commit. */
   'pendingFull',
@@ -53,7 +53,7 @@ export const UDP_COUNTERS = [
   'waited',
   /** Requests dropped because too many were waiting for a leader. */
   'waitingFull',
-  /** Requests dropped because no leader appeared within `parkForMs`. */
+  /** Requests dropped because no leader appeared within `requestTimeoutMs`. */
   'waitingTimedOut',
   /** Responses dropped because the lease expired between building and sending them. */
   'leaseLost',

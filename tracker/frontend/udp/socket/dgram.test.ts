@@ -4,5 +4,5 @@
 import { proxiedCases } from '../protocol/proxied.case.ts'
 import { socketCases } from './socket.case.ts'
 
-socketCases('dgram', { useDgram: true, answersFromAsked: false })
+socketCases('dgram', { useDgram: true, respondsFromRequestAddress: false })
 proxiedCases('dgram', true)

@@ -9,7 +9,7 @@ import { nativeUdp } from '../start.ts'
 const skip = (await nativeUdp()) ? false : 'ffi: recvmmsg and sendmmsg are unavailable'
 
 if (skip === false) {
-  socketCases('mmsg', { useDgram: false, answersFromAsked: true })
+  socketCases('mmsg', { useDgram: false, respondsFromRequestAddress: true })
   proxiedCases('mmsg', false)
 }
 

@@ -39,7 +39,7 @@ export type InboxOptions = {
   /** Maximum datagram size. Longer datagrams are truncated. */
   readonly receiveBytes?: number
   /** Words of route data per datagram: 0 or ROUTE_WORDS. */
-  readonly wayWords?: number
+  readonly routeWords?: number
 }
 
 /**
@@ -84,10 +84,10 @@ export class Inbox {
   /** The length of datagram i is at index i * 16 + 14. */
   declare readonly lengths: Int32Array
   declare readonly receiveBytes: number
-  declare readonly wayWords: number
+  declare readonly routeWords: number
   declare readonly ways: Int32Array
   /** `ways` viewed as float64 values. */
-  declare readonly wayTimes: Float64Array
+  declare readonly routeTimes: Float64Array
 
   constructor(
     family: 4 | 6,
@@ -98,9 +98,9 @@ export class Inbox {
     this.family = family
     this.slots = slots
     this.receiveBytes = options.receiveBytes ?? RECEIVE_BYTES
-    this.wayWords = options.wayWords ?? 0
-    this.ways = new Int32Array(slots * this.wayWords)
-    this.wayTimes = new Float64Array(this.ways.buffer)
+    this.routeWords = options.routeWords ?? 0
+    this.ways = new Int32Array(slots * this.routeWords)
+    this.routeTimes = new Float64Array(this.ways.buffer)
     const stride = slotStride(this.receiveBytes)
     this.strideWords = stride >> 2
     this.bytes = alignedBytes(slots * stride, align)
@@ -114,7 +114,7 @@ export class Inbox {
 
   /** Returns the arrival time from the route of datagram `i`, in monotonic milliseconds. */
   arrivedMs(i: number): number {
-    return this.wayTimes[(i * ROUTE_WORDS + ROUTE_ARRIVED) >> 1]!
+    return this.routeTimes[(i * ROUTE_WORDS + ROUTE_ARRIVED) >> 1]!
   }
 }
 
@@ -133,7 +133,7 @@ export class Outbox {
   declare readonly controlWords: number
   /** The length of response o is at index o * 4 + 2. */
   declare readonly lengths: Int32Array
-  declare readonly wayWords: number
+  declare readonly routeWords: number
   declare readonly ways: Int32Array
   /** Number of queued responses. */
   count = 0
@@ -143,12 +143,12 @@ export class Outbox {
     slots: number,
     answerBytes: number,
     align?: (buffer: ArrayBuffer) => number,
-    wayWords = 0,
+    routeWords = 0,
   ) {
     this.family = family
     this.slots = slots
-    this.wayWords = wayWords
-    this.ways = new Int32Array(slots * wayWords)
+    this.routeWords = routeWords
+    this.ways = new Int32Array(slots * routeWords)
     const stride = slotStride(answerBytes)
     this.strideWords = stride >> 2
     this.bytes = alignedBytes(slots * stride, align)
@@ -182,7 +182,7 @@ export class Outbox {
     t = o * CONTROL6_WORDS + 4
     f = i * CONTROL6_WORDS + 4
     this.setSource6(t, inbox.control, f, inbox.control[f + 4]!)
-    const n = this.wayWords
+    const n = this.routeWords
     for (let j = 0; j < n; j++) this.ways[o * n + j] = inbox.ways[i * n + j]!
   }
 
@@ -219,7 +219,7 @@ export class Outbox {
       return
     }
     this.setSource6(o * CONTROL6_WORDS + 4, endpoints, at + 7, endpoints[at + 11]!)
-    const m = this.wayWords
+    const m = this.routeWords
     for (let j = 0; j < m; j++) this.ways[o * m + j] = endpoints[at + ENDPOINT_WORDS + j]!
   }
 }
@@ -239,7 +239,7 @@ export function saveEndpoint(inbox: Inbox, i: number, endpoints: Int32Array, at:
   for (let j = 0; j < 7; j++) endpoints[at + j] = inbox.from[f + j]!
   const c = i * CONTROL6_WORDS + 4
   for (let j = 0; j < 5; j++) endpoints[at + 7 + j] = inbox.control[c + j]!
-  const n = inbox.wayWords
+  const n = inbox.routeWords
   for (let j = 0; j < n; j++) endpoints[at + ENDPOINT_WORDS + j] = inbox.ways[i * n + j]!
 }
 
@@ -252,6 +252,6 @@ export function copyDatagram(source: Inbox, i: number, target: Inbox, j: number)
   const n = source.controlWords
   target.from.set(source.from.subarray(i * ADDRESS_WORDS, (i + 1) * ADDRESS_WORDS), j * ADDRESS_WORDS)
   target.control.set(source.control.subarray(i * n, (i + 1) * n), j * n)
-  const m = source.wayWords
+  const m = source.routeWords
   if (m > 0) target.ways.set(source.ways.subarray(i * m, (i + 1) * m), j * m)
 }

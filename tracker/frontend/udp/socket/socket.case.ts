@@ -48,7 +48,7 @@ const LOOPBACK: TestAddresses = {
 export type SocketTraits = {
   readonly useDgram: boolean
   /** True if a wildcard socket responds from the address that the request was sent to. */
-  readonly answersFromAsked: boolean
+  readonly respondsFromRequestAddress: boolean
   /** Defaults to loopback addresses. */
   readonly ends?: TestAddresses
   /** Defaults to `startUdpWorkers`. */
@@ -250,7 +250,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
   })
 
   test(`${name}: without a leader, serves connects and queues other requests until there is one`, async () => {
-    const w = await setUp(traits, [server], { limits: { waiting: 8, parkForMs: 60_000 } })
+    const w = await setUp(traits, [server], { limits: { waiting: 8, requestTimeoutMs: 60_000 } })
     const c = await client(w)
     const late = await UdpClient.open(server, w.workers.ports.udp)
     w.clients.push(late)
@@ -277,7 +277,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
   })
 
   test(`${name}: withholds responses while the lease is expired`, async () => {
-    const w = await setUp(traits, [server], { limits: { parkForMs: 60_000 } })
+    const w = await setUp(traits, [server], { limits: { requestTimeoutMs: 60_000 } })
     const c = await client(w)
     w.replica.control.setLeaseUntil(0)
     let answered = false
@@ -305,7 +305,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
   })
 
   test(`${name}: sends an error for a rejected change and nothing for an unknown outcome or a full queue`, async () => {
-    const w = await setUp(traits, [server], { parked: 4, limits: { parkForMs: 300_000 } })
+    const w = await setUp(traits, [server], { parked: 4, limits: { requestTimeoutMs: 300_000 } })
     const c = await client(w)
     w.replica.outcome = REFUSED
     const refused = await c.announce({ infoHash: hash20(9) })
@@ -331,7 +331,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
   })
 
   test(`${name}: an outcome after the timeout frees the slot and sends no response`, async () => {
-    const w = await setUp(traits, [server], { limits: { parkForMs: 1 } })
+    const w = await setUp(traits, [server], { limits: { requestTimeoutMs: 1 } })
     const c = await client(w)
     w.replica.holding = true
     c.sendRaw(c.announceBytes({ infoHash: hash20(11) }, 1))
@@ -350,7 +350,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
   })
 
   test(`${name}: responds to pending requests before it stops`, async () => {
-    const w = await setUp(traits, [server], { limits: { parkForMs: 60_000 } })
+    const w = await setUp(traits, [server], { limits: { requestTimeoutMs: 60_000 } })
     const c = await client(w)
     w.replica.holding = true
     const response = c.announce({ infoHash: hash20(12) })
@@ -387,7 +387,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     await end(w)
   })
 
-  if (!traits.answersFromAsked) return
+  if (!traits.respondsFromRequestAddress) return
   const skip = process.platform === 'linux' ? false : 'linux: needs all of 127.0.0.0/8 on loopback'
   test(`${name}: responds from the address that the request was sent to`, { skip }, async () => {
     const w = await setUp(traits, ['0.0.0.0', '::'])

@@ -28,7 +28,7 @@ else {
       assert.deepEqual(workers.xdp, { queues: 1, faults: [] })
       return workers
     })
-  socketCases('xdp', { useDgram: false, answersFromAsked: true, ends: ENDS, start })
+  socketCases('xdp', { useDgram: false, respondsFromRequestAddress: true, ends: ENDS, start })
 
   test('counts datagrams that the XDP program drops, although no worker receives them', async (t) => {
     // Disable the periodic sync, which would see the addresses of this thread's client namespace.

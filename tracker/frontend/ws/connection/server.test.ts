@@ -23,7 +23,7 @@ class World {
   private tasks: { turn(): void }[] = []
   readonly sockets = new WebSockets({
     counts: this.counts,
-    messageMostBytes: 1024,
+    maxMessageBytes: 1024,
     now: () => this.nowMs,
     message: (client, text) => {
       if (!this.clients.includes(client)) this.clients.push(client)

@@ -59,7 +59,7 @@ export type Share = {
 export type WebSocketsOptions = {
   readonly counts: WebCounts
   /** Maximum message size in bytes. */
-  readonly messageMostBytes: number
+  readonly maxMessageBytes: number
   readonly now: () => number
   readonly message: (client: Client, text: string, nowMs: number) => void
   readonly closed: (client: Client) => void
@@ -86,7 +86,7 @@ export class WebSockets {
       perMessageDeflate: false,
       // Emit at most one message per client and event loop iteration. The rest stays unparsed in the buffer.
       allowSynchronousEvents: false,
-      maxPayload: options.messageMostBytes,
+      maxPayload: options.maxMessageBytes,
     })
     // Drop the connection if the handshake is invalid.
     this.server.on('wsClientError', (_error, socket) => socket.destroy())

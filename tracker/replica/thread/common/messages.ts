@@ -41,9 +41,9 @@ export type ReplicaOptions = {
   /** Log size at which a snapshot is taken and the log is compacted. */
   readonly snapshotLogBytes: number
   /** Uptime after which this replica agrees to raise the cluster version. All replicas must agree. */
-  readonly raiseLevelAfterMs?: number
+  readonly raiseClusterVersionAfterMs?: number
   /** Maximum time that a change waits for its outcome. */
-  readonly parkForMs?: number
+  readonly requestTimeoutMs?: number
   /** With `relaxed`, a change is acknowledged before it is committed. */
   readonly consistency?: 'committed' | 'relaxed'
   /** Null or absent for a standalone replica, which others cannot join. */
