@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// propose_conf_change reads from the input: transition, number of steps, per step type and id, context.
-// Refused before it can enter the log is what could not be applied: the library would panic on every member then.
+// propose_conf_change reads from the input: the transition, the step count, each step's type and ID, the context.
+// It rejects a change that cannot be applied, because the library would panic on every member once it commits.
 //
 //go:wasmexport propose_conf_change
 func proposeConfChange(h uint32) uint32 {
@@ -39,8 +39,8 @@ func proposeConfChange(h uint32) uint32 {
 	return okay
 }
 
-// rehearse applies a change to a copy of the configuration in force. That copy is the one it will meet: the
-// library refuses a change while another one is not applied yet.
+// rehearse applies a change to a copy of the current configuration. The real change will see the same one,
+// because the library rejects a change while another one is pending.
 func rehearse(g *group, cc *pb.ConfChangeV2) error {
 	trk := tracker.MakeProgressTracker(1, 0)
 	trk.Config = g.rn.Status().Config
@@ -57,13 +57,13 @@ func rehearse(g *group, cc *pb.ConfChangeV2) error {
 	return err
 }
 
-// restoreConf checks that a ConfState can be restored, which the library does by panicking.
+// restoreConf checks that a ConfState is valid. The library would report an invalid one by panicking.
 func restoreConf(cs *pb.ConfState, last uint64) (tracker.Config, tracker.ProgressMap, error) {
 	return confchange.Restore(confchange.Changer{Tracker: tracker.MakeProgressTracker(1, 0), LastIndex: last}, cs)
 }
 
-// apply_conf_change takes the data of the committed entry at index, of the given type, from the input and leaves
-// the new ConfState in the output.
+// apply_conf_change applies the committed entry with this index and type, whose data is in the input. It writes
+// the new ConfState to the output.
 //
 //go:wasmexport apply_conf_change
 func applyConfChange(h uint32, entryType uint32, index float64) uint32 {
@@ -90,7 +90,7 @@ func applyConfChange(h uint32, entryType uint32, index float64) uint32 {
 	return okay
 }
 
-// conf_state leaves the configuration in force in the output.
+// conf_state writes the current configuration to the output.
 //
 //go:wasmexport conf_state
 func confState(h uint32) {
@@ -107,7 +107,7 @@ func readConfState(r *reader) *pb.ConfState {
 	return cs
 }
 
-// putConfState encodes: auto leave, four lengths, then voters, learners, outgoing voters, next learners.
+// putConfState encodes: AutoLeave, four lengths, then the voters, learners, outgoing voters and next learners.
 func putConfState(b []byte, cs *pb.ConfState) []byte {
 	leave := 0.0
 	if cs.GetAutoLeave() {

@@ -8,8 +8,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// journal takes what the library would log. Kept is only the reason for which a configuration change was
-// swallowed, because the library reports that nowhere else.
+// journal is the library's logger. It keeps only the reason why a configuration change was dropped,
+// because the library reports that nowhere else.
 type journal struct{ ignored string }
 
 func (j *journal) Debug(...any)            {}
@@ -31,7 +31,7 @@ func (j *journal) Infof(format string, v ...any) {
 	}
 }
 
-// create starts a group from the options in the input, as written by ../layout.ts. It returns the handle, or 0.
+// create starts a group from the options in the input (see ../layout.ts). It returns the handle, or 0 on error.
 //
 //go:wasmexport create
 func create() uint32 {
@@ -66,8 +66,8 @@ func create() uint32 {
 	return start(s, &c)
 }
 
-// load fills the storage from what was on disk; the answer is what is wrong with it. What is checked here would
-// otherwise end the instance later, with a worse message.
+// load fills the storage from the persisted state. It returns an error message, or "" if the state is valid.
+// Without these checks, the library would panic later with a less helpful message.
 func (s *storage) load(entries []*pb.Entry, hardState *pb.HardState, c *raft.Config) string {
 	base := s.snapshot.GetMetadata().GetIndex()
 	if s.offset > base && s.snapshot != nil {
@@ -142,7 +142,7 @@ func start(s *storage, c *raft.Config) uint32 {
 	return s.handle
 }
 
-// refusedConfig repeats the library's own checks, which would panic.
+// refusedConfig repeats the library's configuration checks, so that they return an error instead of panicking.
 func refusedConfig(c *raft.Config) string {
 	switch {
 	case c.ID == 0 || c.ID > maxSafe:
@@ -179,7 +179,7 @@ func tick(h uint32) { at(h).rn.Tick() }
 //go:wasmexport campaign
 func campaign(h uint32) uint32 { return code(at(h).rn.Campaign()) }
 
-// propose appends the bytes written to `fresh`.
+// propose appends the bytes in the buffer that `fresh` returned.
 //
 //go:wasmexport propose
 func propose(h uint32) uint32 {
@@ -194,7 +194,7 @@ func transferLeadership(h uint32, to float64) { at(h).rn.TransferLeader(uint64(t
 //go:wasmexport forget_leader
 func forgetLeader(h uint32) { code(at(h).rn.ForgetLeader()) }
 
-// read_index asks for a read state; the bytes written to `fresh` come back with it.
+// read_index requests a read state. Its context is the buffer that `fresh` returned.
 //
 //go:wasmexport read_index
 func readIndex(h uint32) {

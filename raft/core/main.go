@@ -1,9 +1,9 @@
-// Package main is etcd's Raft core (RawNode) behind a flat buffer interface, built as a WebAssembly reactor.
-// It decides and remembers; it refuses to do I/O, to start timers and to keep a clock. Its host is ../core.ts.
+// Package main wraps etcd's Raft core (RawNode) in a flat buffer interface, built as a WebAssembly reactor.
+// It has no I/O, timers or clock. Its host is ../core.ts.
 //
-// Calling convention: numbers travel as float64 (safe integers) or uint32. Byte strings for the core are written
-// to the address that `input` or `fresh` returned; answers lie at `output` until the next call. Calls that can be
-// refused return a code (0: done), the text of the last refusal is fetched with `failure`.
+// Calling convention: numbers are float64 (safe integers) or uint32. The host writes byte strings to the address
+// that `input` or `fresh` returned. Results are valid at `output` until the next call. Calls that can fail
+// return an error code, or 0 on success. `failure` returns the message of the last error.
 package main
 
 import (
@@ -17,7 +17,7 @@ import (
 	raft "go.etcd.io/raft/v3"
 )
 
-// Codes of refusals, in the order of ../layout.ts.
+// Error codes, in the same order as in ../layout.ts.
 const (
 	okay uint32 = iota
 	proposalDropped
@@ -30,28 +30,28 @@ const (
 	badConfig
 )
 
-// maxSafe is the largest integer that survives the way through a JavaScript number.
+// maxSafe is the largest integer that a JavaScript number represents exactly.
 const maxSafe = 1<<53 - 1
 
-// bufferKeptBytes is how large a buffer may stay when it is not needed any more.
+// bufferKeptBytes is the maximum size of a buffer that is kept for reuse.
 const bufferKeptBytes = 4 << 20
 
-// A group is one RawNode with its storage and the Ready that the host is working on.
+// A group is one RawNode with its storage and the Ready that the host is processing.
 type group struct {
 	id    uint64
 	rn    *raft.RawNode
 	store *storage
 	log   *journal
 	rd    raft.Ready
-	busy  bool // a Ready was handed out and not advanced yet
+	busy  bool // true from `ready` until `advance`
 }
 
 var (
-	groups   = []*group{nil} // by handle; handles are never used again
+	groups   = []*group{nil} // indexed by handle; handles are never reused
 	in       []byte          // reused for messages and options
-	proposal []byte          // handed to the log as it is, so never reused
+	proposal []byte          // owned by the log after `propose`, so never reused
 	out      = make([]byte, 0, 64<<10)
-	numbers  [16]float64 // answers of fixed size: status, memory
+	numbers  [16]float64 // fixed-size results: status and memory statistics
 	reason   string
 )
 
@@ -69,7 +69,7 @@ func address(b []byte) uint32 {
 	return uint32(uintptr(unsafe.Pointer(unsafe.SliceData(b))))
 }
 
-// input gives room for n bytes that the next call will read.
+// input returns a buffer of n bytes that the next call will read.
 //
 //go:wasmexport input
 func input(n uint32) uint32 {
@@ -80,7 +80,7 @@ func input(n uint32) uint32 {
 	return address(in)
 }
 
-// fresh gives room for a proposal of n bytes, aligned to 8, which then belongs to the log: no second copy.
+// fresh allocates an 8-byte-aligned buffer for a proposal of n bytes. The log takes it over without a copy.
 //
 //go:wasmexport fresh
 func fresh(n uint32) uint32 {
@@ -98,7 +98,7 @@ func output() uint32 { return address(out[:cap(out)]) }
 //go:wasmexport output_numbers
 func outputNumbers() uint32 { return uint32(uintptr(unsafe.Pointer(&numbers[0]))) }
 
-// failure puts the text of the last refusal into the output and returns its length.
+// failure writes the message of the last error to the output and returns its length.
 //
 //go:wasmexport failure
 func failure() uint32 {
@@ -106,13 +106,13 @@ func failure() uint32 {
 	return uint32(len(out))
 }
 
-// refuse remembers why, for `failure`.
+// refuse records an error message for `failure`.
 func refuse(code uint32, why string) uint32 {
 	reason = why
 	return code
 }
 
-// code names an error of the library; one that it is not documented to return is a bug and ends the instance.
+// code maps a library error to its error code. It panics on an undocumented error, which is a bug.
 func code(err error) uint32 {
 	switch {
 	case err == nil:
@@ -133,7 +133,7 @@ func code(err error) uint32 {
 	panic(err)
 }
 
-// collect_by sets the collector: percent below 0 turns the growth rule off, so that only the limit triggers it.
+// collect_by configures the garbage collector. With a negative percent, only the memory limit triggers it.
 //
 //go:wasmexport collect_by
 func collectBy(percent int32, limitBytes float64) {
@@ -143,7 +143,7 @@ func collectBy(percent int32, limitBytes float64) {
 	}
 }
 
-// reserve grows the linear memory once, before traffic: each later growth costs the host a full collection.
+// reserve grows the linear memory at startup, because each later growth triggers a full collection in the host.
 //
 //go:wasmexport reserve
 func reserve(bytes uint32) {
@@ -167,7 +167,7 @@ func putNumber(b []byte, v float64) []byte {
 
 func putWord(b []byte, v uint32) []byte { return binary.LittleEndian.AppendUint32(b, v) }
 
-// pad fills up to the next multiple of 8.
+// pad appends padding up to the next multiple of 8 bytes.
 func pad(b []byte) []byte {
 	for len(b)&7 != 0 {
 		b = append(b, 0)
@@ -175,7 +175,7 @@ func pad(b []byte) []byte {
 	return b
 }
 
-// A reader takes apart what the host wrote; the host is part of this package, so a short buffer is a bug.
+// A reader decodes the host's input. The host is trusted, so a short buffer is a bug.
 type reader struct{ b []byte }
 
 func (r *reader) number() float64 {
@@ -194,7 +194,7 @@ func (r *reader) integers(n uint64) []uint64 {
 	return v
 }
 
-// bytes reads a length and as many bytes, padded to 8, into memory of their own.
+// bytes reads a length-prefixed byte string, padded to 8 bytes, and returns a copy.
 func (r *reader) bytes() []byte {
 	n := int(r.number())
 	b := aligned(n)

@@ -7,21 +7,21 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Flags in the head of a Ready.
+// Flags in the header of a Ready.
 const (
 	hasHardState = 1 << iota
 	mustSync
 	hasSnapshot
 )
 
-// early tells which messages may leave before this node's own disk write: what a leader tells its followers
-// (Raft thesis, 10.2.1). Votes and acknowledgements never.
+// early reports whether a message may be sent before this node's own disk write. That holds for a leader's
+// messages to its followers (Raft thesis, section 10.2.1), but never for votes or acknowledgements.
 func early(t pb.MessageType) bool {
 	return t == pb.MsgApp || t == pb.MsgHeartbeat || t == pb.MsgSnap || t == pb.MsgTimeoutNow
 }
 
-// ready leaves a Ready in the output and returns 1, or 0 if there is none. Data of entries is not copied: the
-// Ready holds addresses, and the entries live at least until `advance`. With slots, messages stay objects.
+// ready writes a Ready to the output and returns 1, or 0 if there is none. Entry data is passed by address and
+// stays valid until `advance`. With slots, messages are kept as objects instead of being encoded.
 //
 //	head        entries, committed, messages, read states, flags, term, vote, commit     8 numbers
 //	entry       term, index numbers; type, address, length, 0 words                      32 bytes
@@ -42,7 +42,7 @@ func ready(h uint32, slots uint32) uint32 {
 		flags |= hasHardState
 	}
 	if !raft.IsEmptySnap(rd.Snapshot) {
-		flags |= hasSnapshot | mustSync // the library forgets that an acknowledged snapshot is a promise, too
+		flags |= hasSnapshot | mustSync // the library's MustSync ignores snapshots, which must be durable too
 	}
 	if rd.MustSync {
 		flags |= mustSync
@@ -82,7 +82,7 @@ func putEntry(b []byte, e *pb.Entry) []byte {
 	return putWord(putBytes(putWord(b, uint32(e.GetType())), e.Data), 0)
 }
 
-// putBytes writes where bytes lie, not the bytes.
+// putBytes writes the address and length of a byte string, without copying it.
 func putBytes(b []byte, data []byte) []byte {
 	return putWord(putWord(b, address(data)), uint32(len(data)))
 }
@@ -122,7 +122,7 @@ func hasReady(h uint32) uint32 {
 	return 0
 }
 
-// advance takes the Ready as persisted and applied.
+// advance reports that the Ready has been persisted and applied.
 //
 //go:wasmexport advance
 func advance(h uint32) {
@@ -143,8 +143,8 @@ func advance(h uint32) {
 	g.rn.Advance(rd)
 }
 
-// status leaves id, role, term, vote, leader, commit, applied, transferee, first, last index, index of the
-// snapshot, and whether a newer one is wanted in `numbers`.
+// status writes to `numbers`: ID, role, term, vote, leader, commit index, applied index, transferee, first index,
+// last index, snapshot index, and whether a newer snapshot is needed.
 //
 //go:wasmexport status
 func status(h uint32) {
@@ -159,8 +159,8 @@ func status(h uint32) {
 		float64(g.store.last), float64(g.store.snapshot.GetMetadata().GetIndex()), wanted}
 }
 
-// progress leaves the number of members and, per member, id, match, next, state, recently active, learner and
-// pending snapshot in the output. Only a leader knows any.
+// progress writes the member count to the output, then each member's ID, match index, next index, state, recent
+// activity, learner flag and pending snapshot. The count is 0 unless this node is the leader.
 //
 //go:wasmexport progress
 func progress(h uint32) {

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// step takes a message of another member from the input.
+// step processes another member's message from the input.
 //
 //go:wasmexport step
 func step(h uint32) uint32 {
@@ -29,8 +29,8 @@ func give(g *group, m *pb.Message) uint32 {
 	return code(g.rn.Step(m))
 }
 
-// wrong says why a message cannot come from a member that runs this code; the library trusts its messages and
-// would index past an end, take a message without a term for a local one, or store a log with holes.
+// wrong returns the reason why a message is invalid. The library trusts its input, so an invalid message could
+// cause an out-of-range index, be treated as a local message, or leave gaps in the log.
 func wrong(g *group, m *pb.Message) string {
 	t := m.GetType()
 	switch {
@@ -104,8 +104,8 @@ func wrongSnapshot(m *pb.Message) string {
 	return ""
 }
 
-// Messages kept as objects, by slot number: between groups of one instance they need no encoding. A slot is held
-// until it is released and may be delivered any number of times.
+// Messages kept as objects, indexed by slot, so that groups of one instance can exchange them without encoding.
+// A slot stays allocated until it is released, and can be delivered any number of times.
 var slots, freeSlots = []*pb.Message{}, []uint32{}
 
 func keep(m *pb.Message) uint32 {
@@ -119,8 +119,8 @@ func keep(m *pb.Message) uint32 {
 	return uint32(len(slots) - 1)
 }
 
-// step_slot delivers a kept message. The library may forward what it was given and write into it, so it gets a
-// shallow copy; entries are shared, nobody writes into those.
+// step_slot delivers the message in a slot. The library may modify or forward it, so it gets a shallow copy.
+// The entries are shared, because they are never modified.
 //
 //go:wasmexport step_slot
 func stepSlot(h, slot uint32) uint32 {
@@ -141,7 +141,7 @@ func releaseSlot(slot uint32) {
 	freeSlots = append(freeSlots, slot)
 }
 
-// slot_bytes encodes a kept message into the output and returns its length.
+// slot_bytes encodes the message in a slot to the output and returns its length.
 //
 //go:wasmexport slot_bytes
 func slotBytes(slot uint32) uint32 {

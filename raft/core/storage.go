@@ -9,32 +9,32 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// storage is what raft.RawNode sees of the disk. It holds the newest entries, bounded by bytes; the terms of
-// older ones as runs; and asks the host for the rest. Entries come in only at `advance`, when the host has them on
-// disk, so whatever is dropped from here can be read back.
+// storage implements raft.Storage. It caches the newest entries up to a byte limit, keeps the terms of older
+// ones as runs, and reads the rest from the host. Entries are added only in `advance`, after the host has
+// persisted them, so any evicted entry can be read back.
 type storage struct {
 	handle     uint32
 	hardState  *pb.HardState
-	confState  *pb.ConfState // as of the applied index at the start
+	confState  *pb.ConfState // the configuration at the applied index at startup
 	snapshot   *pb.Snapshot
-	offset     uint64 // the last index that is gone for good; its term is kept for matching
+	offset     uint64 // the last compacted index; its term is kept for log matching
 	offsetTerm uint64
 	last       uint64
-	start      uint64 // index of entries[0]; last + 1 when none is held
+	start      uint64 // index of entries[0], or last + 1 if the cache is empty
 	entries    []*pb.Entry
 	runs       []run
 	bytes      int
 	keepBytes  int
-	canRead    bool   // the host can read entries back
-	applied    uint64 // what is not applied yet is never dropped: it would only be read back at once
-	changed    uint64 // index of the last configuration change in force
-	wanted     bool   // a follower needs a newer snapshot than there is
+	canRead    bool   // true if the host provides readEntries
+	applied    uint64 // entries after this index are never evicted, because they are needed soon
+	changed    uint64 // index of the last applied configuration change
+	wanted     bool   // true if a follower needs a newer snapshot
 }
 
-// run says that entries from index first on have this term, up to the next run. Terms never fall along the log.
+// A run is the term of the entries from index first up to the next run. Terms never decrease along the log.
 type run struct{ first, term uint64 }
 
-// entryOverheadBytes is what an entry costs beside its data: the struct, three boxed integers, the pointer to it.
+// entryOverheadBytes is an entry's memory use apart from its data: the struct, three boxed integers and a pointer.
 const entryOverheadBytes = 160
 
 func cost(e *pb.Entry) int { return len(e.Data) + entryOverheadBytes }
@@ -89,12 +89,12 @@ func (s *storage) Entries(lo, hi, maxBytes uint64) ([]*pb.Entry, error) {
 		}
 		n++
 	}
-	// A copy: the library may keep the slice, while ours drops its oldest pointers.
+	// Return a copy, because the library may keep the slice while the cache clears its oldest pointers.
 	return append(make([]*pb.Entry, 0, n), held[:n]...), nil
 }
 
-// Snapshot never answers with one that leaves a gap to the log, nor with one from before the last configuration
-// change, which a newcomer ignores because it is not named in it: either would be sent again and again.
+// Snapshot never returns a snapshot that leaves a gap before the log or predates the last configuration change.
+// A new member ignores a snapshot that does not list it. In both cases the leader would resend it forever.
 func (s *storage) Snapshot() (*pb.Snapshot, error) {
 	if s.snapshot == nil || s.snapshot.GetMetadata().GetIndex() < max(s.offset, s.changed) {
 		s.wanted = true
@@ -103,7 +103,7 @@ func (s *storage) Snapshot() (*pb.Snapshot, error) {
 	return proto.Clone(s.snapshot).(*pb.Snapshot), nil
 }
 
-// append takes entries that are on disk now, cutting off what they replace.
+// append adds persisted entries and truncates any conflicting ones.
 func (s *storage) append(added []*pb.Entry) {
 	if len(added) == 0 {
 		return
@@ -143,7 +143,7 @@ func (s *storage) cut(first uint64) {
 	s.last = first - 1
 }
 
-// shrink drops the oldest applied entries from memory until the bound is kept.
+// shrink evicts the oldest applied entries until the cache is within its limit.
 func (s *storage) shrink() {
 	n := 0
 	for bytes := s.bytes; bytes > s.keepBytes && n < len(s.entries)-1; n++ {
@@ -171,7 +171,7 @@ func (s *storage) drop(n int) {
 	s.start += uint64(n)
 }
 
-// forget gives up all entries up to index for good.
+// forget permanently discards all entries up to index.
 func (s *storage) forget(index uint64) {
 	if index <= s.offset {
 		return
@@ -195,7 +195,7 @@ func (s *storage) forget(index uint64) {
 	}
 }
 
-// compact gives up entries up to index at the wish of the host, which may delete them from disk afterwards.
+// compact discards the entries up to index at the host's request. The host may then delete them from disk.
 func (s *storage) compact(index uint64) error {
 	if index <= s.offset {
 		return raft.ErrCompacted
@@ -207,7 +207,7 @@ func (s *storage) compact(index uint64) error {
 	return nil
 }
 
-// restore replaces the whole log by a snapshot that the host has installed.
+// restore replaces the whole log with a snapshot that the host has installed.
 func (s *storage) restore(snapshot *pb.Snapshot) {
 	meta := snapshot.GetMetadata()
 	s.snapshot = proto.Clone(snapshot).(*pb.Snapshot)
@@ -216,7 +216,7 @@ func (s *storage) restore(snapshot *pb.Snapshot) {
 	s.applied = max(s.applied, s.offset)
 }
 
-// describe remembers the newest snapshot that laggards may be sent.
+// describe records the newest snapshot that can be sent to lagging followers.
 func (s *storage) describe(index uint64, confState *pb.ConfState, data []byte) error {
 	if s.snapshot != nil && index <= s.snapshot.GetMetadata().GetIndex() {
 		return raft.ErrSnapOutOfDate
@@ -233,12 +233,12 @@ func (s *storage) describe(index uint64, confState *pb.ConfState, data []byte) e
 	return nil
 }
 
-// askHost is the import of host_wasm.go; tests of this package have a host of their own.
+// askHost is the import from host_wasm.go. The tests of this package replace it.
 var askHost func(handle uint32, from, to, maxBytes float64, buffer, size uint32) int32
 
 var scratch = make([]byte, 64<<10)
 
-// readBack asks the host for entries [lo, hi), at least one, at most maxBytes. None: it does not have them.
+// readBack reads entries [lo, hi) from the host: at least one, and at most maxBytes. It is empty if they are gone.
 func (s *storage) readBack(lo, hi, maxBytes uint64) []*pb.Entry {
 	if !s.canRead || lo >= hi {
 		return nil

@@ -9,7 +9,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// A twin keeps every entry there is and says what the storage must say.
+// A twin is the reference model of the storage. It keeps every entry.
 type twin struct {
 	offset  uint64
 	terms   map[uint64]uint64
@@ -67,7 +67,7 @@ func compare(t *testing.T, s *storage, w *twin) {
 	}
 }
 
-// The host of the tests: whatever the twin has, it can read back, one entry at a time or more.
+// The test host reads entries back from the reference model, one or more at a time.
 func hostOf(w *twin, r *rand.Rand) func(uint32, float64, float64, float64, uint32, uint32) int32 {
 	return func(_ uint32, from, to, _ float64, _, size uint32) int32 {
 		n := 1 + r.Intn(int(to-from))
@@ -94,7 +94,7 @@ func TestStorageAgreesWithItsTwin(t *testing.T) {
 		for range 60 {
 			act(r, s, w, &term)
 			if !s.canRead {
-				w.offset = s.offset // what it gave up by itself is checked by the bound alone
+				w.offset = s.offset // automatic compaction is checked only against the byte limit
 			}
 			compare(t, s, w)
 		}
@@ -115,7 +115,7 @@ func stepAppend(r *rand.Rand, s *storage, w *twin, term uint64) {
 func act(r *rand.Rand, s *storage, w *twin, term *uint64) {
 	switch k := r.Intn(10); {
 	case k < 5:
-		// A leader of the same term never takes back: only a new term may overwrite.
+		// Only a leader of a newer term may overwrite entries.
 		if r.Intn(3) == 0 || w.last > w.applied {
 			*term++
 		}

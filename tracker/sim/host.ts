@@ -140,7 +140,7 @@ export interface Member {
   /** True while it is in a joint configuration. */
   readonly joint: boolean
   /** True if its whole log is applied, so that no membership change is pending. */
-  readonly level: boolean
+  readonly isFullyApplied: boolean
   /** True if Raft has elected it. `leads` also requires an applied entry of its term. */
   readonly elected: boolean
   /** True if it was the leader as of its last loop iteration. */

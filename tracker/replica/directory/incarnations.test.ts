@@ -100,7 +100,7 @@ test('a follower admits a new incarnation provisionally, and the leader decides 
 test('a new leader adopts the incarnations that it admitted as a follower', () => {
   const lives = registryWithMember()
   lives.judge(2, life('b', 5, 50), facts({ leads: false }))
-  lives.leads(true, () => true)
+  lives.onLeadershipChange(true, () => true)
   assert.deepEqual(lives.of(2), { id: 2, nonce: 'b', incarnation: 5, batch: 50 })
   assert.equal(lives.unsaved, 'now')
 })
@@ -108,7 +108,7 @@ test('a new leader adopts the incarnations that it admitted as a follower', () =
 test('a new leader does not adopt a provisionally admitted copy that has disconnected', () => {
   const lives = registryWithMember()
   lives.judge(2, life('copy', 5, 50), facts({ leads: false }))
-  lives.leads(true, (id, nonce) => id === 2 && nonce !== 'copy')
+  lives.onLeadershipChange(true, (id, nonce) => id === 2 && nonce !== 'copy')
   assert.equal(lives.of(2)!.nonce, 'a')
   assert.equal(lives.judge(2, life('a', 4, 40), facts()), null, 'the original is still admitted')
 })
@@ -188,7 +188,7 @@ test('a data directory that is never rolled back is never rejected, across resta
           began = batch
           nonce = `n${++incarnation}`
           batch += 2
-          lives.leads(leads, () => true)
+          lives.onLeadershipChange(leads, () => true)
         }
         assert.equal(lives.judge(2, life(nonce, incarnation, began, batch), facts({ leads })), null)
         batch += writes

@@ -197,7 +197,7 @@ export class IncarnationRegistry {
    * On becoming leader, adopts the provisionally admitted incarnations that are still connected. A
    * disconnected one may be a copy that the last leader rejected, so it is checked again if it returns.
    */
-  leads(leads: boolean, isHere: (id: number, nonce: string) => boolean): void {
+  onLeadershipChange(leads: boolean, isHere: (id: number, nonce: string) => boolean): void {
     if (leads) for (const [id, life] of this.present) if (isHere(id, life.nonce)) this.adopt(id, life)
   }
 

@@ -140,7 +140,7 @@ export async function assemble(opened: Opened, loop: Loop): Promise<Parts> {
       staysPut: () => bulletin.wasAskedToLead(member.term),
       onYield: () => loop.received(),
       onLeading: (leads) => {
-        lives.leads(leads, (id, nonce) => network?.transport.isHere(id, nonce) ?? false)
+        lives.onLeadershipChange(leads, (id, nonce) => network?.transport.isHere(id, nonce) ?? false)
         if (!leads) transfers?.only(null)
       },
       onConfState: (confState, entry) => configured(parts, confState, entry),

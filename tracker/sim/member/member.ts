@@ -114,7 +114,7 @@ class SimulatedMember implements Member {
   get applied(): number {
     return this.member?.replica.applied ?? 0
   }
-  get level(): boolean {
+  get isFullyApplied(): boolean {
     const { replica } = this.member ?? {}
     return replica !== undefined && replica.status.lastIndex === replica.applied
   }

@@ -159,7 +159,7 @@ export class Copies {
     const isIn = (): boolean => {
       const { member } = cluster.seat(number)
       const leader = cluster.leader()
-      if (member === null || leader === 0 || !member.level || member.others.length === 0) return false
+      if (member === null || leader === 0 || !member.isFullyApplied || member.others.length === 0) return false
       return leader === number || cluster.seat(leader).member!.remembered(member) >= 0
     }
     this.when(isIn, READMISSION_TIMEOUT_MS, (is) => {
@@ -236,14 +236,14 @@ export class Copies {
       return member?.serving === true && !clock.standing && !ending
     }
     // A member that has not seen the end of a joint configuration still needs votes from both halves.
-    const level = (n: number): boolean => {
+    const isUpToDate = (n: number): boolean => {
       const { member } = cluster.seat(n)
-      return member?.level === true && !member.joint && member.others.length > 0
+      return member?.isFullyApplied === true && !member.joint && member.others.length > 0
     }
     // A member that is on hold because its previous incarnation may still be connected is not admitted yet.
     const lead = cluster.seat(leader).member!
     const counts = (n: number): boolean => n === leader || lead.remembered(cluster.seat(n).member!) >= 0
-    return cluster.living().every(up) && cluster.members().every(level) && cluster.members().every(counts)
+    return cluster.living().every(up) && cluster.members().every(isUpToDate) && cluster.members().every(counts)
   }
 
   /** Returns the oldest copy that every other member can detect as stale, or null if there is none. */

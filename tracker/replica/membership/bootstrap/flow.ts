@@ -123,7 +123,7 @@ export class Bootstrap {
       if (this.stopped) throw new BootstrapStopped('the replica was stopped before it became a member')
       const step = nextBootstrapStep(await this.facts())
       if (step.kind === 'resume') return await this.initializeLog(step.identity)
-      if (step.kind === 'refuse') throw new BootstrapError(step.reason)
+      if (step.kind === 'fail') throw new BootstrapError(step.reason)
       if (step.kind === 'start') {
         await this.write((now) => (now?.clusterId === step.identity.clusterId ? step.identity : now))
         continue
@@ -142,8 +142,8 @@ export class Bootstrap {
       }
       if (step.kind === 'join' && load !== null) this.skipLoad(load)
       if (step.kind === 'join' && (await this.prepareJoin(step.through))) continue
-      if (step.kind === 'ask' && (await this.requestJoin(step.identity))) continue
-      if (step.kind === 'pledge') await this.pledge(step.to, step.reason)
+      if (step.kind === 'request-join' && (await this.requestJoin(step.identity))) continue
+      if (step.kind === 'propose') await this.pledge(step.to, step.reason)
       if (step.kind === 'wait') this.report(step.reason)
       await this.o.pause(ROUND_MS)
     }
