@@ -9,22 +9,28 @@ import { parentPort, workerData } from 'node:worker_threads'
 import { NO_PERMISSION, TEMPORARY } from '@skep/cli/exit-codes.ts'
 import { loadCore, RaftPanic } from '@skep/raft'
 import { type FolderError, folderError } from '../../admin/keys/data-dir.ts'
+import type { BootstrapRecord as BirthRecord } from '../../swarm/entries/entry.ts'
+import { LevelUnknown, MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
+import { allocate, type Limits, limitsFor } from '../../swarm/table/layout.ts'
+import { IncarnationRejected } from '../directory/incarnations.ts'
+import { levelDisk } from '../log/leveldb.ts'
 import { LogDamaged, LogFormat, LogLocked, type LogStore, LogWriteFailed } from '../log/log.ts'
 import { DiskDelay, withDiskDelay } from '../log/slow.ts'
 import { openLog } from '../log/store.ts'
 import { type Identity, IdentityTooNew } from '../membership/bootstrap/decide.ts'
 import { Bootstrap, BootstrapError, BootstrapStopped, firstDirectory } from '../membership/bootstrap/flow.ts'
-import { IncarnationRejected } from '../directory/incarnations.ts'
 import { pskOf } from '../transport/auth/psk.ts'
 import type { Certificates } from '../transport/auth/security.ts'
-import type { BootstrapRecord as BirthRecord } from '../../swarm/entries/entry.ts'
-import { allocate, type Limits, limitsFor } from '../../swarm/table/layout.ts'
-import { LevelUnknown, MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { loadOf } from './changes/restore.ts'
-import type { ClusterOptions, FailureKind, ReplicaCommand, ReplicaOptions, ReplicaThreadEvent } from './common/messages.ts'
+import type {
+  ClusterOptions,
+  FailureKind,
+  ReplicaCommand,
+  ReplicaOptions,
+  ReplicaThreadEvent,
+} from './common/messages.ts'
 import { Network } from './common/network.ts'
 import { runMember } from './main-loop.ts'
-import { levelDisk } from '../log/leveldb.ts'
 
 const options = workerData as ReplicaOptions
 const port = parentPort!
@@ -97,7 +103,7 @@ const establishIdentity = async (log: LogStore): Promise<{ identity: Identity; n
     level: MAX_CLUSTER_VERSION,
     birth: newBootstrapRecord,
     refuses: (record) => capacityError((record as BirthRecord).limits),
-    load: options.load ? loadOf(options.load, options, log, capacityError) : null,
+    load: options.restoreFrom ? loadOf(options.restoreFrom, options, log, capacityError) : null,
     pause: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
     say: (sentence) => say({ kind: 'note', sentence }),
   })

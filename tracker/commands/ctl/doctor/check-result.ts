@@ -5,14 +5,14 @@ import { readFileSync } from 'node:fs'
 
 export type Finding = {
   readonly verdict: 'good' | 'fair' | 'bad'
-  readonly what: string
+  readonly message: string
   /** Suggested fix, or '' if there is none. */
-  readonly mend: string
+  readonly fix: string
 }
 
-export const good = (what: string): Finding => ({ verdict: 'good', what, mend: '' })
-export const fair = (what: string, mend: string): Finding => ({ verdict: 'fair', what, mend })
-export const bad = (what: string, mend: string): Finding => ({ verdict: 'bad', what, mend })
+export const good = (message: string): Finding => ({ verdict: 'good', message, fix: '' })
+export const fair = (message: string, fix: string): Finding => ({ verdict: 'fair', message, fix })
+export const bad = (message: string, fix: string): Finding => ({ verdict: 'bad', message, fix })
 
 export function readText(path: string): string | null {
   try {
@@ -29,7 +29,7 @@ export function readNumber(path: string): number | null {
 
 export const findingsTable = (findings: readonly Finding[]): string =>
   findings
-    .map(({ verdict, what, mend }) => `${MARKS[verdict]}  ${what}${mend === '' ? '' : `\n      ${mend}`}`)
+    .map(({ verdict, message, fix }) => `${MARKS[verdict]}  ${what}${mend === '' ? '' : `\n      ${mend}`}`)
     .join('\n')
 
 const MARKS = { good: 'ok  ', fair: 'note', bad: 'BAD ' } as const

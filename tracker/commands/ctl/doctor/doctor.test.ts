@@ -21,10 +21,10 @@ test('warns if a full table does not fit in the cgroup memory limit', () => {
   assert.equal(memoryFinding(GIB, null, 8 * GIB).verdict, 'good')
   const tight = memoryFinding(GIB, GIB, 8 * GIB)
   assert.deepEqual(
-    [tight.verdict, /need 1280 MiB; the cgroup allows 1024 MiB/.test(tight.what)],
+    [tight.verdict, /need 1280 MiB; the cgroup allows 1024 MiB/.test(tight.message)],
     ['fair', true],
   )
-  assert.match(memoryFinding(null, null, GIB).what, /the machine has 1024 MiB/)
+  assert.match(memoryFinding(null, null, GIB).message, /the machine has 1024 MiB/)
   const files = (found: Record<string, string>) => (path: string) => found[path] ?? null
   const nested = { '/proc/self/cgroup': '0::/pod/c1\n', '/sys/fs/cgroup/pod/c1/memory.max': '1073741824\n' }
   assert.equal(memoryLimit(files(nested)), GIB)
@@ -41,25 +41,25 @@ test('an authentication failure is reported as a key problem, not as an unreacha
     at,
     new ConnectError('the control API requires a token', Code.Unauthenticated),
   )
-  assert.match(locked.what, /127\.0\.0\.1 port 8169 rejected the token/)
-  assert.match(locked.mend, /--network-key-file/)
+  assert.match(locked.message, /127\.0\.0\.1 port 8169 rejected the token/)
+  assert.match(locked.fix, /--network-key-file/)
   const gone = unreachableFinding(at, new ConnectError('connection refused', Code.Unavailable))
-  assert.match(gone.what, /no response from the control API/)
-  assert.match(gone.mend, /--control-port/)
+  assert.match(gone.message, /no response from the control API/)
+  assert.match(gone.fix, /--control-port/)
 })
 
 test('checks connection tracking, MTU, clock source and disk sync time', () => {
   assert.equal(conntrackFinding(null, null).verdict, 'good')
   assert.equal(conntrackFinding(0, 65536).verdict, 'good')
   assert.equal(conntrackFinding(500, 65536).verdict, 'fair')
-  assert.match(conntrackFinding(60_000, 65536).mend, /notrack/)
+  assert.match(conntrackFinding(60_000, 65536).fix, /notrack/)
   assert.equal(conntrackFinding(60_000, 65536).verdict, 'bad')
   assert.equal(mtuFinding([['eth0', 1500]]).verdict, 'good')
   assert.match(
     mtuFinding([
       ['eth0', 1500],
       ['tun0', 1200],
-    ]).mend,
+    ]).fix,
     /--udp-max-response-size 1152/,
   )
   assert.equal(clockFinding('tsc\n', 2026).verdict, 'good')
@@ -69,8 +69,12 @@ test('checks connection tracking, MTU, clock source and disk sync time', () => {
 })
 
 test('reports an unready replica, hidden client IPs, disconnected members and unresolvable names', async () => {
-  const waiting = create(StatusResponseSchema, { name: 'r0', notReady: 'no response from r1', warnings: ['w'] })
-  assert.match(replica(waiting)[0]!.what, /not serving announces \(no response from r1\)/)
+  const waiting = create(StatusResponseSchema, {
+    name: 'r0',
+    notReady: 'no response from r1',
+    warnings: ['w'],
+  })
+  assert.match(replica(waiting)[0]!.message, /not serving announces \(no response from r1\)/)
   const counted = (all: bigint, hidden: bigint) =>
     clients(create(StatusResponseSchema, { load: { announces: all, announcesPrivate: hidden } }))
   assert.deepEqual(counted(0n, 0n), [])
@@ -96,7 +100,7 @@ test('reports an unready replica, hidden client IPs, disconnected members and un
   })
   assert.deepEqual(lookups, ['r1.example'])
   assert.deepEqual(
-    found.map(({ verdict, what }) => [verdict, what]),
+    found.map(({ verdict, message }) => [verdict, message]),
     [
       ['bad', 'r2 (10.0.0.2:5560) is not connected (refused): wrong network key'],
       ['bad', 'cannot resolve the member host name r1.example (ENOTFOUND)'],

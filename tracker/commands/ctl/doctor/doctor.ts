@@ -8,14 +8,13 @@ import { isIP } from 'node:net'
 import { Code, ConnectError } from '@connectrpc/connect'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
 import { type Member, State, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import type { TrackerConfig } from '../../../config/types.ts'
 import { networkKeyPath, readNetworkKeys } from '../../../admin/keys/network-key.ts'
+import type { TrackerConfig } from '../../../config/types.ts'
 import { addressOf } from '../../../replica/directory/directory.ts'
-import type { CtlContext, CtlSubcommand } from '../common/subcommand.ts'
 import type { ClusterClient } from '../common/client.ts'
-import { bad, type Finding, fair, good, readNumber, readText } from './check-result.ts'
+import type { CtlContext, CtlSubcommand } from '../common/subcommand.ts'
+import { bad, type Finding, fair, findingsTable, good, readNumber, readText } from './check-result.ts'
 import { clock, conntrack, memory, mtuFinding, receiveFinding, sync } from './host-checks.ts'
-import { findingsTable } from './check-result.ts'
 
 export const DOCTOR_CALLS: readonly CtlSubcommand[] = [
   {
@@ -38,9 +37,12 @@ const MAX_PRIVATE_SHARE = 0.5
 
 async function doctor({ client, configured, json, print }: CtlContext): Promise<number> {
   const findings = await examine(configured.config, client)
-  print(json ? JSON.stringify(findings, null, 2) : findingsTable(findings))
+  print(json ? JSON.stringify(findings.map(jsonOf), null, 2) : findingsTable(findings))
   return findings.some(({ verdict }) => verdict === 'bad') ? FAILURE : OK
 }
+
+/** Converts a finding to its `--json` form, whose keys are a public interface. */
+const jsonOf = ({ verdict, message, fix }: Finding): object => ({ verdict, what: message, mend: fix })
 
 /** Hint for authentication problems. The token is derived from the network key. */
 const KEY_HINT = "set --network-key-file to the replica's key, or --data-dir to its data directory"
@@ -94,7 +96,9 @@ export function replica({ name, state, warnings, disk, notReady }: StatusRespons
           `replica ${name} is ${State[state].toLowerCase()} and not serving announces${reason}`,
           "check the replica's log and skep ctl status",
         )
-  const full = disk?.full ? [bad("the replica's disk is full", 'free some space; the replica resumes automatically')] : []
+  const full = disk?.full
+    ? [bad("the replica's disk is full", 'free some space; the replica resumes automatically')]
+    : []
   return [serving, ...full, ...warnings.map((warning) => fair(warning, ''))]
 }
 
@@ -174,9 +178,7 @@ async function networkKey(config: TrackerConfig): Promise<Finding> {
     // Group read access is allowed, because Kubernetes mounts Secrets that way for non-root pods.
     if ((found.mode & 0o027) !== 0)
       return fair(`network key ${path} is readable by other users`, `chmod 640 ${path}`)
-    return good(
-      `network key ${path}${keys.length === 1 ? '' : `, which also lists ${keys.length - 1} more`}`,
-    )
+    return good(`network key ${path}${keys.length === 1 ? '' : `, which also lists ${keys.length - 1} more`}`)
   } catch (error) {
     const missing = (error as NodeJS.ErrnoException).code === 'ENOENT'
     return fair(missing ? `network key ${path} does not exist` : (error as Error).message, KEY_HINT)
@@ -192,7 +194,10 @@ async function disk(config: TrackerConfig): Promise<Finding> {
       ? good(what)
       : fair(what, 'new peers cannot be stored on a full disk; keep several times --snapshot-log-size free')
   } catch {
-    return fair(`data directory ${config.dataDir} does not exist`, "set --data-dir to the replica's data directory")
+    return fair(
+      `data directory ${config.dataDir} does not exist`,
+      "set --data-dir to the replica's data directory",
+    )
   }
 }
 

@@ -2,18 +2,18 @@
 // responses, and the events that the replica thread emits.
 
 import type { MessagePort } from 'node:worker_threads'
+import type { StoreBuffers } from '../../../swarm/table/layout.ts'
+import type { Settings } from '../../../swarm/table/settings.ts'
+import type { ProducerBuffers } from '../../../threads/producer.ts'
 import type { Outcome } from '../../batches/proposals.ts'
 import type { ClusterEvent } from '../../events.ts'
 import type { Histogram } from '../../histogram.ts'
-import type { MembershipReply } from '../../membership/controller.ts'
 import type { VersionUpgrade } from '../../membership/cluster-version.ts'
+import type { MembershipReply } from '../../membership/controller.ts'
 import type { MembershipRequest } from '../../membership/requests.ts'
 import type { TransferStatus } from '../../snapshot/transfer.ts'
 import type { Pem } from '../../transport/auth/certificates.ts'
 import type { Fault, RefusedDial } from '../../transport/frames/types.ts'
-import type { StoreBuffers } from '../../../swarm/table/layout.ts'
-import type { Settings } from '../../../swarm/table/settings.ts'
-import type { ProducerBuffers } from '../../../threads/producer.ts'
 import type { Published } from './publishing.ts'
 
 export type ReplicaOptions = {
@@ -28,7 +28,7 @@ export type ReplicaOptions = {
   readonly memoryBytes: number
   readonly peerDetails: boolean
   /** Backup file from which to bootstrap a new cluster. */
-  readonly load?: string | null
+  readonly restoreFrom?: string | null
   /** Bootstrap settings for a new cluster. An existing cluster uses those in its log. */
   readonly birthSettings: Settings
   readonly control: SharedArrayBuffer
