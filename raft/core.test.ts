@@ -149,7 +149,7 @@ test('an invalid call throws RaftError and leaves the instance usable', async ()
       (e: unknown) => e instanceof RaftError && e.code === 'bad-config' && why.test(e.message),
     )
   }
-  assert.throws(() => core.tick(h + 1), /no group has handle/)
+  assert.throws(() => core.tick(h + 1), /no Raft group has the handle/)
   assert.throws(() => core.applyConfChange(h, { index: 2, term: 1, type: 0, data: none }), RaftError)
   assert.throws(
     () => core.applyConfChange(h, { index: 2, term: 1, type: 2, data: Buffer.from([255]) }),

@@ -279,8 +279,8 @@ export class Group {
       return done(p.draining ? 'not ready any more' : 'ready again')
     }
     const self = this.diskOf(p)?.memberID
-    if (self === undefined || self !== this.leader) return later('this replica does not lead')
-    if (this.pending !== null) return later('members are being changed already')
+    if (self === undefined || self !== this.leader) return later('this replica is not the leader')
+    if (this.pending !== null) return later('a membership change is already in progress')
     if (!this.hasQuorum(nowMs)) return refused('no majority')
     const found = request.ids.map((id) => this.members.find((m) => m.id === id))
     if (found.some((m) => m === undefined)) return refused('no such member')
@@ -289,7 +289,7 @@ export class Group {
       this.members.map((m) => (ids.includes(m.id) ? { ...m, voter: is } : { ...m }))
     switch (request.kind) {
       case 'promote': {
-        if (who.every((m) => m.voter)) return done('voting already')
+        if (who.every((m) => m.voter)) return done('already a voter')
         if (who.some((m) => !m.voter && !this.caughtUp(m, nowMs))) return refused('not caught up')
         return this.take(voting(request.ids, true), nowMs)
       }
@@ -300,7 +300,7 @@ export class Group {
       }
       case 'transfer': {
         const to = who[0]!
-        if (to.id === self) return done('leads already')
+        if (to.id === self) return done('already the leader')
         if (!to.voter || !this.caughtUp(to, nowMs)) return refused('cannot take over now')
         // The target catches up before it starts its election.
         const disk = this.diskOf(this.alive(to.id, nowMs)!)!

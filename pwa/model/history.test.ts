@@ -60,8 +60,8 @@ test('marks leaderless periods and injected faults', () => {
   const at = (second: number) => new Date(second * 1000).toISOString()
   const events = [
     { number: '1', at: at(1), kind: 'leader', term: '2', memberName: 'r0' },
-    { number: '2', at: at(5), kind: 'asked', detail: 'ada from 127.0.0.1: InjectFault own=pause' },
-    { number: '3', at: at(6), kind: 'asked', detail: 'ada from 127.0.0.1: Drain for_ms=5' },
+    { number: '2', at: at(5), kind: 'audit', detail: 'ada from 127.0.0.1: InjectFault own=pause' },
+    { number: '3', at: at(6), kind: 'audit', detail: 'ada from 127.0.0.1: Drain for_ms=5' },
     { number: '4', at: at(8), kind: 'leader lost', detail: 'silent for 2000 ms' },
     { number: '5', at: at(9), kind: 'leader', term: '3', memberName: 'r1' },
   ]

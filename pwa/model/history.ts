@@ -54,6 +54,6 @@ export const marksOf = (terms: readonly LeaderTerm[], events: readonly ClusterEv
     .filter(({ gapMs }) => gapMs !== null)
     .map(({ from, gapMs }) => ({ fromMs: from - gapMs!, toMs: from })),
   ...events
-    .filter(({ kind, detail = '' }) => kind === 'asked' && /: (InjectFault|Stop)\b/.test(detail))
+    .filter(({ kind, detail = '' }) => kind === 'audit' && /: (InjectFault|Stop)\b/.test(detail))
     .map(({ at }) => ({ fromMs: Date.parse(at), toMs: Date.parse(at) })),
 ]

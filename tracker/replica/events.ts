@@ -14,14 +14,14 @@ export type EventKind =
   | 'snapshot sent'
   | 'snapshot installed'
   | 'disk failed'
-  | 'disk mended'
+  | 'disk recovered'
   | 'peer disk failed'
-  | 'peer disk mended'
-  | 'changes refused'
-  | 'changes taken'
+  | 'peer disk recovered'
+  | 'changes rejected'
+  | 'changes accepted'
   | 'fault'
   /** Audit event: a change was requested through the control API. */
-  | 'asked'
+  | 'audit'
 
 export type ClusterEvent = {
   /** Sequence number, starting at 1. */
@@ -38,7 +38,7 @@ export type ClusterEvent = {
 /** Maximum number of events kept. */
 const MAX_EVENTS = 1000
 /**
- * Maximum number of audit events ('asked') among them, so that a busy script cannot push out the elections.
+ * Maximum number of audit events ('audit') among them, so that a busy script cannot push out the elections.
  */
 const MAX_AUDIT_EVENTS = 500
 
@@ -48,9 +48,9 @@ export class Timeline {
 
   add(atMs: number, kind: EventKind, term: number, member = 0, detail = ''): void {
     this.events.push({ number: ++this.count, atMs, kind, term, member, detail })
-    if (kind === 'asked' && this.events.filter((e) => e.kind === 'asked').length > MAX_AUDIT_EVENTS)
+    if (kind === 'audit' && this.events.filter((e) => e.kind === 'audit').length > MAX_AUDIT_EVENTS)
       this.events.splice(
-        this.events.findIndex((e) => e.kind === 'asked'),
+        this.events.findIndex((e) => e.kind === 'audit'),
         1,
       )
     if (this.events.length > MAX_EVENTS) this.events.shift()

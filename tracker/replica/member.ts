@@ -200,7 +200,7 @@ export class Member<T> {
     // If a snapshot was withheld while the member's version was too old, make Raft offer it again.
     if (this.peers.admit(from)) this.reportSnapshot(from, false)
     if (this.votes.heard(from, frame.notReady, nowMs))
-      this.events.add(nowMs, frame.notReady ? 'peer disk failed' : 'peer disk mended', this.status.term, from)
+      this.events.add(nowMs, frame.notReady ? 'peer disk failed' : 'peer disk recovered', this.status.term, from)
     if (frame.kind === RAFT && !this.step(frame)) return
     this.refreshStatus()
     if (frame.kind === BATCH) {

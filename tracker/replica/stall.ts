@@ -56,7 +56,7 @@ export class Stall<T> {
     const { id, votes, events, leading } = this.o
     votes.heard(id, this.failing, nowMs)
     const fails = votes.majorityFails(confState, nowMs)
-    if (fails !== this.refusing) events.add(nowMs, fails ? 'changes refused' : 'changes taken', term)
+    if (fails !== this.refusing) events.add(nowMs, fails ? 'changes rejected' : 'changes accepted', term)
     if (fails || this.refusing) leading.setRefusing(fails)
     this.refusing = fails
   }
@@ -85,7 +85,7 @@ export class Stall<T> {
     const { events, id, transport, group } = this.o
     this.sinceMs = null
     this.lastSentMs = Number.NEGATIVE_INFINITY
-    events.add(nowMs, 'disk mended', term, id)
+    events.add(nowMs, 'disk recovered', term, id)
     for (const to of this.o.others()) transport.keepalive(group, to)
   }
 

@@ -22,26 +22,26 @@ const EXPECTED: Record<
   ]
 > = {
   'answers-before-commit': [/its change is not in the history/],
-  'lease-not-checked': [/in term \d+, after an answer in term \d+|stale/, ['isolateLeader'], { ticks: 300 }],
+  'lease-not-checked': [/in term \d+, after a response in term \d+|stale/, ['isolateLeader'], { ticks: 300 }],
   'follower-needs-no-lease': [/as follower: stale/],
-  'sends-old-changes': [/a stale proposal undoes a later one/],
+  'sends-old-changes': [/a stale proposal overwrites a newer change/],
   'keeps-incarnation': [/share incarnation/],
-  'repeats-ids': [/are both member|member \d+ .*(is called|was removed)/, ['members']],
+  'repeats-ids': [/are both member|member \d+ .*(is named|was removed)/, ['members']],
   'skip-fsync': [/LogDamaged/],
   'apply-out-of-order': [
-    /applied entry \d+ where entry .+ comes next|stale, entry \d+ was answered before/,
+    /applied entry \d+, expected|stale, an earlier response reflected entry/,
     ['kill', 'isolate'],
   ],
-  'snapshot-moves': [/tables differ|should not be|is missing|counted/],
-  'votes-after-restart': [/after an answer in term|stale|two leaders/, ['ambush']],
+  'snapshot-moves': [/tables differ|is not in the reference model|is missing|counted/],
+  'votes-after-restart': [/after a response in term|stale|two leaders/, ['ambush']],
   'forgets-votes': [/has two leaders/, ['twice']],
-  'skips-entries': [/counted, there are|is missing|should not be/],
+  'skips-entries': [/counted \d+ seeders|is missing|is not in the reference model/],
   'sends-no-snapshots': [/no progress/, ['isolate', 'members']],
   // 'no progress' occurs if the leader never resends entries that it considers replicated.
-  'welcomes-copies': [/older copy of its disk|copy of m\d|runs from a copy|no progress/, ['rollBack']],
+  'welcomes-copies': [/older copy of its disk|copy of m\d|runs from a copied disk|no progress/, ['rollBack']],
   'follows-copies': [/at the address of a copy/, ['double'], { members: 5, from: 41 }],
-  'turns-members-away': [/is told that it was removed, and it was not/],
-  'believes-its-table': [/this one is lost/],
+  'turns-members-away': [/was notified of its removal but is still a member/],
+  'believes-its-table': [/lost update/],
 }
 
 for (const canary of Object.keys(CANARIES) as Canary[])

@@ -9,7 +9,7 @@ const MAX_SEEDS = 100
 const EXPECTED: Partial<Record<Canary, RegExp>> = {
   'answers-before-commit': /its change is not in the history/,
   'keeps-incarnation': /share incarnation/,
-  'sends-old-changes': /a stale proposal undoes a later one/,
+  'sends-old-changes': /a stale proposal overwrites a newer change/,
 }
 
 for (const [canary, check] of Object.entries(EXPECTED) as [Canary, RegExp][])

@@ -275,7 +275,7 @@ const CASES: readonly Case[] = [
       front.counters().refusedForwarded,
     ],
     gives: [
-      refused('0.1.2.3 cannot be the address of a peer', 'permission_denied'),
+      refused('0.1.2.3 is not a valid peer address', 'permission_denied'),
       refused(
         'the proxy in front of this tracker did not send the client address (X-Forwarded-For)',
         'failed_precondition',
@@ -288,7 +288,7 @@ const CASES: readonly Case[] = [
     name: 'rejects private addresses when they are disabled',
     local: { settings: { allowPrivate: 'off' } },
     run: (client) => client.announce(1, {}, { 'x-forwarded-for': '10.1.2.3' }),
-    gives: refused('10.1.2.3 is private, and private peers are not taken here', 'permission_denied'),
+    gives: refused('10.1.2.3 is a private IP address, which this tracker does not accept', 'permission_denied'),
   },
   {
     name: 'rejects changes on a full disk, but still serves refreshes',

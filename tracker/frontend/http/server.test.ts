@@ -153,7 +153,7 @@ test('commits every announce with an event, because the local table may be behin
 test('rejects private addresses when they are disabled', async (t) => {
   const setup = await setUp(t, {}, { settings: { allowPrivate: 'off' } })
   const { reason } = await failure(setup.port, `/announce?${query(1)}`)
-  assert.equal(reason, '127.0.0.1 is private, and private peers are not taken here')
+  assert.equal(reason, '127.0.0.1 is a private IP address, which this tracker does not accept')
   assert.equal(setup.front.counters().refusedAddress, 1)
 })
 
@@ -168,7 +168,7 @@ test('uses X-Forwarded-For from a trusted proxy and ignores it from other client
   assert.equal(externalIpText(client.externalIp!), '8.8.4.4')
   assert.deepEqual((await announce(setup, 2, {}, via('8.8.4.5'))).peers, [{ address: '8.8.4.4', port: 7001 }])
   const bogon = await failure(setup.port, `/announce?${query(4)}`, via('0.1.2.3'))
-  assert.equal(bogon.reason, '0.1.2.3 cannot be the address of a peer')
+  assert.equal(bogon.reason, '0.1.2.3 is not a valid peer address')
 })
 
 test('returns all torrents in a full scrape when that is enabled', async (t) => {

@@ -78,7 +78,7 @@ for (const [what, dials, change, expected] of CASES)
       rejection === null ? 'in' : `${rejection.code}${rejection.final === true ? ', final' : ''}`
     assert.equal(verdict, expected)
     if (rejection !== null && rejection.code !== 'held')
-      assert.match(rejection.sentence, /^"r2" \(member 2\) runs .*neither votes nor answers.*--join/)
+      assert.match(rejection.sentence, /^"r2" \(member 2\) is running .*will not vote or serve requests.*--join/)
   })
 
 test('a follower admits a new incarnation provisionally, and the leader decides which one is current', () => {

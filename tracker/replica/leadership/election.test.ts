@@ -103,7 +103,7 @@ test('a leadership transfer waits for proposals to apply, is requested once, and
   assert.equal(h.step({ ...facts, transferee: 2, progress: both }).kind, 'wait')
   assert.equal(h.step({ ...facts, leads: false, progress: [] }).kind, 'done')
   assert.equal(h.step({ ...facts, term: 4, progress: both }).kind, 'done')
-  assert.match(JSON.stringify(h.step({ ...facts, progress: both })), /did not take over/)
+  assert.match(JSON.stringify(h.step({ ...facts, progress: both })), /leadership transfer to member \d+ timed out/)
   const slow = new LeadershipTransfer(2, 3, 2000)
   const behind = slow.step({ ...facts, nowMs: 2000, applied: 10, progress: [progress(2, 3)] })
   assert.match(JSON.stringify(behind), /7 entries behind/)

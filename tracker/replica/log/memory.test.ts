@@ -177,5 +177,5 @@ test('the log still opens after repeated crashes before the first mark is synced
   await (await openLog(disk, OPTIONS)).append({ hardState: state, entries: [], sync: true })
   disk = disk.crash()
   disk.readMark = () => null
-  await assert.rejects(openLog(disk, OPTIONS), /the mark is missing/)
+  await assert.rejects(openLog(disk, OPTIONS), /the mark file is missing/)
 })

@@ -25,8 +25,8 @@ test('the version is raised only if every member was heard recently, supports it
   assert.equal(raise(1, OWN, { heardMsAgo: 2001 }, { heardMsAgo: null }), 'no contact with r1, r2')
   assert.equal(raise(1, OWN, { supports: 1, agrees: 0 }, {}), 'r1 runs an older version')
   assert.equal(raise(1, OWN, { supports: 1 }, { supports: 0 }), 'r1, r2 run an older version')
-  assert.match(raise(1, OWN, {}, { agrees: 0 }), /run for its --raise-cluster-version-after: r2$/)
-  assert.match(raise(1, { supports: 2, agrees: 0 }, {}, {}), /run for its --raise-cluster-version-after$/)
+  assert.match(raise(1, OWN, {}, { agrees: 0 }), /run for the duration of --raise-cluster-version-after: r2$/)
+  assert.match(raise(1, { supports: 2, agrees: 0 }, {}, {}), /run for the duration of --raise-cluster-version-after$/)
 })
 
 test('the version is not raised twice, before bootstrap, or above what the oldest member supports', () => {
@@ -44,7 +44,7 @@ test('a member that does not support the cluster version is rejected with an exp
   assert.equal(admitClusterVersion(peers, 1, hello), null)
   assert.match(
     admitClusterVersion(peers, 2, hello)!.sentence,
-    /works at level 2 and the version of "r5" knows levels up to 1/,
+    /cluster version is 2, but "r5" supports cluster versions up to 1/,
   )
   assert.deepEqual([peers.levelOf(5), peers.tooOld(5, 2)], [1, true])
 })

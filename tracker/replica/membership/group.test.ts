@@ -142,7 +142,7 @@ test("a new member with a lost voter's name replaces it in one change, and the o
     assert.equal(admission(directory, confState, 0, { from: 55, name: 'x' }), null)
   }
   const again = await add(g, lost, name)
-  assert.match(again.sentence, /an ID is never used again/)
+  assert.match(again.sentence, /member IDs are never reused/)
 })
 
 test('the directory survives a full restart, from the log and from a snapshot', async () => {
@@ -227,7 +227,7 @@ test('removing the last voter promotes a learner in the same change', async () =
   await assertConverged(g)
   const reply = g.leader!.desk.request({ kind: 'remove', who: 'r0' })
   assert.ok(await g.until(() => successor.replica.leads))
-  assert.match((await reply).sentence, /r0 is removed, and r1 votes in its place/)
+  assert.match((await reply).sentence, /r0 is removed, and r1 replaces it as a voter/)
   // The remaining member leaves the joint configuration, so no other member needs to learn that it ended.
   assert.deepEqual(successor.replica.confState.votersOutgoing, [1])
   assert.ok(await g.until(() => successor.replica.confState.votersOutgoing.length === 0))
@@ -247,8 +247,8 @@ test('of two concurrent requests, one succeeds and the other is told to retry', 
   const [one, two] = [add(g, 11, 'r7'), add(g, 12, 'r8')]
   await g.until(() => false, 5)
   assert.deepEqual([(await one).ok, (await two).ok], [true, false])
-  assert.match((await two).sentence, /being changed already/)
+  assert.match((await two).sentence, /already in progress/)
   const follower = g.living.find((n) => !n.replica.leads)!
   const message = (await follower.desk.request({ kind: 'remove', who: 'r7' })).sentence
-  assert.match(message, /this replica does not lead: ask r\d through its own control API/)
+  assert.match(message, /this replica is not the leader: send the request to r\d through its own control API/)
 })

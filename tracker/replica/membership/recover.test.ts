@@ -75,9 +75,9 @@ test('one of three members recovers with all its data and rejects the others', a
   assert.equal(admission(directory, confState, applied, { from: 3, name: 'r2' })?.code, 'removed member')
   node.numbers.queue.push(1000)
   assert.ok(await alone.until(() => node.counter.sum === 1111))
-  assert.match(text, /r1 goes on alone with everything up to entry \d+/)
-  assert.match(text, /Taken out of the cluster: r0 \(member 1\), r2 \(member 3\)/)
-  assert.match(text, /none of them runs/)
+  assert.match(text, /r1 continues as the only member, with all log entries up to index \d+/)
+  assert.match(text, /Removed from the cluster: r0 \(member 1\), r2 \(member 3\)/)
+  assert.match(text, /no removed member is running/)
 })
 
 test('entries not known to be committed are kept and counted', async () => {
@@ -90,7 +90,7 @@ test('entries not known to be committed are kept and counted', async () => {
   const log = await openLog(leader.disk.crash(), OPTIONS)
   const report = await recover(log, await testCore(), false, 1)
   assert.equal(report.uncertain, 1)
-  assert.match(report.sentences.join('\n'), /no majority is known to have had it: 1 entry\./)
+  assert.match(report.sentences.join('\n'), /Kept: 1 entry not known to be committed\./)
   await log.close()
   const { node } = await recovered(g, leader.id)
   assert.equal(node.counter.sum, 51)
@@ -147,18 +147,18 @@ test('recovery reads names from the snapshot and is idempotent', async () => {
 test('recovery is rejected with advice if the replica has no usable state', async () => {
   const core = await testCore()
   const empty = await openLog(memoryDisk(), OPTIONS)
-  assert.match((await recover(empty, core, true, 1)).refused!, /belongs to no cluster/)
+  assert.match((await recover(empty, core, true, 1)).refused!, /does not belong to a cluster/)
   await empty.setIdentity(encodeIdentity({ ...identityOf(1, 'r0', MEMBERS), phase: 'forming' }))
   assert.match((await recover(empty, core, true, 1)).refused!, /never became a member/)
   await empty.setIdentity(encodeIdentity(identityOf(1, 'r0', [])))
-  assert.match((await recover(empty, core, true, 1)).refused!, /never sent the state/)
+  assert.match((await recover(empty, core, true, 1)).refused!, /never received its state/)
   const removed = await openLog(memoryDisk(), OPTIONS)
   await removed.setIdentity(encodeIdentity(identityOf(3, 'r2', MEMBERS)))
   await initLogForIdentity(removed, identityOf(3, 'r2', MEMBERS))
   const data = encodeConfChange([{ type: 'remove', id: 3 }])
   const entries = [{ index: 2, term: 1, type: ENTRY_CONF_CHANGE_V2, data }]
   await removed.append({ hardState: null, entries, sync: true })
-  assert.match((await recover(removed, core, true, 1)).refused!, /no member of the cluster any more/)
+  assert.match((await recover(removed, core, true, 1)).refused!, /was removed from the cluster/)
 })
 
 test('encoded configuration changes decode to the same steps', () => {

@@ -166,14 +166,14 @@ test('bit flips, truncation and trailing bytes are detected before anything is w
 test('a newer file version is reported as such', async () => {
   const file = await all(pieces((await exporting()).log))
   file.writeUInt32LE(2, 8)
-  await assert.rejects(checkExport(cut(file)), /version 2, this program reads 1/)
+  await assert.rejects(checkExport(cut(file)), /version 2, but this release reads version 1/)
 })
 
 test('restoring into an initialized data directory is rejected', async () => {
   const file = await all(pieces((await exporting()).log))
   const disk = memoryDisk()
   await (await restoring(file, disk)).close()
-  await assert.rejects(restoring(file, disk.crash()), /belongs to a cluster already/)
+  await assert.rejects(restoring(file, disk.crash()), /already belongs to a cluster/)
 })
 
 test('an interrupted restore prevents startup and can be repeated', async () => {
@@ -205,7 +205,7 @@ test('an interrupted restore prevents startup and can be repeated', async () => 
     answers: new Map(),
   })
   assert.equal(step.kind, 'refuse')
-  assert.match('reason' in step ? step.reason : '', /restore again, or delete/)
+  assert.match('reason' in step ? step.reason : '', /restore` again, or delete/)
   const done = await restoring(file, after.crash())
   assert.equal(decodeIdentity(done.identity!, 2).phase, undefined)
 })

@@ -32,7 +32,7 @@ test('three replicas bootstrap a cluster, each serves its own clients, and leade
     await Promise.all(all.map((one, i) => applied(one, 8, i * 20, 20)))
     assert.equal((await followers[0]!.handle.status()).role, 'leader')
     const no = await leader.handle.members({ kind: 'transfer', to: leader.name })
-    assert.match(no.sentence, /does not lead: ask/)
+    assert.match(no.sentence, /is not the leader: send the request to/)
     const events = await followers[0]!.handle.events(0)
     assert.ok(events.some((e) => e.kind === 'elected'))
 
@@ -110,7 +110,7 @@ test('a drained leader transfers leadership and keeps serving; status reports, b
         }
         break
       }
-    assert.match(await first.handle.drain(false), /takes part/)
+    assert.match(await first.handle.drain(false), /drain was canceled/)
 
     const { totalBytes, pieces } = await next.handle.save()
     let bytes = 0
@@ -129,12 +129,12 @@ test('a drained leader transfers leadership and keeps serving; status reports, b
     // On a busy machine, the leader may have changed by now.
     const remove = async (): Promise<MembershipReply> => {
       const reply = await (await leading()).handle.members({ kind: 'remove', who: gone.name })
-      return !reply.ok && (reply.again || /does not lead/.test(reply.sentence)) ? await remove() : reply
+      return !reply.ok && (reply.again || /is not the leader/.test(reply.sentence)) ? await remove() : reply
     }
     const other = await remove()
     assert.ok(other.ok, other.sentence)
     // Repeat the request, as a client would after a lost response.
-    assert.match((await remove()).sentence, /was removed already/)
+    assert.match((await remove()).sentence, /was already removed/)
     while (gone.handle.removed() === '') await gone.handle.status()
     assert.match(gone.handle.removed(), /removed from its cluster/)
     await Promise.all(all.map((one) => one.handle.stop({ purge: false })))

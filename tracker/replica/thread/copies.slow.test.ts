@@ -50,7 +50,7 @@ const assertRejected = async (start: () => Promise<TestReplica>, message: RegExp
   )
   assert.ok(failure instanceof ReplicaFailed, String(failure))
   assert.match(failure.message, message)
-  assert.match(failure.message, /delete the folder and start it with --join/)
+  assert.match(failure.message, /delete the directory and start it with --join/)
   assert.deepEqual([failure.kind, failure.exitCode], ['copy', COPY])
   await assert.rejects(start(), (error: ReplicaFailed) => error.message === failure.message)
 }
@@ -84,13 +84,13 @@ for (const moved of [false, true])
         }
         await rm(folder, { recursive: true })
         await cp(join(dir, 'older'), folder, { recursive: true, preserveTimestamps: true })
-        await assertRejected(() => group.start(i, 3, TIMES), /an older copy of its data folder/)
+        await assertRejected(() => group.start(i, 3, TIMES), /an outdated copy of its data directory/)
         await Promise.all(others.map((one, n) => applied(one, 9, n * 20, 20)))
         for (const one of others) assert.equal(seeders(one.handle, 8), 300)
         const rejections = await Promise.all(
           others.map(async (one) => (await one.handle.status()).refusedLife),
         )
-        assert.ok(rejections.some((message) => /"r\d" \(member \d+\) runs from an older copy/.test(message)))
+        assert.ok(rejections.some((message) => /"r\d" \(member \d+\) is running from an outdated copy/.test(message)))
         await Promise.all(others.map((one) => one.handle.stop({ purge: false })))
       }),
   )
@@ -111,7 +111,7 @@ test('a stale data directory is still rejected after a full cluster restart', TI
     await cp(join(dir, 'older'), join(dir, 'r2'), { recursive: true, preserveTimestamps: true })
     const [others] = await Promise.all([
       Promise.all([0, 1].map((i) => group.start(i, 3, TIMES))),
-      assertRejected(() => group.start(2, 3, TIMES), /an older copy of its data folder/),
+      assertRejected(() => group.start(2, 3, TIMES), /an outdated copy of its data directory/),
     ])
     await Promise.all(others.map((one) => one.handle.serving))
     for (const one of others) assert.equal(seeders(one.handle, 8), 60)
@@ -130,7 +130,7 @@ for (const who of ['follower', 'leader'] as const)
       const copy = join(dir, 'copy')
       await cp(join(dir, original.name), copy, { recursive: true, preserveTimestamps: true })
       const endpoint = { ...TIMES, address: `127.0.0.1:${group.ports[3]}`, replicaPort: group.ports[3]! }
-      await assertRejected(() => group.start(i, 3, endpoint, copy), /twice|an older copy/)
+      await assertRejected(() => group.start(i, 3, endpoint, copy), /twice|an outdated copy/)
       await Promise.all(some.map((one, n) => applied(one, 8, n * 20, 20)))
       for (const one of some) assert.equal(seeders(one.handle, 7), 60)
       assert.ok((await original.handle.status()).serving)

@@ -201,12 +201,12 @@ test('three replicas agree, lose nothing when the leader is killed, and issue co
     assert.equal(done.code, 0, done.text)
   }
   // The audit record is replicated separately, after the response.
-  while (!/asked \(root from 127\.0\.0\.1: AddPasskey name=ada\)/.test((await ctl(follower, 'events')).text))
+  while (!/audit \(root from 127\.0\.0\.1: AddPasskey name=ada\)/.test((await ctl(follower, 'events')).text))
     await new Promise(setImmediate)
   assert.match((await ctl(rows[gone]!, 'remove', 'r9')).text, /r9/)
   assert.match(
     (await ctl(rows[gone]!, 'transfer', String(gone + 1))).text,
-    new RegExp(`${leader} leads already`),
+    new RegExp(`${leader} is already the leader`),
   )
   assert.match((await ctl(rows[gone]!, 'events')).text, /term \d+ +elected/)
   process.kill(rows[gone]!.pid, 'SIGKILL')
@@ -327,5 +327,5 @@ test('a replica that waits to bootstrap names the missing members and stops clea
       err: out,
     })
   assert.deepEqual([await recover('r0'), await recover('r7')], [1, 1])
-  assert.match(text, /belongs to no cluster.*contains no replica data/s)
+  assert.match(text, /does not belong to a cluster.*contains no replica data/s)
 })

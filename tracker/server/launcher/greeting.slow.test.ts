@@ -15,7 +15,7 @@ test('skep start prints progress, marks URLs whose clients are rejected, and war
   const { child, said, ended, text } = skep(t, [...args, '--allow-private-ips=off'])
   await said(/Press Ctrl-C to stop/)
   assert.match(text(), /^skep: starting r0 as a new single-replica tracker in .*data/)
-  const why = '127\\.0\\.0\\.1 is private, and private peers are not taken here'
+  const why = '127\\.0\\.0\\.1 is a private IP address, which this tracker does not accept'
   const urls = text().match(
     new RegExp(`^ +(udp|http)://127.* +\\(clients at this address are rejected: ${why}\\)$`, 'gm'),
   )
@@ -53,7 +53,7 @@ test('the cluster banner marks rejected URLs and omits other addresses that woul
     return clusterWelcome([{ ...row, name: 'r0', allowPrivate }], config, 'key')
   }
   const marked =
-    /^ +(udp|http):.*announce +\(clients at this address are rejected: 10\.0\.0\.1 is private, and private/gm
+    /^ +(udp|http):.*announce +\(clients at this address are rejected: 10\.0\.0\.1 is a private IP address/gm
   const hosts = ['10.0.0.1', '10.0.0.2', '5.6.7.8']
   assert.equal(banner(hosts, 'off').match(marked)?.length, 2)
   assert.match(banner(hosts, 'off'), /next tier; the replicas also listen on 5\.6\.7\.8\./)

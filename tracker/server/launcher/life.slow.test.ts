@@ -106,7 +106,7 @@ test('a draining replica is not ready but keeps serving, and the drain can be un
   const { get, ctl, code } = await tracker(t, 'answering', folder(t))
   assert.equal((await get('/readyz')).status, 200)
   const { text } = await ctl('drain', '--for', '1ms')
-  assert.match(text, /alone: nobody can take over; this replica fails readiness but keeps serving/)
+  assert.match(text, /only member, so leadership cannot be transferred; this replica fails readiness but keeps serving/)
   const ready = await get('/readyz')
   assert.deepEqual([ready.status, /draining/.test(ready.text)], [503, true])
   assert.match((await get(announce(7001))).text, /8:completei1e/)
@@ -137,7 +137,7 @@ test('a backup bootstraps a new cluster, and a restore never overwrites existing
   writeFileSync(broken, bytes.subarray(0, bytes.length - 9))
   for (const action of ['check', 'restore']) {
     const no = await ctlHere('snapshot', action, broken, `--data-dir=${second}`)
-    assert.deepEqual([no.code, /no usable snapshot file/.test(no.text)], [1, true], no.text)
+    assert.deepEqual([no.code, /invalid backup file/.test(no.text)], [1, true], no.text)
   }
   const busy = await ctlHere('snapshot', 'restore', file, `--data-dir=${first}`)
   assert.deepEqual(
@@ -148,7 +148,7 @@ test('a backup bootstraps a new cluster, and a restore never overwrites existing
   await from.ctl('stop')
   await from.code
   const over = await ctlHere('snapshot', 'restore', file, `--data-dir=${first}`)
-  assert.deepEqual([over.code, /belongs to a cluster already/.test(over.text)], [1, true], over.text)
+  assert.deepEqual([over.code, /already belongs to a cluster/.test(over.text)], [1, true], over.text)
 
   const restored = await ctlHere('snapshot', 'restore', file, `--data-dir=${second}`, '--name=r5')
   assert.equal(restored.code, 0, restored.text)

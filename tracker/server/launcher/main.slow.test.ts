@@ -228,7 +228,7 @@ test('a corrupt log exits with 74 and explains what to do', async (t) => {
   rmSync(join(dataDir, 'replica', 'FORMAT'))
   const { code, stdout } = await skep(['tracker', ...LOCAL, '--data-dir', dataDir])
   assert.equal(code, 74)
-  assert.match(stdout, /the log is damaged.*delete/)
+  assert.match(stdout, /the Raft log is damaged.*delete/)
 })
 
 test('skep start prints announce URLs, and --purge-on-stop deletes the log', async (t) => {

@@ -69,10 +69,10 @@ test('a replica joins through a peers file, and one with the wrong key is reject
 
   const outsider = start('r2', port + 20, [`--peers-file=${peers}`], 'wrong')
   const waits = await outsider.line(/^waiting: /)
-  const its = await until(waits.control, (s) => /another network key/.test(s.bootstrapPendingReason), 'wrong')
+  const its = await until(waits.control, (s) => /different network key/.test(s.bootstrapPendingReason), 'wrong')
   assert.match(
     its.bootstrapPendingReason,
-    new RegExp(`"127.0.0.1:${port}": another network key. The same --network-key-file`),
+    new RegExp(`"127.0.0.1:${port}": different network key. All replicas need the same --network-key-file`),
   )
   const ours = await until(control, (s) => s.raft!.refusedDials.length > 0 && s.raft!.members.length === 2)
   const { from, name, key, outgoing } = ours.raft!.refusedDials[0]!
@@ -96,7 +96,7 @@ test('a replica joins through a peers file, and one with the wrong key is reject
   // An ID that another member already has is a permanent error.
   const twice = start('r3', port + 20, [`--peers-file=${peers}`, '--id=7'])
   assert.equal((await twice.ended).code, 64)
-  assert.match(twice.text(), /the ID 7 is that of r1: start r3 with another --id, or with none/)
+  assert.match(twice.text(), /ID 7 is already used by r1: start r3 with another --id, or without --id/)
 })
 
 test('members that all moved find each other through the peers file, and an invalid file is reported', {

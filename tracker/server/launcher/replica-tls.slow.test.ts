@@ -90,13 +90,13 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
   const outsider = start('r3', port + 5, [`--join=127.0.0.1:${port}`], by)
   const waits = await outsider.line(/^waiting: /)
   const its = await until(waits.control, (s) =>
-    /--replica-tls-ca does not have/.test(s.bootstrapPendingReason),
+    /is not in --replica-tls-ca/.test(s.bootstrapPendingReason),
   )
-  assert.match(its.bootstrapPendingReason, /the certificate for r0 comes from an authority/)
+  assert.match(its.bootstrapPendingReason, /the certificate for r0 is signed by a CA that is not in/)
   const rejected = await until(a.control, (s) => s.raft!.refusedDials.length > 0)
   assert.match(
     rejected.raft!.refusedDials[0]!.reason,
-    /the certificate for r3 comes from an authority that --replica-tls-ca/,
+    /the certificate for r3 is signed by a CA that is not in --replica-tls-ca/,
   )
   assert.ok(rejected.warnings.some((w) => /rejected a connection from 127\.0\.0\.1: the certificate for r3/.test(w)))
   outsider.child.kill('SIGKILL')

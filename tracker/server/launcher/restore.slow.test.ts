@@ -109,12 +109,12 @@ test('--restore-from initializes a new cluster, is ignored by an existing one, a
   to.child.kill('SIGTERM')
   await to.ended
   const again = await answering(t, data, `--restore-from=${file}`)
-  await again.line(/--restore-from .* is left alone: this data folder belongs to a cluster already/)
+  await again.line(/ignoring --restore-from .*: this data directory already belongs to a cluster/)
   assert.match((await again.get(announce(7005))).text, /8:completei5e/)
   writeFileSync(file, 'no table')
   const refused = skep(t, ['tracker', ...LOCAL, `--data-dir=${join(dir, 'none')}`, `--restore-from=${file}`])
   assert.deepEqual(await refused.ended, { code: 64, signal: null }, refused.text())
-  assert.match(refused.text(), /--restore-from .*: this is no usable snapshot file/)
+  assert.match(refused.text(), /--restore-from .*: invalid backup file/)
 })
 
 /** Returns a table with `peers` peers in 100 swarms. */
@@ -215,7 +215,7 @@ test('a restore interrupted by killing the leader changes nothing, and a retry r
       yield { replaceClusterId, chunkCount: 0 }
     })(),
   )
-  await assert.rejects(refused, /does not lead: ask r\d/)
+  await assert.rejects(refused, /is not the leader: send the request to r\d/)
   await second.client.injectFault({ member: `r${other.i}`, delayMs: 30, durationMs: 60_000 })
   const response = await second.client.restoreSwarms(
     (async function* () {

@@ -277,7 +277,7 @@ test('rejects a snapshot with corrupted or missing chunks', () => {
     bad[bit]! ^= 1 << r.below(8)
     assert.throws(() => restore(chunks.with(at, bad)), /snapshot/, `chunk ${at} byte ${bit}`)
   }
-  assert.throws(() => restore(chunks.slice(0, -1)), /ends after/)
+  assert.throws(() => restore(chunks.slice(0, -1)), /truncated after/)
   assert.throws(() => restore(chunks.slice(1)), /manifest/)
   assert.throws(() => restore([...chunks.slice(0, 2), ...chunks.slice(3)]), /instead of/)
 })

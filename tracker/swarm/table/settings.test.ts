@@ -104,7 +104,7 @@ test('applies newer settings only from the cluster version that supports them', 
   w.apply.apply(clusterVersionEntry(3, [1, 2, 3, 4]))
   w.apply.apply(change)
   assert.deepEqual([w.store.settings.publish, w.store.settings.lsd], ['token', true])
-  assert.match(validateSettings({ ...DEFAULT_SETTINGS, publish: 'all' as 'token' })!, /anyone, token, nobody/)
+  assert.match(validateSettings({ ...DEFAULT_SETTINGS, publish: 'all' as 'token' })!, /anyone, token or nobody/)
 })
 
 test("applies only a member's next batch and ignores duplicates, gaps and old incarnations", () => {

@@ -187,11 +187,11 @@ test('rejects and counts bogon addresses, and private addresses where they are d
   const off = tracker({ allowPrivate: 'off' })
   assert.equal(
     errorMessageOf(off.ask('192.168.1.2')),
-    '192.168.1.2 is private, and private peers are not taken here',
+    '192.168.1.2 is a private IP address, which this tracker does not accept',
   )
   assert.equal(
     errorMessageOf(off.ask('fd00::1')),
-    'fd00:0:0:0:0:0:0:1 is private, and private peers are not taken here',
+    'fd00:0:0:0:0:0:0:1 is a private IP address, which this tracker does not accept',
   )
   assert.equal(off.ask('5.6.7.8')?.kind, 'announce')
   const auto = tracker({ allowPrivate: 'auto' })
@@ -199,7 +199,7 @@ test('rejects and counts bogon addresses, and private addresses where they are d
   assert.deepEqual(auto.peers('5.6.7.8'), [], 'a public client gets no private peers')
   assert.deepEqual(auto.peers('192.168.1.3'), ['192.168.1.2:6881', '5.6.7.8:6881'])
   for (const from of ['0.1.2.3', '224.0.0.1', '255.255.255.255', 'ff02::1'])
-    assert.match(errorMessageOf(auto.ask(from)), /cannot be the address of a peer/)
+    assert.match(errorMessageOf(auto.ask(from)), /is not a valid peer address/)
   for (const [bench, refused] of [
     [off.bench, 2],
     [auto.bench, 4],

@@ -57,7 +57,7 @@ test('an initialized directory resumes only under its own name', () => {
 test('the lowest name creates the cluster once all initial members are reachable and empty', () => {
   assert.equal(step('r0', { r1: EMPTY, r2: EMPTY }), 'create r0 r1 r2')
   assert.match(step('r1', { r0: EMPTY, r2: EMPTY }), /^wait: "r0" will create/)
-  assert.match(step('r0', { r1: EMPTY, r2: SILENT }), /^wait: .*no answer from r2/)
+  assert.match(step('r0', { r1: EMPTY, r2: SILENT }), /^wait: .*no response from r2/)
   assert.match(step('r0', {}), /^wait: .*r1, r2/)
 })
 
@@ -76,11 +76,11 @@ test('names misconfigured replicas and says what to correct', () => {
   const r2: ProbeResult = { kind: 'empty', name: 'r2', initialMembers: ['r1', 'r2'] }
   assert.match(
     step('r0', { r1: EMPTY, r2 }),
-    /^wait: "r2" was started with other --initial-members \(r1, r2\)/,
+    /^wait: "r2" was started with different --initial-members \(r1, r2\)/,
   )
   assert.match(
     step('r0', { r1: EMPTY, r2: { kind: 'empty', name: 'r7' } }),
-    /^wait: at the address of "r2" answers "r7"/,
+    /^wait: the replica at the address of "r2" is named "r7"/,
   )
   assert.match(step('r0', { r1: { kind: 'wrong key' }, r2 }), /^wait: "r1": another network key/)
   assert.match(step('r0', { r1: { kind: 'certificate', reason: 'too old' }, r2 }), /^wait: "r1": too old/)
@@ -101,7 +101,7 @@ test('the creator distributes the record and starts once all members have it', (
     })
   const handed = next('r0', { r1: EMPTY, r2: SILENT })
   assert.ok(handed.kind === 'pledge')
-  assert.deepEqual([handed.to, /no answer from r2$/.test(handed.reason)], [['r1'], true])
+  assert.deepEqual([handed.to, /no response from r2$/.test(handed.reason)], [['r1'], true])
   assert.equal(next('r0', { r1: has, r2: has }).kind, 'start')
   assert.equal(next('r0', { r1: has, r2: { kind: 'forming', clusterId: 'older' } }).kind, 'pledge')
   assert.equal(next('r1', { r0: has, r2: has }).kind, 'wait')
@@ -122,11 +122,11 @@ test('a record is accepted only by a listed member that is empty or has one from
   })
   assert.equal(take('r1', null), '6 forming')
   assert.equal(take('r1', mine('older', 'r0', 'forming')), '6 forming')
-  assert.match(take('r1', mine('older', 'a0', 'forming')), /another new cluster, made by "a0"/)
+  assert.match(take('r1', mine('older', 'a0', 'forming')), /another cluster, created by "a0"/)
   assert.match(take('r1', mine('older', 'r0')), /belongs to cluster older already/)
-  assert.match(take('r9', null), /"r9" is not among the members/)
-  assert.match(take('r1', null, ['r1', 'r2']), /other --initial-members \(r1, r2\) than "r0"/)
-  assert.match(take('r1', null, ['r0', 'r1', 'r2'], true), /--join: it forms no new cluster/)
+  assert.match(take('r9', null), /"r9" is not an initial member/)
+  assert.match(take('r1', null, ['r1', 'r2']), /different --initial-members \(r1, r2\) than "r0"/)
+  assert.match(take('r1', null, ['r0', 'r1', 'r2'], true), /--join, so it cannot bootstrap a new cluster/)
 })
 
 test('at most one replica creates the cluster, whichever replicas respond', () => {

@@ -253,7 +253,7 @@ test('bootstrap waits for a missing initial member and names it', async () => {
     assert.equal(cluster.replicas.get(name)!.log!.identity, null)
     assert.match(
       cluster.replicas.get(name)!.said.join('\n'),
-      /needs every initial member; no answer from .*r1/,
+      /needs every initial member; no response from .*r1/,
     )
   }
   await cluster.start('r1')
@@ -310,7 +310,7 @@ test('a different member list, a wrong key or too little memory blocks bootstrap
   assert.equal(await cluster.settle(30), false)
   assert.match(
     cluster.replicas.get('r0')!.said.join('\n'),
-    /"r1" was started with other --initial-members \(r1, r2\)/,
+    /"r1" was started with different --initial-members \(r1, r2\)/,
   )
   cluster.stop()
   const keys = new TestCluster(['r0', 'r1'])
@@ -419,7 +419,7 @@ test('a temporary rejection is logged once and retried; a final one fails startu
   const r = cluster.add('r5')
   await cluster.start('r5')
   await cluster.settle(20)
-  assert.match(r.said.join(), /r5 asks to be added: a member called r5 is alive/)
+  assert.match(r.said.join(), /r5 is waiting to join: a member named r5 is already running/)
   assert.equal(r.said.length, 1)
   state.refuse = { is: 'refused', sentence: 'member 3 was removed', final: true }
   assert.ok(await cluster.settle())

@@ -49,6 +49,6 @@ test('other queries are passed to the receiver, with size limit and timeout', ()
     a!.answer = () => new Promise(() => {})
     await assert.rejects(
       queryReplica(a!.address, large, { ...by(KEY), timeoutMs: 20 }),
-      /no answer within 20 ms/,
+      /no response within 20 ms/,
     )
   }))

@@ -22,4 +22,4 @@ export async function recordAuditEvent(
 }
 
 export const applyAuditEvent = ({ term, events }: EventSink, { atMs, detail }: Note): void =>
-  events.add(atMs - Date.now() + monotonicMs(), 'asked', term, 0, detail)
+  events.add(atMs - Date.now() + monotonicMs(), 'audit', term, 0, detail)

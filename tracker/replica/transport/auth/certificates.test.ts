@@ -76,7 +76,7 @@ test('a member with only the key is told that the other requires certificates', 
     async (a, b) => {
       a!.transport.setPeers([b!.peer])
       await a!.until(() => a!.stateOf(2)!.state === 'refused')
-      assert.match(detail(a!, b!), /takes certificates, and no network key: --replica-tls-cert/)
+      assert.match(detail(a!, b!), /accepts only certificates, not the network key: set --replica-tls-cert/)
     },
     true,
   ))
@@ -86,9 +86,9 @@ const invalidCertificates: readonly [what: string, mine: Pem, its: Pem, sentence
     'another CA',
     replicaPem('r1', foreignCa, [clusterCa]),
     replicaPem('r2'),
-    /the certificate for r1 comes from an authority that --replica-tls-ca does not have/,
+    /the certificate for r1 is signed by a CA that is not in --replica-tls-ca/,
   ],
-  ['another name', replicaPem('r7'), replicaPem('r2'), /the certificate for r7 does not speak for "r1"/],
+  ['another name', replicaPem('r7'), replicaPem('r2'), /the certificate for r7 is not valid for "r1"/],
   [
     'too old',
     replicaPem('r1', clusterCa, [clusterCa], 5),
@@ -139,7 +139,7 @@ test("the certificate must match the member ID's known name, not the name in the
       b!.transport.setPeers([{ ...a!.peer, name: 'r1' }])
       a!.transport.setPeers([b!.peer])
       await b!.until(() =>
-        b!.transport.refusedDials.some((r) => /r3 does not speak for "r1"/.test(r.sentence)),
+        b!.transport.refusedDials.some((r) => /r3 is not valid for "r1"/.test(r.sentence)),
       )
       assert.equal(a!.stateOf(2)!.connects, 0)
     },
@@ -170,7 +170,7 @@ test('certificates and CAs rotate without dropping connections, and removing a C
     await talk(a!, b!)
     aheadMs = CA_REMOVAL_GRACE_MS
     await a!.until(() => a!.stateOf(2)!.state !== 'connected')
-    assert.match(a!.stateOf(2)!.lastError, /authority/)
+    assert.match(a!.stateOf(2)!.lastError, /CA of the peer certificate|signed by a CA/)
   })
 })
 

@@ -186,7 +186,7 @@ each('disconnects and redials a member that stops responding', async () => {
       async (a) => {
         a!.transport.setPeers([{ id: 2, name: 'r2', address: { host: '127.0.0.1', port } }])
         await a!.until(() => a!.events.includes('down 2 control'))
-        assert.match(a!.stateOf(2)!.lastError, /^no sign of life for \d+ ms$/)
+        assert.match(a!.stateOf(2)!.lastError, /^no data received for \d+ ms$/)
         await a!.until(() => a!.events.filter((e) => e === 'up 2 control').length === 2)
       },
       true,
