@@ -10,19 +10,13 @@ import { test } from 'node:test'
 import { State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { controlToken } from '../../admin/keys/network-key.ts'
 import { clusterClient } from '../../commands/ctl/common/client.ts'
-import { ctlCommand } from '../../commands/ctl/main.ts'
 import { announce, answering, folder, LOCAL, skep } from './process.case.ts'
 
 test('a replica in standby can be reconfigured and restarts with its swarms', async (t) => {
   const dataDir = folder(t)
   const tracker = await answering(t, dataDir)
   assert.match((await tracker.get(announce(7001))).text, /complete/)
-  const ctl = async (...words: string[]) => {
-    let text = ''
-    const write = (more: string): void => void (text += more)
-    const where = [`--control-port=${tracker.control}`, `--data-dir=${dataDir}`]
-    return { code: await ctlCommand([...words, ...where], { environment: {}, out: write, err: write }), text }
-  }
+  const { ctl } = tracker
   const key = readFileSync(join(dataDir, 'network.key'), 'utf8').trim()
   const client = clusterClient(`http://127.0.0.1:${tracker.control}`, [controlToken(key)])
   const change = (value: string) => client.changeConfiguration({ changes: [{ name: 'udp-port', value }] })

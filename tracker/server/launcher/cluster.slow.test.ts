@@ -2,33 +2,27 @@
 // and a clean stop.
 
 import assert from 'node:assert/strict'
-import { type ChildProcess, spawn } from 'node:child_process'
-import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import { mkdtempSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { fileURLToPath } from 'node:url'
 import { newCommand, UsageError } from '@skep/cli/command.ts'
-import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
-import {
-  decodeUdpResponse,
-  encodeRequest,
-  type Request,
-  type UdpResponse,
-} from '@skep/wire/tracker/udp-tracker.ts'
-import { ctlCommand } from '../../commands/ctl/main.ts'
 import { addConfigFlags, configOf } from '../../config/table.ts'
 import { addReplicasFlag, replicasOf } from './cluster.ts'
 import { replicaPlans } from './cluster-plan.ts'
+import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
+import { hash20, UdpClient } from '@skep/testing/harness/udp-client.ts'
+import { until } from '@skep/testing/harness/wait.ts'
+import { ctl as ctlHere, folder, LOCAL, skep } from './process.case.ts'
 
-const SKEP = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
 const HASH = Buffer.from('0123456789abcdef0123456789abcdef01234567', 'hex')
 /** Retransmission interval, shorter than in BEP 15. */
 const RETRANSMIT_MS = 500
+/** Shorter than the age at which the client renews its connection ID. */
+const RESPONSE_MS = 40_000
 
 type Row = { name: string; pid: number; udp: number; http: number; control: number }
 
@@ -36,15 +30,6 @@ type Row = { name: string; pid: number; udp: number; http: number; control: numb
 async function cluster(t: TestContext) {
   const dataDir = mkdtempSync(join(tmpdir(), 'skep-cluster-'))
   const replicaPort = await freePortSeries()
-  const flags = [
-    '--host=127.0.0.1',
-    '--udp-port=0',
-    '--http-port=0',
-    '--control-port=0',
-    '--health-port=0',
-    '--proxied-udp-port=0',
-    '--memory=16MiB',
-  ]
   const own = [
     `--data-dir=${dataDir}`,
     `--replica-port=${replicaPort}`,
@@ -53,43 +38,21 @@ async function cluster(t: TestContext) {
     '--prefer-highest=off',
     '--allow-faults',
   ]
-  const child: ChildProcess = spawn(process.execPath, [SKEP, 'start', '--replicas', '3', ...flags, ...own], {
-    env: bareEnvironment(),
-  })
-  let out = ''
-  let look = (): void => {}
-  for (const stream of [child.stdout!, child.stderr!])
-    stream.on('data', (part) => {
-      out += part
-      look()
-    })
-  const ended = once(child, 'close')
+  // This hook comes first, so that the launcher can stop its replicas before it is killed.
   t.after(async () => {
     child.kill('SIGTERM')
     await ended
     rmSync(dataDir, { recursive: true, force: true })
   })
-  const said = (pattern: RegExp): Promise<void> =>
-    new Promise((resolve, reject) => {
-      look = () => pattern.test(out) && resolve()
-      look()
-      void ended.then(() => reject(new Error(`the process exited without printing ${pattern}: ${out}`)))
-    })
+  const { child, ended, said, text } = skep(t, ['start', '--replicas', '3', ...LOCAL_FLAGS, ...own])
   await said(/Ctrl-C to stop all replicas/)
-  const rows: Row[] = [...out.matchAll(/^ +(r\d) +\d +(\d+) +(\d+) +(\d+) +(\d+) /gm)].map((found) => {
+  const rows: Row[] = [...text().matchAll(/^ +(r\d) +\d +(\d+) +(\d+) +(\d+) +(\d+) /gm)].map((found) => {
     const [pid, udp, http, control] = found.slice(2).map(Number) as [number, number, number, number]
     return { name: found[1]!, pid, udp, http, control }
   })
-  const ctl = async (row: Row, ...args: string[]): Promise<{ code: number; text: string }> => {
-    let text = ''
-    const write = (more: string): void => {
-      text += more
-    }
-    const where = [`--data-dir=${dataDir}`, `--control-port=${row.control}`]
-    const code = await ctlCommand([...args, ...where], { environment: {}, out: write, err: write })
-    return { code, text }
-  }
-  return { child, ended, dataDir, rows, said, text: () => out, ctl }
+  const ctl = (row: Row, ...args: string[]) =>
+    ctlHere(...args, `--data-dir=${dataDir}`, `--control-port=${row.control}`)
+  return { child, ended, dataDir, rows, said, text, ctl }
 }
 
 type Cluster = Awaited<ReturnType<typeof cluster>>
@@ -101,69 +64,25 @@ async function leaderOf(rows: readonly Row[], ctl: Cluster['ctl']): Promise<numb
   return rows.findIndex(({ name }) => members.some((m) => m.id === leaderId && m.name === name))
 }
 
-/** A BEP 15 client for one replica. */
-class Client {
-  private readonly socket: Socket
-  private readonly port: number
-  private id = 0n
-  private count = 0
-  constructor(t: TestContext, port: number) {
-    this.port = port
-    this.socket = createSocket('udp4').bind(0, '127.0.0.1')
-    t.after(() => this.socket.close())
+/** Connects to one replica. The requests are retransmitted, because a failover may drop them. */
+async function connectTo(t: TestContext, { udp }: Row) {
+  const client = await UdpClient.open('127.0.0.1', udp)
+  t.after(() => client.close())
+  await client.connect()
+  const announce = async (port: number) => {
+    const fields = { infoHash: HASH, peerId: hash20(port), port, key: port, left: 0n }
+    const response = await until('a response', RESPONSE_MS, () => client.tryAnnounce(fields, RETRANSMIT_MS))
+    assert.equal(response.kind, 'announce')
+    return response
   }
-  private call<K extends UdpResponse['kind']>(
-    kind: K,
-    request: Request,
-  ): Promise<Extract<UdpResponse, { kind: K }>> {
-    return new Promise((resolve, reject) => {
-      const bytes = encodeRequest(request)
-      const send = (): void => this.socket.send(bytes, this.port, '127.0.0.1')
-      const timer = setInterval(send, RETRANSMIT_MS)
-      const take = (message: Buffer): void => {
-        const response = decodeUdpResponse(message, 4)
-        if (response.kind === 'refused' || response.transactionId !== request.transactionId) return
-        clearInterval(timer)
-        this.socket.off('message', take)
-        if (response.kind === kind) resolve(response as Extract<UdpResponse, { kind: K }>)
-        else reject(new Error(JSON.stringify(response, (_, v) => (typeof v === 'bigint' ? String(v) : v))))
-      }
-      this.socket.on('message', take)
-      send()
+  /** Waits for the seeder count, because followers apply a commit slightly later than the leader. */
+  const sees = (seeders: number) =>
+    until(`${seeders} seeders`, RESPONSE_MS, async () => {
+      const response = await client.tryScrape([HASH], RETRANSMIT_MS)
+      assert.notEqual(response?.kind, 'error')
+      return response?.kind === 'scrape' && response.counts[0]!.seeders === seeders
     })
-  }
-  async connect(): Promise<this> {
-    const { connectionId } = await this.call('connect', { kind: 'connect', transactionId: ++this.count })
-    this.id = connectionId
-    return this
-  }
-  announce(port: number, event = 2) {
-    return this.call('announce', {
-      ...{
-        kind: 'announce',
-        connectionId: this.id,
-        transactionId: ++this.count,
-        infoHash: HASH,
-        event,
-        port,
-      },
-      ...{ peerId: Buffer.from(`-SK0000-${String(port).padStart(12, '0')}`), urlData: Buffer.alloc(0) },
-      ...{ downloaded: 0n, left: 0n, uploaded: 0n, ip: 0, key: port, numWant: 50 },
-    } as Extract<Request, { kind: 'announce' }>)
-  }
-  async seeders(): Promise<number> {
-    const infoHashes = [HASH]
-    const scrape = { kind: 'scrape', connectionId: this.id, transactionId: ++this.count, infoHashes } as const
-    return (await this.call('scrape', scrape)).counts[0]!.seeders
-  }
-  /**
-   * Waits for the seeder count, since followers apply a commit slightly later than the replica that
-   * responded.
-   */
-  async sees(seeders: number): Promise<void> {
-    while ((await this.seeders()) < seeders) await new Promise(setImmediate)
-    assert.equal(await this.seeders(), seeders)
-  }
+  return { announce, sees }
 }
 
 test('three replicas agree, lose nothing when the leader is killed, and issue connection IDs without a quorum', {
@@ -175,7 +94,7 @@ test('three replicas agree, lose nothing when the leader is killed, and issue co
     ['r0', 'r1', 'r2'],
   )
   assert.equal(statSync(join(dataDir, 'network.key')).mode & 0o777, 0o600)
-  const clients = await Promise.all(rows.map((row) => new Client(t, row.udp).connect()))
+  const clients = await Promise.all(rows.map((row) => connectTo(t, row)))
   for (const [i, client] of clients.entries()) await client.announce(7001 + i)
   await Promise.all(clients.map((client) => client.sees(3)))
 
@@ -226,11 +145,11 @@ test('three replicas agree, lose nothing when the leader is killed, and issue co
   const last = rows[(gone + 2) % 3]!
   process.kill(follower.pid, 'SIGKILL')
   while (!/"STATE_WAITING"/.test((await ctl(last, 'status', '--json')).text)) await new Promise(setImmediate)
-  await new Client(t, last.udp).connect()
+  await connectTo(t, last)
   assert.match((await ctl(last, 'status', '--json')).text, /"STATE_WAITING"/)
 
   child.kill('SIGINT')
-  assert.deepEqual(await ended, [0, null], text())
+  assert.equal((await ended).code, 0, text())
   assert.equal(text().match(/^\S+ info +r\d stopped$/gm)?.length, 1)
   assert.deepEqual(readdirSync(dataDir).sort(), ['network.key', 'r0', 'r1', 'r2'])
 })
@@ -278,54 +197,36 @@ test('--replicas builds a command line for each replica and rejects invalid comb
 test('a replica that waits to bootstrap names the missing members and stops cleanly', {
   timeout: 60_000,
 }, async (t) => {
-  const dataDir = mkdtempSync(join(tmpdir(), 'skep-cluster-'))
-  t.after(() => rmSync(dataDir, { recursive: true, force: true }))
+  const dataDir = folder(t)
   const port = await freePortSeries()
   const key = join(dataDir, 'key')
   writeFileSync(key, 'k'.repeat(40), { mode: 0o600 })
   const members = [0, 10, 20].map((step, i) => `r${i}=127.0.0.1:${port + step}`).join(',')
   const own = ['--replica-host=127.0.0.1', `--initial-members=${members}`, `--network-key-file=${key}`]
-  const flags = [
-    '--host=127.0.0.1',
-    '--udp-port=0',
-    '--http-port=0',
-    '--control-port=0',
-    '--health-port=0',
-    '--proxied-udp-port=0',
-    '--memory=16MiB',
-  ]
-  const start = (...more: string[]) => {
-    const args = [SKEP, 'tracker', `--data-dir=${join(dataDir, 'r0')}`, ...flags, ...own, ...more]
-    const child = spawn(process.execPath, args, { env: bareEnvironment() })
-    t.after(() => child.kill('SIGKILL'))
-    let out = ''
-    child.stdout.on('data', (part) => {
-      out += part
-      if (/no answer from r1, r2/.test(out)) child.kill('SIGTERM')
-    })
-    return once(child, 'close').then(([code]) => ({ code: code as number, out }))
-  }
-  const waited = await start(`--replica-port=${port}`)
+  const start = (replicaPort: number) =>
+    skep(t, [
+      'tracker',
+      `--data-dir=${join(dataDir, 'r0')}`,
+      ...LOCAL,
+      ...own,
+      `--replica-port=${replicaPort}`,
+    ])
+  const waiting = start(port)
+  await waiting.said(/no answer from r1, r2/)
+  waiting.child.kill('SIGTERM')
+  const waited = await waiting.ended
   assert.equal(waited.code, 0, waited.out)
   assert.match(waited.out, /"stopped"/)
 
   const taken = createServer().listen(port + 10, '127.0.0.1')
   t.after(() => taken.close())
   await once(taken, 'listening')
-  const refused = await start(`--replica-port=${port + 10}`)
+  const refused = await start(port + 10).ended
   assert.equal(refused.code, 69, refused.out)
   assert.match(refused.out, /replica port \d+ on 127\.0\.0\.1 cannot be opened.*--replica-port/)
 
-  let text = ''
-  const out = (more: string): void => {
-    text += more
-  }
-  const recover = (folder: string) =>
-    ctlCommand(['recover', '--force', `--data-dir=${join(dataDir, folder)}`], {
-      environment: {},
-      out,
-      err: out,
-    })
-  assert.deepEqual([await recover('r0'), await recover('r7')], [1, 1])
-  assert.match(text, /does not belong to a cluster.*contains no replica data/s)
+  const recover = (name: string) => ctlHere('recover', '--force', `--data-dir=${join(dataDir, name)}`)
+  const [empty, absent] = [await recover('r0'), await recover('r7')]
+  assert.deepEqual([empty.code, absent.code], [1, 1])
+  assert.match(empty.text + absent.text, /does not belong to a cluster.*contains no replica data/s)
 })

@@ -7,8 +7,9 @@ import { chownSync, readdirSync, readFileSync, statSync, writeFileSync } from 'n
 import { join } from 'node:path'
 import { after, type TestContext, test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
+import { SKEP } from '@skep/testing/harness/skep.ts'
 import { openNamespaces, SERVER_INTERFACE } from '../../frontend/udp/xdp/namespaces.case.ts'
-import { folder, LOCAL, SKEP, type Skep, skep } from './process.case.ts'
+import { folder, LOCAL, type Skep, skep } from './process.case.ts'
 
 const USER = 10001
 const CAPABILITIES = '-all,+net_admin,+net_raw,+bpf,+ipc_lock,+setuid'

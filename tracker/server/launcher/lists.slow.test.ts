@@ -17,8 +17,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { freePorts } from '@skep/testing/harness/ports.ts'
-import { ctlCommand } from '../../commands/ctl/main.ts'
-import { announce, answering, folder, get, HASH, LOCAL, skep } from './process.case.ts'
+import { announce, answering, ctl, folder, get, HASH, LOCAL, skep } from './process.case.ts'
 
 const POSIX = process.platform === 'win32' ? { skip: 'posix: Windows has no named pipes' } : {}
 const HANGS =
@@ -78,12 +77,7 @@ test(
     const ready = await tracker.get('/readyz')
     assert.deepEqual([ready.status, /deny.txt: it is a named pipe/.test(ready.text)], [200, true], ready.text)
     assert.match((await tracker.get('/metrics')).text, /^skep_access_list_error\{list="deny"\} 1$/m)
-    let status = ''
-    const out = (text: string): void => {
-      status += text
-    }
-    const statusArgs = ['status', `--control-port=${tracker.control}`, `--data-dir=${dataDir}`]
-    await ctlCommand(statusArgs, { environment: {}, out, err: out })
+    const { text: status } = await tracker.ctl('status')
     assert.match(status, /deny.txt: it is a named pipe/)
     tracker.child.kill('SIGTERM')
     assert.equal((await tracker.ended).code, 0)
@@ -117,17 +111,8 @@ test(
     symlinkSync(join(dir, 'good'), link)
     const tracker = await answering(t, join(dir, 'data'), `--network-key-file=${link}`)
     const status = async (): Promise<string> => {
-      let output = ''
-      const out = (text: string): void => {
-        output += text
-      }
-      const statusArgs = [
-        'status',
-        `--control-port=${tracker.control}`,
-        `--network-key-file=${join(dir, 'good')}`,
-      ]
-      await ctlCommand(statusArgs, { environment: {}, out, err: out })
-      return output
+      const where = [`--control-port=${tracker.control}`, `--network-key-file=${join(dir, 'good')}`]
+      return (await ctl('status', ...where)).text
     }
     for (const [target, pattern] of [
       [pipe, /link: it is a named pipe.*The previous content stays active/],

@@ -7,8 +7,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
 import { networkKeyName } from '../../admin/keys/network-key.ts'
-import { ctlCommand } from '../../commands/ctl/main.ts'
-import { announce, folder, get, LOCAL, type Skep, skep } from './process.case.ts'
+import { announce, ctl, folder, get, LOCAL, type Skep, skep } from './process.case.ts'
 
 type Member = { readonly name: string; readonly number: number; readonly connection: string }
 type Refused = {
@@ -35,13 +34,8 @@ function replicas(t: TestContext) {
       ...more,
     ])
   const status = async (control: unknown, key = 'right'): Promise<Status> => {
-    let text = ''
-    const out = (more: string): void => {
-      text += more
-    }
     const where = [`--control-port=${control}`, `--network-key-file=${join(dir, key)}`]
-    await ctlCommand(['status', '--json', ...where], { environment: {}, out, err: out })
-    return JSON.parse(text) as Status
+    return JSON.parse((await ctl('status', '--json', ...where)).text) as Status
   }
   /** Polls the status until `is` returns true. Each request takes time, so no delay is needed. */
   const until = async (control: unknown, is: (status: Status) => boolean, key = 'right'): Promise<Status> => {

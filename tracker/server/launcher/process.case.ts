@@ -5,16 +5,15 @@ import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
 import type { TestContext } from 'node:test'
-import { fileURLToPath } from 'node:url'
+import { UsageError } from '@skep/cli/command.ts'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
+import { type WatchedProcess, watchProcess } from '@skep/testing/harness/processes.ts'
+import { SKEP } from '@skep/testing/harness/skep.ts'
+import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
+import { ctlCommand } from '../../commands/ctl/main.ts'
 
-export const SKEP = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
-export const LOCAL = [
-  ...['--host=127.0.0.1', '--udp-port=0', '--http-port=0', '--control-port=0', '--memory=16MiB'],
-  ...['--health-port=0', '--proxied-udp-port=0', '--udp-workers=1', '--log-format=json'],
-]
+export const LOCAL = [...LOCAL_FLAGS, '--log-format=json']
 export const HASH = '0123456789abcdef0123456789abcdef01234567'
 
 export function folder(t: TestContext): string {
@@ -29,11 +28,7 @@ export const announce = (port: number, more = '', hash = HASH): string =>
 
 export type Line = Readonly<Record<string, unknown>> & { readonly msg: string }
 
-export type Skep = {
-  readonly child: ChildProcess
-  readonly ended: Promise<{ readonly code: number | null; readonly signal: string | null }>
-  /** Returns all standard output and standard error so far. */
-  text(): string
+export type Skep = WatchedProcess & {
   /** Resolves with the first past or future log line that matches. Rejects if the process exits first. */
   line(pattern: RegExp): Promise<Line>
   /** Resolves with the first match in the combined output. */
@@ -58,38 +53,13 @@ export function skep(
     ...options,
   })
   t.after(() => child.kill('SIGKILL'))
-  let text = ''
-  const listeners = new Set<() => void>()
-  const lines: Line[] = []
-  for (const stream of [child.stdout, child.stderr]) {
-    if (stream === null) continue
-    createInterface({ input: stream }).on('line', (line) => {
-      text += `${line}\n`
-      if (line.startsWith('{')) lines.push(JSON.parse(line) as Line)
-      for (const check of listeners) check()
-    })
-  }
-  const ended = new Promise<{ code: number | null; signal: string | null }>((resolve) =>
-    child.once('close', (code, signal) => resolve({ code, signal })),
-  )
-  const until = <T>(what: string, find: () => T | undefined): Promise<T> =>
-    new Promise((resolve, reject) => {
-      const check = (): void => {
-        const found = find()
-        if (found === undefined) return
-        listeners.delete(check)
-        resolve(found)
-      }
-      listeners.add(check)
-      check()
-      void ended.then(() => reject(new Error(`the process exited without printing ${what}: ${text}`)))
-    })
+  const watched = watchProcess(child)
+  const lines = (): Line[] =>
+    (watched.text().match(/^\{.*\n/gm) ?? []).map((line) => JSON.parse(line) as Line)
   return {
-    child,
-    ended,
-    text: () => text,
-    line: (pattern) => until(String(pattern), () => lines.find(({ msg }) => pattern.test(msg))),
-    said: (pattern) => until(String(pattern), () => pattern.exec(text)?.[0]),
+    ...watched,
+    line: (pattern) => watched.waitFor(String(pattern), () => lines().find(({ msg }) => pattern.test(msg))),
+    said: (pattern) => watched.waitFor(String(pattern), () => pattern.exec(watched.text())?.[0]),
   }
 }
 
@@ -100,9 +70,36 @@ export async function get(port: unknown, path: string): Promise<HttpResult> {
   return { status: response.status, text: await response.text() }
 }
 
-/** Starts a tracker on free ports and resolves once it is serving. */
-export async function answering(t: TestContext, dataDir: string, ...more: string[]) {
-  const tracker = skep(t, ['tracker', ...LOCAL, `--data-dir=${dataDir}`, ...more])
-  const { http, udp, control } = await tracker.line(/^answering$/)
-  return { ...tracker, udp, control, get: (path: string) => get(http, path) }
+/** Runs `skep ctl` in this process, which avoids starting Node for each call. `text` is both outputs. */
+export async function ctl(...args: string[]) {
+  const result = { code: 0, out: '', err: '', text: '' }
+  const writer = (stream: 'out' | 'err') => (text: string) => {
+    result[stream] += text
+    result.text += text
+  }
+  const [out, err] = [writer('out'), writer('err')]
+  result.code = await ctlCommand(args, { environment: {}, out, err }).catch((error: unknown) => {
+    if (!(error instanceof UsageError)) throw error
+    err(error.message)
+    return error.exitCode
+  })
+  return result
 }
+
+/** Starts a tracker on free ports and resolves once it logs a message that matches `ready` and names them. */
+export async function trackerUntil(t: TestContext, ready: RegExp, dataDir: string, ...more: string[]) {
+  const tracker = skep(t, ['tracker', ...LOCAL, `--data-dir=${dataDir}`, ...more])
+  const ports = await tracker.line(ready)
+  return {
+    ...tracker,
+    ports,
+    udp: ports.udp,
+    control: ports.control,
+    get: (path: string) => get(ports.http, path),
+    ctl: (...args: string[]) => ctl(...args, `--data-dir=${dataDir}`, `--control-port=${ports.control}`),
+  }
+}
+
+/** Starts a tracker on free ports and resolves once it is serving. */
+export const answering = (t: TestContext, dataDir: string, ...more: string[]) =>
+  trackerUntil(t, /^answering$/, dataDir, ...more)

@@ -6,9 +6,8 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
-import { ctlCommand } from '../../commands/ctl/main.ts'
 import { clusterCa, foreignCa, replicaPem } from '../../replica/thread/papers.case.ts'
-import { announce, folder, get, LOCAL, type Skep, skep } from './process.case.ts'
+import { announce, ctl, folder, get, LOCAL, type Skep, skep } from './process.case.ts'
 
 type Status = {
   readonly raft?: {
@@ -43,13 +42,6 @@ function replicas(t: TestContext) {
       ...['--replica-host=127.0.0.1', `--replica-port=${port}`, `--network-key-file=${key}`],
       ...[...by, '--replica-tls=required', `--replica-tls-port=${port + 1}`, ...more],
     ])
-  const ctl = async (...args: string[]): Promise<{ code: number; text: string }> => {
-    let text = ''
-    const out = (more: string): void => {
-      text += more
-    }
-    return { code: await ctlCommand([...args], { environment: {}, out, err: out }), text }
-  }
   const asked = (control: unknown): string[] => [`--control-port=${control}`, `--network-key-file=${key}`]
   /** Polls the status until `is` returns true. Each request takes time, so no delay is needed. */
   const until = async (control: unknown, is: (status: Status) => boolean): Promise<Status> => {
@@ -58,13 +50,13 @@ function replicas(t: TestContext) {
       if (is(now)) return now
     }
   }
-  return { dir, start, tls, ctl, asked, until }
+  return { dir, start, tls, asked, until }
 }
 
 test('with replica TLS required, a cluster bootstraps, grows by snapshot, rejects a foreign CA and recovers', {
   timeout: 400_000,
 }, async (t) => {
-  const { dir, start, tls, ctl, asked, until } = replicas(t)
+  const { dir, start, tls, asked, until } = replicas(t)
   const port = await freePortSeries()
   const named = `--initial-members=r0=127.0.0.1:${port},r1=127.0.0.1:${port + 10}`
   const first = start('r0', port, [named])
@@ -98,7 +90,9 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
     rejected.raft!.refusedDials[0]!.reason,
     /the certificate for r3 is signed by a CA that is not in --replica-tls-ca/,
   )
-  assert.ok(rejected.warnings.some((w) => /rejected a connection from 127\.0\.0\.1: the certificate for r3/.test(w)))
+  assert.ok(
+    rejected.warnings.some((w) => /rejected a connection from 127\.0\.0\.1: the certificate for r3/.test(w)),
+  )
   outsider.child.kill('SIGKILL')
 
   // Lose two of the three replicas permanently.

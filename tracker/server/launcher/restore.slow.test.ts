@@ -9,7 +9,6 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
 import { controlToken } from '../../admin/keys/network-key.ts'
 import { clusterClient } from '../../commands/ctl/common/client.ts'
-import { ctlCommand } from '../../commands/ctl/main.ts'
 import { chunksIn } from '../../replica/snapshot/export.ts'
 import { bootstrappedTable } from '../../swarm/bootstrap.case.ts'
 import { BatchWriter, batchEntry } from '../../swarm/entries/entry.ts'
@@ -19,18 +18,10 @@ import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import { PUT, SEEDER } from '../../swarm/table/change.ts'
 import { limitsFor } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { announce, answering, folder, HASH, LOCAL, skep } from './process.case.ts'
+import { announce, answering, folder, HASH, LOCAL, skep, ctl } from './process.case.ts'
 
 const OTHER = 'f'.repeat(40)
 const KEY = 'k'.repeat(40)
-
-async function ctl(...args: string[]): Promise<{ code: number; text: string }> {
-  let text = ''
-  const write = (more: string): void => {
-    text += more
-  }
-  return { code: await ctlCommand(args, { environment: {}, out: write, err: write }), text }
-}
 
 test('restoring into a running cluster previews the loss and requires the cluster ID', async (t) => {
   const dir = folder(t)
@@ -45,11 +36,7 @@ test('restoring into a running cluster previews the loss and requires the cluste
   const restore = (...more: string[]) => ctl('snapshot', 'restore', file, ...here, ...more)
 
   const dry = await restore('--dry-run')
-  assert.deepEqual(
-    [dry.code, /removes 2 peers .*, keeps 2 and adds 1/.test(dry.text)],
-    [0, true],
-    dry.text,
-  )
+  assert.deepEqual([dry.code, /removes 2 peers .*, keeps 2 and adds 1/.test(dry.text)], [0, true], dry.text)
   assert.match(
     dry.text,
     new RegExp(`${HASH} +loses 1 peer: 127.0.0.1:7004\n +${OTHER} +loses 1 peer: 127.0.0.1:7005\n$`),
@@ -113,7 +100,7 @@ test('--restore-from initializes a new cluster, is ignored by an existing one, a
   assert.match((await again.get(announce(7005))).text, /8:completei5e/)
   writeFileSync(file, 'no table')
   const refused = skep(t, ['tracker', ...LOCAL, `--data-dir=${join(dir, 'none')}`, `--restore-from=${file}`])
-  assert.deepEqual(await refused.ended, { code: 64, signal: null }, refused.text())
+  assert.equal((await refused.ended).code, 64, refused.text())
   assert.match(refused.text(), /--restore-from .*: invalid backup file/)
 })
 

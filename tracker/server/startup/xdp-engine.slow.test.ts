@@ -6,9 +6,10 @@ import { spawn, spawnSync } from 'node:child_process'
 import { chownSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
+import { SKEP } from '@skep/testing/harness/skep.ts'
 import { hash20, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { ENDS, openNamespaces, SERVER_INTERFACE } from '../../frontend/udp/xdp/namespaces.case.ts'
-import { folder, LOCAL, SKEP, skep } from '../launcher/process.case.ts'
+import { folder, LOCAL, skep } from '../launcher/process.case.ts'
 
 const UNPRIVILEGED_UID = 65534
 const PORT = 6969
@@ -85,7 +86,11 @@ for (const [who, uid] of [
     t.after(() => client.close())
     const before = Number(await throughKernel())
     await client.connect()
-    assert.equal(Number(await throughKernel()), before + 1, 'a connect request passes through the kernel and its firewall')
+    assert.equal(
+      Number(await throughKernel()),
+      before + 1,
+      'a connect request passes through the kernel and its firewall',
+    )
     assert.equal((await client.announce({ infoHash: hash20(1) })).kind, 'announce')
     assert.equal(Number(await throughKernel()), before + 1, 'an announce bypasses the kernel')
 
